@@ -35,13 +35,16 @@ local function build(conf)
     conf.session_variable = conf.session and "cookie_" .. conf.session
 end
 
--- Describe the choice for `headgate explain`. source[2] and source[3] are the namespace and name of the canary's object.
+-- Describe the choice for `headgate explain`.
 local function explain(conf, r, chosen, reason)
     for _, canary in ipairs(conf.list) do
-        local source = canary.source
-        r:note(format("canary %s/%s has a weight of %g %%, and %s", source[2], source[3],
-            100 * (canary.to - canary.from) / conf.range,
-            canary == chosen and "gets this request by " .. reason or "does not get this request"))
+        local namespace, name = canary.source[2], canary.source[3]
+        local percent = 100 * (canary.to - canary.from) / conf.range
+        local outcome = "does not get this request"
+        if canary == chosen then
+            outcome = "gets this request by " .. reason
+        end
+        r:note(format("canary %s/%s has a weight of %g %%, and %s", namespace, name, percent, outcome))
     end
 end
 
@@ -69,8 +72,10 @@ function _M.new(pdk)
         local header = canary.header_variable and get(canary.header_variable)
         if header then
             if canary.value or canary.pattern then
-                if header == canary.value
-                    or canary.pattern and matches(r, header, canary.pattern) then
+                if header == canary.value then
+                    return true, "header"
+                end
+                if canary.pattern and matches(r, header, canary.pattern) then
                     return true, "header"
                 end
             elseif OVERRIDES[header] ~= nil then
@@ -87,8 +92,11 @@ function _M.new(pdk)
     -- it, a hash of the canary's backend.
     local function session_began_on(canary, r, session)
         local upstream = r:upstream(canary.upstream)
-        return upstream and (canary.mark and cookie_mark(session) == canary.mark
-            or cookie_is_for(upstream, session))
+        if not upstream then
+            return false
+        end
+        local has_marker = canary.mark and cookie_mark(session) == canary.mark
+        return has_marker or cookie_is_for(upstream, session)
     end
 
     -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
@@ -98,10 +106,12 @@ function _M.new(pdk)
             return false
         end
         -- A cookie from ingress-nginx has no marker, but may still belong to a canary. Only a cookie with "|" can contain its backend
-        -- hash; for any other cookie, the loop runs zero times.
-        for i = 1, session:find("|", 1, true) and #conf.list or 0 do
-            if session_began_on(conf.list[i], r, session) then
-                return false
+        -- hash.
+        if session:find("|", 1, true) then
+            for i = 1, #conf.list do
+                if session_began_on(conf.list[i], r, session) then
+                    return false
+                end
             end
         end
         return r:upstream(r.route.backend or "")
@@ -112,7 +122,8 @@ function _M.new(pdk)
         if stays_on_main(conf, r) then
             return nil
         end
-        local list, random = conf.list, pdk.random() * conf.range
+        local list = conf.list
+        local random = pdk.random() * conf.range
         -- `requested` is the first canary that the client asks for. `drawn` is the canary that the random number selects, unless the
         -- client has opted out of it.
         local requested, reason, drawn

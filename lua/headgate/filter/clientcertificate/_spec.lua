@@ -1,6 +1,8 @@
 local client_certificate = require "headgate.filter.clientcertificate.handler"
 
 describe("a verified client certificate", function()
+    local MISDIRECTED = 421
+    local NO_CERTIFICATE = 496 -- a status that only nginx uses
     -- Return the status of a request for a.shop.test whose certificate nginx has verified. The route requires the CA bundle "1".
     -- @tparam table authorities the IDs of the CA bundles in the worker's nginx.conf, by server name
     -- @tparam string|nil sni the server name in the handshake
@@ -8,6 +10,7 @@ describe("a verified client certificate", function()
     local function status(authorities, sni, resumed_from)
         local variables = {
             https = "on", host = "a.shop.test", ssl_server_name = sni,
+            -- nginx writes "r" for resumed
             ssl_client_verify = "SUCCESS", ssl_session_reused = resumed_from ~= nil and "r" or ".",
         }
         _G.ngx = { req = { set_header = function() end } }
@@ -33,13 +36,13 @@ describe("a verified client certificate", function()
     end)
 
     it("is rejected if the handshake was for another name, or for none", function()
-        assert.equal(421, status({ ["*.shop.test"] = "1" }, "b.shop.test"))
-        assert.equal(496, status({ ["*.shop.test"] = "1" }, nil))
+        assert.equal(MISDIRECTED, status({ ["*.shop.test"] = "1" }, "b.shop.test"))
+        assert.equal(NO_CERTIFICATE, status({ ["*.shop.test"] = "1" }, nil))
     end)
 
     it("is accepted in a resumed session only if the session began under the same name", function()
         assert.equal(200, status({ ["*.shop.test"] = "1" }, "a.shop.test", "A.shop.test"))
-        assert.equal(421, status({ ["*.shop.test"] = "1" }, "a.shop.test", "b.shop.test"))
-        assert.equal(421, status({ ["*.shop.test"] = "1" }, "a.shop.test", false))
+        assert.equal(MISDIRECTED, status({ ["*.shop.test"] = "1" }, "a.shop.test", "b.shop.test"))
+        assert.equal(MISDIRECTED, status({ ["*.shop.test"] = "1" }, "a.shop.test", false))
     end)
 end)

@@ -30,8 +30,10 @@ end
 --- An auth-url subrequest has no client certificate. It may skip this filter if the client's own request has passed an identical check.
 -- passed_conf holds the settings of that check.
 function _M.skippable(conf, passed_conf)
-    return passed_conf and not passed_conf.cleartext and conf.authority == passed_conf.authority
-        and conf.verify == passed_conf.verify
+    if not passed_conf or passed_conf.cleartext then
+        return false
+    end
+    return conf.authority == passed_conf.authority and conf.verify == passed_conf.verify
         and concat(conf.subjects, "\n") == concat(passed_conf.subjects, "\n")
 end
 
@@ -41,8 +43,12 @@ function _M.new(pdk)
     --- Return the ID of the CA bundle for a hostname and ingress class. Like nginx, try the exact name first, and then the wildcard.
     local function authority_of(name, class)
         local suffix = class and pdk.builtin.class_suffix(class) or ""
-        return authorities[name .. suffix]
-            or authorities["*" .. (match(name, "^[^.]+(%..+)$") or "") .. suffix]
+        local exact = authorities[name .. suffix]
+        if exact then
+            return exact
+        end
+        local parent = match(name, "^[^.]+(%..+)$") or "" -- ".example.com" for "shop.example.com"
+        return authorities["*" .. parent .. suffix]
     end
 
     local function reject(conf, r, status)
@@ -55,12 +61,18 @@ function _M.new(pdk)
 
     --- Describe the certificate to the backend. This overwrites any headers of these names, even from a trusted proxy.
     local function set_certificate_headers(conf, result)
-        -- has_certificate is nil rather than false, because setting a header to nil removes it.
-        local set, has_certificate = ngx.req.set_header, result and result ~= "NONE" or nil
+        local subject, issuer, certificate
+        if result and result ~= "NONE" then
+            subject = get("ssl_client_s_dn")
+            issuer = get("ssl_client_i_dn")
+            certificate = conf.pass and get("ssl_client_escaped_cert")
+        end
+        -- Setting a header to nil removes it.
+        local set = ngx.req.set_header
         set("ssl-client-verify", result)
-        set("ssl-client-subject-dn", has_certificate and get("ssl_client_s_dn"))
-        set("ssl-client-issuer-dn", has_certificate and get("ssl_client_i_dn"))
-        set("ssl-client-cert", has_certificate and conf.pass and get("ssl_client_escaped_cert"))
+        set("ssl-client-subject-dn", subject)
+        set("ssl-client-issuer-dn", issuer)
+        set("ssl-client-cert", certificate)
     end
 
     --- Reject the request, or pass the certificate's details to the backend.
@@ -103,8 +115,11 @@ function _M.new(pdk)
         -- Newer nginx versions resume a TLS session on any server whose CAs have the same subjects. So also check the name under which
         -- a resumed session began.
         local resumed = get("ssl_session_reused") == "r"
-        if not is_same_host(sni, host)
-            or resumed and not is_same_host(pdk.builtin.session_name() or "", host) then
+        local names_match = is_same_host(sni, host)
+        if names_match and resumed then
+            names_match = is_same_host(pdk.builtin.session_name() or "", host)
+        end
+        if not names_match then
             r:note("a host with client certificates must also be the name in the TLS handshake")
             return r:answer(MISDIRECTED, "misdirected")
         end

@@ -15,7 +15,10 @@ local function rejection_status(entry, r)
     if allowed == nil or denied == nil then
         return 503
     end
-    return (denied or not allowed) and 403 or nil
+    if denied or not allowed then
+        return 403
+    end
+    return nil
 end
 
 -- Add the result to the output of `headgate explain`.
@@ -24,8 +27,12 @@ local function explain(entry, r, status)
     if (entry.allow or {}).countries or (entry.deny or {}).countries then
         client = client .. " (" .. (r:country() or "no known country") .. ")"
     end
-    local verdict = status == 503 and " cannot be checked without the GeoIP database by"
-        or status and " is refused by" or " is admitted by"
+    local verdict = " is admitted by"
+    if status == 503 then
+        verdict = " cannot be checked without the GeoIP database by"
+    elseif status then
+        verdict = " is refused by"
+    end
     r:note(client .. verdict .. " clients of EdgePolicy " .. entry.policy)
 end
 

@@ -8,28 +8,34 @@ describe("cors", function()
 
     it("answers the preflight of an allowed origin itself", function()
         local result = send_request("https://x.a.test", "OPTIONS")
-        assert.same({ 204 }, { result.status, result.backend })
+        assert.equal(204, result.status)
+        assert.is_nil(result.backend)
         assert.equal("https://x.a.test", result.header["Access-Control-Allow-Origin"])
     end)
 
     it("matches the whole origin, even if it is very long", function()
         -- The filter reads origins of more than 127 bytes in pieces, and this hostname has 182.
-        local long = ("x"):rep(60) .. ("." .. ("y"):rep(60)):rep(2)
-        local origins = { "https://*.a.test", "https://*" .. long:sub(61), "http://" .. long }
-        -- Each origin maps to { allowed in the default mode, allowed in strict mode }.
-        for origin, granted in pairs({
-            ["HTTP://" .. long] = { true, true }, ["http://" .. long .. "y"] = { false, false },
-            ["https://" .. long] = { true, true }, ["http://" .. long .. ":80"] = { false, true },
-            ["https://" .. long .. ".a.test"] = { false, true },
-            ["https://" .. long .. "/.a.test"] = { false, false },
-            ["https://" .. long .. ".a.test:" .. long] = { false, false },
-            ["https://x.y.a.test:443"] = { false, true }, ["https://.a.test"] = { false, false },
+        local parent = ("." .. ("y"):rep(60)):rep(2)
+        local long = ("x"):rep(60) .. parent
+        local origins = { "https://*.a.test", "https://*" .. parent, "http://" .. long }
+        -- Strict mode follows the Gateway API: it ignores a default port, and its "*" matches several labels.
+        local ALWAYS, ONLY_STRICT, NEVER = { default = true, strict = true }, { strict = true }, {}
+        for origin, allowed_in in pairs({
+            ["HTTP://" .. long] = ALWAYS,
+            ["https://" .. long] = ALWAYS,
+            ["http://" .. long .. ":80"] = ONLY_STRICT,
+            ["https://" .. long .. ".a.test"] = ONLY_STRICT,
+            ["https://x.y.a.test:443"] = ONLY_STRICT,
+            ["http://" .. long .. "y"] = NEVER,
+            ["https://" .. long .. "/.a.test"] = NEVER,
+            ["https://" .. long .. ".a.test:" .. long] = NEVER,
+            ["https://.a.test"] = NEVER,
         }) do
-            for i, strict in ipairs({ false, true }) do
-                local result = run_filter({ cors = { origins = origins, strict = strict } },
+            for _, mode in ipairs({ "default", "strict" }) do
+                local result = run_filter({ cors = { origins = origins, strict = mode == "strict" } },
                     { var = { http_origin = origin } })
                 local allow_origin = result.header["Access-Control-Allow-Origin"]
-                assert.equal(granted[i] and origin or nil, allow_origin)
+                assert.equal(allowed_in[mode] and origin or nil, allow_origin)
             end
         end
     end)

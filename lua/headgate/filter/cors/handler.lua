@@ -38,8 +38,10 @@ end
 
 -- Check the length and the characters of a hostname. It is tested in two halves, so that each half is a real string.
 local function is_valid_host(host)
-    return #host > 0 and #host <= 253 and not find(host:sub(1, MAX_STRING), "[^%w._-]")
-        and not find(host:sub(MAX_STRING + 1), "[^%w._-]")
+    if #host == 0 or #host > 253 then -- the limit of DNS
+        return false
+    end
+    return not find(host:sub(1, MAX_STRING), "[^%w._-]") and not find(host:sub(MAX_STRING + 1), "[^%w._-]")
 end
 
 --- Like match_origin, but for strict mode: "*" stands for any number of labels, and a default port is ignored.
@@ -57,12 +59,16 @@ local function match_origin_strict(conf, origin)
     if not is_valid_host(host) or #port > MAX_STRING or not find(port, "^:?%d*$") then
         return nil
     end
-    port = port == DEFAULT_PORTS[scheme] and "" or port
+    if port == DEFAULT_PORTS[scheme] then
+        port = ""
+    end
     -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
-    local found, dot = look_up(conf.allowed, join(scheme, host, port)), 1
+    local found = look_up(conf.allowed, join(scheme, host, port))
+    local dot = 1
     while dot and not found do
         dot = host:find(".", dot + 1, true)
-        found = look_up(conf.allowed, join(scheme .. "*", dot and host:sub(dot) or "", port))
+        local parent = dot and host:sub(dot) or ""
+        found = look_up(conf.allowed, join(scheme .. "*", parent, port))
     end
     return found and tostring(origin) or nil
 end
@@ -140,7 +146,10 @@ function _M.new(pdk)
 
     -- In strict mode, remove the backend's own CORS permissions from its response.
     function hooks.received(conf)
-        for i = 1, conf.strict and #PERMISSION_HEADERS or 0 do
+        if not conf.strict then
+            return
+        end
+        for i = 1, #PERMISSION_HEADERS do
             ngx.header[PERMISSION_HEADERS[i]] = nil
         end
     end

@@ -115,7 +115,8 @@ function _M.new(pdk)
             sessions.begin(conf.session, policy.new_peer, r:scheme())
         end
         -- The timeouts must not end an upgraded connection, such as a WebSocket.
-        if (policy.total or policy.try) and ngx.status == SWITCHING_PROTOCOLS then
+        local has_timeout = policy.total or policy.try
+        if has_timeout and ngx.status == SWITCHING_PROTOCOLS then
             tries.lift_deadline()
         end
     end

@@ -31,7 +31,8 @@ function _M.new(pdk)
     local hooks = { header = _M.correct_status }
 
     local function set_error_headers(r, status)
-        local set, source = headers.replace, r.route.made_by -- { kind, namespace, name, Service, port } of the route's object
+        local set = headers.replace
+        local source = r.route.made_by -- { kind, namespace, name, Service, port } of the route's object
         set(r, "X-Code", status)
         set(r, "X-Format", get("http_accept"))
         set(r, "X-Original-URI", get("request_uri"))
@@ -57,10 +58,13 @@ function _M.new(pdk)
 
     function hooks.choose(conf, r)
         local id = r.backend or r.route.backend
+        if not conf.standby or not id then
+            return
+        end
         -- Use the standby upstream if the route's Service does not exist (conf.missing) or has no endpoints, provided that the standby
         -- has endpoints itself. r:upstream returns nil for an upstream without endpoints.
-        if conf.standby and id and (conf.missing or not r:upstream(id))
-            and conf.upstream and r:upstream(conf.upstream) then
+        local backend_unavailable = conf.missing or not r:upstream(id)
+        if backend_unavailable and conf.upstream and r:upstream(conf.upstream) then
             r.backend = conf.upstream
             set_error_headers(r, UNAVAILABLE)
             r:note("the Service has no endpoints, so default-backend answers")
@@ -73,7 +77,8 @@ function _M.new(pdk)
             return false
         end
         -- Discard the request body. Otherwise nginx would first buffer it, even if it was rejected as too large.
-        if not pcall(ngx.req.discard_body) then
+        local discarded = pcall(ngx.req.discard_body)
+        if not discarded then
             return false
         end
         set_error_headers(r, r.status)

@@ -23,8 +23,9 @@ end
 --- Return both page formats, in the order in which the Accept header names them. HTML comes first by default.
 local function preferred_formats(accept)
     accept = lower(accept or "")
-    local json, html = find(accept, "json", 1, true), find(accept, "html", 1, true)
-    if json and (not html or json < html) then
+    local json_position = find(accept, "json", 1, true) or math.huge
+    local html_position = find(accept, "html", 1, true) or math.huge
+    if json_position < html_position then
         return "json", "html"
     end
     return "html", "json"
@@ -48,8 +49,9 @@ local function merge_statuses(conf, others)
 end
 
 function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     -- page_sets looks up the pages that the headgate daemon has pushed, by name and configuration version (r.stamp).
-    local ngx, get, page_sets = ngx, pdk.get, pdk.setting(index_by_name)
+    local page_sets = pdk.setting(index_by_name)
     local hooks = { header = handler.correct_status } -- reports a timeout as 504 where nginx says 502
 
     function hooks.build(conf)
@@ -72,13 +74,16 @@ function _M.new(pdk)
         local format, other = preferred_formats(get("http_accept"))
         local page = find_page(pages, r.status, format)
         if not page then
-            format, page = other, find_page(pages, r.status, other)
+            format = other
+            page = find_page(pages, r.status, format)
         end
         if not page then
             return false
         end
-        for name, variable in pairs(r.forwarded and RESTORED_HEADERS or EMPTY) do -- only if the request went to a backend
-            ngx.header[name] = get(variable) or ngx.header[name]
+        if r.forwarded then -- the request went to a backend
+            for name, variable in pairs(RESTORED_HEADERS) do
+                ngx.header[name] = get(variable) or ngx.header[name]
+            end
         end
         r.response.add("Vary", "Accept")
         -- A client may choose the ID, so it must be harmless in HTML and in JSON.

@@ -12,7 +12,8 @@ describe("forward", function()
     local function header_for(value)
         local sent
         _G.ngx = { req = { set_header = function(_, text) sent = text end } }
-        local hooks, conf = forward.new({}), { list = { new_policy() } }
+        local hooks = forward.new({})
+        local conf = { list = { new_policy() } }
         hooks.build(conf, {})
         hooks.access(conf, {
             exempt = function() end, claims_of = function() return { sub = value } end,
@@ -21,10 +22,12 @@ describe("forward", function()
     end
 
     it("removes the client's header if the client is not authenticated, also on exempt paths", function()
-        for _, except in ipairs({ false, { { path = "/a" } } }) do
-            local result = run_filter({ forward = { list = { new_policy(except or nil) } } },
+        -- run_filter requests the path /a, and `sent` holds the request's headers.
+        for _, policy in ipairs({ new_policy(), new_policy({ { path = "/a" } }) }) do
+            local result = run_filter({ forward = { list = { policy } } },
                 { sent = { ["x-user"] = "root", other = "1" } })
-            assert.same({ "main", { other = "1" } }, { result.backend, result.sent })
+            assert.equal("main", result.backend)
+            assert.same({ other = "1" }, result.sent)
         end
     end)
 
@@ -41,12 +44,16 @@ describe("forward", function()
 
     it("never sends control characters or outer spaces for random values", function()
         for _ = 1, 2000 do
-            local text = ("."):rep(math.random(6)):gsub(".", function()
-                return string.char(math.random(0, 3) == 0 and math.random(0, 255)
-                    or math.random(0, 33))
-            end)
+            local text = ""
+            for _ = 1, math.random(6) do
+                -- Three of four bytes are a control character, a space or "!", which have the codes up to 33.
+                local highest_byte = math.random(0, 3) == 0 and 255 or 33
+                text = text .. string.char(math.random(0, highest_byte))
+            end
             local sent = header_for(math.random(2) == 1 and text or { text, text })
-            assert.is_nil(sent:find("[%z\1-\31\127]") or sent:find("^ ") or sent:find(" $"), sent)
+            assert.is_nil((sent:find("[%z\1-\31\127]")), "control character in " .. sent)
+            assert.is_nil((sent:find("^ ")), "leading space in " .. sent)
+            assert.is_nil((sent:find(" $")), "trailing space in " .. sent)
         end
     end)
 end)

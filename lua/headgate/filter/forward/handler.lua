@@ -34,7 +34,9 @@ end
 local function escape_value(text)
     -- strcspn returns the length of the prefix without control characters. It is a fast test for the rare values that need escaping.
     if C.strcspn(text, CONTROLS) < #text or byte(text) == SPACE or byte(text, -1) == SPACE then
-        text = gsub(gsub(encode(text, "%c"), "^ ", "%%20"), " $", "%%20")
+        text = encode(text, "%c")
+        text = gsub(text, "^ ", "%%20")
+        text = gsub(text, " $", "%%20")
     end
     return text
 end
@@ -62,9 +64,10 @@ function _M.new()
         conf.set = noop
         for _, entry in ipairs(conf.list) do
             for _, header in ipairs(entry.headers) do
-                add_header_setter(conf, entry, header[1], claims.reader(header[2], route))
+                local name, claim = header[1], header[2]
+                add_header_setter(conf, entry, name, claims.reader(claim, route))
                 -- "policy" says who sets the header, as opposed to an external authentication server.
-                credentials.declare_identity(route, header[1]:lower(), "policy")
+                credentials.declare_identity(route, name:lower(), "policy")
             end
         end
     end
