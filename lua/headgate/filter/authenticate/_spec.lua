@@ -92,8 +92,8 @@ describe("authenticate", function()
         assert.equal(401, (send_request(two_policies(), { ["x-guest"] = "key-bob" })))
         assert.same({ ["x-user"] = "ann" },
             (send_request(two_policies(), { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" })))
-        -- The request's default path is /a, so it is exempt from the policy a/p, and X-User stays unset. It must not fall back to the
-        -- user of a/outer.
+        -- The request's path is /a/b, so it is exempt from the policy a/p, and X-User stays unset. It must not fall back to the user
+        -- of a/outer.
         assert.same({}, (send_request(two_policies({ { path = "/a" } }), { ["x-guest"] = "key-bob" })))
     end)
 
