@@ -148,7 +148,8 @@ func (g *groupMigration) mergeKey(key string) {
 		values = append(values, partValues)
 	}
 	// The controllers agree if all of them set the key, and to the same values.
-	agreed := len(partsWithoutKey) == 0 && len(slices.CompactFunc(slices.Clone(values), slices.Equal)) == 1
+	hasOneValue := len(slices.CompactFunc(slices.Clone(values), slices.Equal)) == 1
+	agreed := len(partsWithoutKey) == 0 && hasOneValue
 	switch {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
@@ -201,7 +202,8 @@ func (g *groupMigration) assignAddresses() error {
 			continue
 		}
 		advice := "give --class-address " + class.Name + "=ADDRESS"
-		if class.Addresses = part.movableAddresses(); len(class.Addresses) > 0 {
+		class.Addresses = part.movableAddresses()
+		if len(class.Addresses) > 0 {
 			g.addFinding(Alike, "class "+class.Name,
 				"it has the addresses of "+part.exposure.subject()+", so it gets requests only when those move; "+
 					"to run beside ingress-nginx on a free address first, "+advice)
@@ -238,9 +240,8 @@ func (g *groupMigration) dropAmbiguousNames(part *migration) {
 		return slices.ContainsFunc(others, func(other *migration) bool { return other.class.Name == name || other.controller.class() == name })
 	})
 	const classless = "watch-ingress-without-class"
-	if part.controller.flagEnabled(classless) && slices.ContainsFunc(others, func(other *migration) bool {
-		return other.controller.flagEnabled(classless)
-	}) {
+	servesClassless := func(m *migration) bool { return m.controller.flagEnabled(classless) }
+	if servesClassless(part) && slices.ContainsFunc(others, servesClassless) {
 		part.class.WatchIngressWithoutClass = false
 		g.addFinding(Different, "--"+classless,
 			"several controllers serve the Ingresses without a class, and headgate gives each Ingress only one; "+
@@ -331,8 +332,8 @@ func (m *migration) setClass() {
 	annotationClass := m.controller.class()
 	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
 	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
-	if !slices.ContainsFunc(m.objects.IngressClasses, isClass) &&
-		(annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)) {
+	isRelevant := annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)
+	if isRelevant && !slices.ContainsFunc(m.objects.IngressClasses, isClass) {
 		class.Aliases = append(class.Aliases, annotationClass)
 	}
 	class.WatchIngressWithoutClass = m.controller.flagEnabled("watch-ingress-without-class")

@@ -45,9 +45,12 @@ func (c *controller) String() string { return c.kind + " " + c.Key.String() }
 func (c *controller) container() *corev1.Container { return &c.pod.Spec.Containers[c.containerIndex] }
 
 var (
+	// officialImage matches, for example, registry.k8s.io/ingress-nginx/controller:v1.12.1.
 	officialImage = regexp.MustCompile(`(^|/)ingress-nginx/controller(-chroot)?([:@]|$)`)
-	imageVersion  = regexp.MustCompile(`:(?:v|nginx-)?([01]\.\d+\.\d+)[^/]*$`)
-	envReference  = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
+	// imageVersion captures 1.12.1 from a tag such as :v1.12.1 or :nginx-1.12.1-hardened1.
+	imageVersion = regexp.MustCompile(`:(?:v|nginx-)?([01]\.\d+\.\d+)[^/]*$`)
+	// envReference matches $(NAME), and the escaped dollar sign $$.
+	envReference = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
 )
 
 // asController returns the workload as an ingress-nginx controller, which it recognizes by the command or the image. It returns nil if
@@ -59,7 +62,8 @@ func (w *workload) asController(ref Ref) *controller {
 	for i, container := range w.Spec.Template.Spec.Containers {
 		words := commandLine(container)
 		binaryIndex := slices.IndexFunc(words, func(word string) bool {
-			return word == controllerBinary || strings.HasPrefix(word, "/") && strings.HasSuffix(word, "/"+controllerBinary)
+			isPathOfBinary := strings.HasPrefix(word, "/") && strings.HasSuffix(word, "/"+controllerBinary)
+			return word == controllerBinary || isPathOfBinary
 		})
 		if binaryIndex < 0 && !officialImage.MatchString(container.Image) {
 			continue
@@ -88,8 +92,9 @@ func commandLine(c corev1.Container) []string {
 			words = append(words, word)
 			continue
 		}
-		script := strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(word)
-		words = append(words, strings.Fields(shellVariable.ReplaceAllString(script, "$$($1)"))...)
+		script := strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(word) // joins continued lines, and drops quotes
+		script = shellVariable.ReplaceAllString(script, "$$($1)")
+		words = append(words, strings.Fields(script)...)
 	}
 	return words
 }
@@ -119,7 +124,8 @@ func expandVariables(text string, env map[string]string) string {
 		if found == "$$" {
 			return "$"
 		}
-		if value, known := env[found[2:len(found)-1]]; known {
+		name := found[len("$(") : len(found)-len(")")]
+		if value, known := env[name]; known {
 			return value
 		}
 		return found
@@ -159,10 +165,11 @@ func (c *controller) flag(name string) string {
 	if value, given := c.flags[name]; given {
 		return value
 	}
-	return map[string]string{
+	defaults := map[string]string{
 		"ingress-class": defaultClass, "controller-class": defaultController, "annotations-prefix": "nginx.ingress.kubernetes.io",
 		"http-port": "80", "https-port": "443", "update-status": "true",
-	}[name]
+	}
+	return defaults[name]
 }
 
 func (c *controller) flagEnabled(name string) bool { return isTrue(c.flag(name)) }

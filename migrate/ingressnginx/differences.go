@@ -92,8 +92,11 @@ func (m *migration) riskyAnnotations() (names []string) {
 func ingressPaths(ing *snapshot.Ingress) iter.Seq2[string, networkingv1.HTTPIngressPath] {
 	return func(yield func(string, networkingv1.HTTPIngressPath) bool) {
 		for _, rule := range ing.Spec.Rules {
-			for i := 0; rule.HTTP != nil && i < len(rule.HTTP.Paths); i++ {
-				if !yield(rule.Host, rule.HTTP.Paths[i]) {
+			if rule.HTTP == nil {
+				continue
+			}
+			for _, path := range rule.HTTP.Paths {
+				if !yield(rule.Host, path) {
 					return
 				}
 			}
@@ -137,16 +140,19 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 	for host, path := range ingressPaths(ing) {
 		exact := path.PathType != nil && *path.PathType == networkingv1.PathTypeExact
 		withoutSlash, hasTrailingSlash := strings.CutSuffix(path.Path, "/")
+		// nginx redirects /a to the path /a/, unless the host uses regular expressions or has a rule for /a.
+		isDirectory := hasTrailingSlash && withoutSlash != ""
+		hasRuleWithoutSlash := c.paths[[2]string{host, withoutSlash}]
+		rewritesToItself := path.Path != "" && path.Path == c.annotation(ing, "rewrite-target")
 		switch {
-		case hasTrailingSlash && withoutSlash != "" && !c.builtHosts[host].Regex && !c.paths[[2]string{host, withoutSlash}]:
-			// nginx redirects /a to the path /a/, unless the host uses regular expressions or has a rule for /a.
+		case isDirectory && !c.builtHosts[host].Regex && !hasRuleWithoutSlash:
 			headgateBehavior := "serves it without a redirect, which can break relative links"
 			if exact {
 				headgateBehavior = "does not send it to this rule"
 			}
 			findings = append(findings,
 				newDifference("ingress-nginx redirects %s to %s; headgate %s", problem.Quote(withoutSlash), problem.Quote(path.Path), headgateBehavior))
-		case !hasTrailingSlash && !exact && path.Path != "" && path.Path == c.annotation(ing, "rewrite-target"):
+		case rewritesToItself && !hasTrailingSlash && !exact:
 			findings = append(findings,
 				newDifference("rewrite-target equals the path %s, so ingress-nginx cuts off what follows it, and headgate does not; "+
 					"without the annotation neither does", problem.Quote(path.Path)))
@@ -158,8 +164,10 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding) {
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
-		// The host has no TLS of its own in headgate, but the wildcard for its parent domain has.
-		if builtHost, built := c.builtHosts[host]; built && !builtHost.TLS && builtHost.Certificate == "" && c.builtHosts["*."+parentDomain].TLS {
+		builtHost, built := c.builtHosts[host]
+		lacksTLS := built && !builtHost.TLS && builtHost.Certificate == ""
+		wildcardHasTLS := c.builtHosts["*."+parentDomain].TLS
+		if lacksTLS && wildcardHasTLS {
 			findings = append(findings,
 				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
 					"copy the Secret into this one, and add spec.tls", host, parentDomain))
@@ -194,11 +202,13 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 		findings = append(findings, f)
 	}
 	target := c.annotation(ing, "rewrite-target")
-	if hasAnyAnnotation("auth-type", "auth-url") && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")) {
+	targetIsURL := strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")
+	if hasAnyAnnotation("auth-type", "auth-url") && targetIsURL {
 		findings = append(findings,
 			newDifference("ingress-nginx redirects to the URL of rewrite-target before it authenticates; headgate authenticates first"))
 	}
-	if hasAnyAnnotation("auth-signin") && (hasAnyAnnotation("custom-http-errors") || len(c.effective.IngressDefaults.CustomHTTPErrors) > 0) {
+	hasCustomErrors := hasAnyAnnotation("custom-http-errors") || len(c.effective.IngressDefaults.CustomHTTPErrors) > 0
+	if hasAnyAnnotation("auth-signin") && hasCustomErrors {
 		findings = append(findings,
 			newDifference("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the backend answers 401; "+
 				"headgate does so only for the authentication server"))
@@ -243,7 +253,8 @@ func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Findi
 // ingress-nginx still matches such ports by number, but headgate matches them only by name.
 func (c *comparison) missingEndpointPort(s *snapshot.Service, port networkingv1.ServiceBackendPort) (name string, missing bool) {
 	at := slices.IndexFunc(s.Ports, func(p snapshot.ServicePort) bool {
-		return port.Name != "" && p.Name == port.Name || int32(p.Number) == port.Number
+		sameName := port.Name != "" && p.Name == port.Name
+		return sameName || int32(p.Number) == port.Number
 	})
 	if at < 0 || s.HasSelector || len(c.endpoints[s.Key]) == 0 {
 		return "", false

@@ -51,13 +51,28 @@ func (f exposure) isLoadBalancer() bool {
 // isCloudLoadBalancer reports whether the address belongs to a cloud provider's load balancer, so that headgate cannot take it over as
 // a virtual IP (VIP). The signs are a status without an IP address, or a provider's annotation.
 func (f exposure) isCloudLoadBalancer() bool {
-	return f.isLoadBalancer() &&
-		(slices.ContainsFunc(f.service.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == "" }) ||
-			slices.ContainsFunc(slices.Collect(maps.Keys(f.service.Annotations)), func(name string) bool {
-				return strings.HasPrefix(name, "service.beta.kubernetes.io/") && name != snapshot.SourceRangesAnnotation ||
-					strings.HasPrefix(name, "cloud.google.com/") || strings.HasPrefix(name, "networking.gke.io/") ||
-					strings.HasPrefix(name, "load-balancer.hetzner.cloud/")
-			}))
+	if !f.isLoadBalancer() {
+		return false
+	}
+	for _, entry := range f.service.Status.LoadBalancer.Ingress {
+		if entry.IP == "" {
+			return true
+		}
+	}
+	for name := range f.service.Annotations {
+		if isCloudProviderAnnotation(name) {
+			return true
+		}
+	}
+	return false
+}
+
+func isCloudProviderAnnotation(name string) bool {
+	if name == snapshot.SourceRangesAnnotation { // it has the first prefix below, but belongs to no provider
+		return false
+	}
+	prefixes := []string{"service.beta.kubernetes.io/", "cloud.google.com/", "networking.gke.io/", "load-balancer.hetzner.cloud/"}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 func (c *controller) selectedBy(s *corev1.Service) bool {
@@ -68,14 +83,20 @@ func (c *controller) selectedBy(s *corev1.Service) bool {
 // LoadBalancer. If that yields no address, the addresses come from the status of an Ingress.
 func (m *migration) findExposure() exposure {
 	published, _ := config.ParseKey(m.controller.flag("publish-service"))
-	// The rank is the index of the first true condition, so the preferred Service sorts first.
-	rank := func(s *corev1.Service) int {
-		return slices.Index([]bool{keyOf(s) == published, s.Spec.Type == corev1.ServiceTypeLoadBalancer, true}, true)
+	rank := func(s *corev1.Service) int { // lower is better
+		switch {
+		case keyOf(s) == published:
+			return 0
+		case s.Spec.Type == corev1.ServiceTypeLoadBalancer:
+			return 1
+		}
+		return 2
 	}
 	var exposed []*corev1.Service
 	for key, s := range m.input.services {
 		isExternal := s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort || len(s.Spec.ExternalIPs) > 0
-		if isExternal && (key == published || m.controller.selectedBy(s)) {
+		leadsToController := key == published || m.controller.selectedBy(s)
+		if isExternal && leadsToController {
 			exposed = append(exposed, s)
 		}
 	}
@@ -138,8 +159,12 @@ func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string
 	}
 	// If no Service port leads to the container port, try a hostPort, and then the host network.
 	for _, p := range m.controller.container().Ports {
-		known = known || p.HostPort != 0
-		if len(ports) == 0 && p.HostPort != 0 && cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol && itoa(p.ContainerPort) == containerPort {
+		if p.HostPort == 0 {
+			continue
+		}
+		known = true
+		matches := cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol && itoa(p.ContainerPort) == containerPort
+		if len(ports) == 0 && matches {
 			ports = append(ports, itoa(p.HostPort))
 		}
 	}
@@ -187,8 +212,11 @@ func (m *migration) trustsProxy() bool {
 
 // hidesClientIPs reports whether the controller sees node IPs instead of client IPs, because kube-proxy rewrites the source address.
 func (m *migration) hidesClientIPs() bool {
-	return m.exposure.service != nil && m.exposure.service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal &&
-		!m.controller.pod.Spec.HostNetwork && !m.trustsProxy()
+	service := m.exposure.service
+	if service == nil || service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
+		return false
+	}
+	return !m.controller.pod.Spec.HostNetwork && !m.trustsProxy()
 }
 
 // setSourceRanges carries over the Service's loadBalancerSourceRanges by blocking all networks outside them. An allow-list in
@@ -202,7 +230,9 @@ func (m *migration) setSourceRanges() {
 		sourceRanges = settings.SplitList(m.exposure.service.Annotations[snapshot.SourceRangesAnnotation])
 	}
 	allowed := parseNetworks(sourceRanges)
-	if len(sourceRanges) == 0 || slices.Contains(allowed, netip.PrefixFrom(netip.IPv4Unspecified(), 0)) { // everybody is allowed
+	allIPv4 := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	allIPv6 := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	if len(sourceRanges) == 0 || slices.Contains(allowed, allIPv4) { // everybody is allowed
 		return
 	}
 	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
@@ -216,17 +246,17 @@ func (m *migration) setSourceRanges() {
 		return
 	}
 	// block.cidrs in headgate.yaml overrides block-cidrs of the ConfigMap, so it must include those networks too.
-	blocked := slices.Concat(subtractNetworks(netip.PrefixFrom(netip.IPv4Unspecified(), 0), allowed),
-		subtractNetworks(netip.PrefixFrom(netip.IPv6Unspecified(), 0), allowed),
-		parseNetworks(settings.SplitList(m.configMapValue("block-cidrs"))))
+	blockedToday := parseNetworks(settings.SplitList(m.configMapValue("block-cidrs")))
+	blocked := slices.Concat(subtractNetworks(allIPv4, allowed), subtractNetworks(allIPv6, allowed), blockedToday)
 	var list []string
 	for _, network := range blocked {
 		if !slices.Contains(list, network.String()) {
 			list = append(list, network.String())
 		}
 	}
-	if m.setKey("block.cidrs",
-		"all networks outside of loadBalancerSourceRanges of "+m.exposure.subject()+", and block-cidrs of the ConfigMap", list...) {
+	origin := "all networks outside of loadBalancerSourceRanges of " + m.exposure.subject() + ", and block-cidrs of the ConfigMap"
+	wasSet := m.setKey("block.cidrs", origin, list...)
+	if wasSet {
 		m.addFinding(Different, m.exposure.subject(),
 			messagePrefix+"block.cidrs gives all other HTTP clients 403 and overrides later changes of block-cidrs; "+
 				"restrict TCP and UDP ports and TLS passthrough in the firewall of the edge hosts")
@@ -260,8 +290,9 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 	bytes := whole.Addr().AsSlice()
 	bytes[whole.Bits()/8] |= 0x80 >> (whole.Bits() % 8)
 	upper, _ := netip.AddrFromSlice(bytes) // cannot fail, because bytes came from an address
-	return append(subtractNetworks(netip.PrefixFrom(whole.Addr(), whole.Bits()+1), networks),
-		subtractNetworks(netip.PrefixFrom(upper, whole.Bits()+1), networks)...)
+	lowerHalf := netip.PrefixFrom(whole.Addr(), whole.Bits()+1)
+	upperHalf := netip.PrefixFrom(upper, whole.Bits()+1)
+	return append(subtractNetworks(lowerHalf, networks), subtractNetworks(upperHalf, networks)...)
 }
 
 // reviewExposure reports what changes for clients, and for load balancers in front of the controller.

@@ -37,7 +37,8 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 		{name: "opened by a person", service: "type: ClusterIP", overrides: []string{"block.cidrs="}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			in, opts := NewInput(), testOptions()
+			in := NewInput()
+			opts := testOptions()
 			opts.Set = c.overrides
 			manifests := strings.NewReplacer("SERVICE", c.service, " HOSTPORT", c.hostPort).Replace(controllerBehindService)
 			in.AddFile("controller.yaml", []byte(manifests), "edge")
@@ -46,11 +47,17 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 				t.Fatal(err)
 			}
 			blocksAllClients := strings.Contains(string(result.Config), "::/0")
-			reportsPrivate := strings.Contains(strings.Join(strings.Fields(string(result.Page().Text())), " "),
-				"only inside the cluster or a tailnet")
-			if blocksAllClients != c.wantBlocked || reportsPrivate != c.wantBlocked || c.wantBlocked && result.Ready() {
-				t.Errorf("blocks all clients: %t, reports it: %t, want %t:\n%s\n%s",
-					blocksAllClients, reportsPrivate, c.wantBlocked, result.Config, result.Page().Text())
+			if blocksAllClients != c.wantBlocked {
+				t.Errorf("blocks all clients: %t, want %t:\n%s", blocksAllClients, c.wantBlocked, result.Config)
+			}
+			page := string(result.Page().Text())
+			unwrapped := strings.Join(strings.Fields(page), " ")
+			reportsPrivate := strings.Contains(unwrapped, "only inside the cluster or a tailnet")
+			if reportsPrivate != c.wantBlocked {
+				t.Errorf("reports a private controller: %t, want %t:\n%s", reportsPrivate, c.wantBlocked, page)
+			}
+			if c.wantBlocked && result.Ready() {
+				t.Error("all clients are blocked, but the report asks for no manual change")
 			}
 		})
 	}
@@ -70,8 +77,10 @@ func TestOnlyThePrivateOfTwoClassesIsBlocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	generatedConfig := string(result.Config)
-	if !strings.Contains(generatedConfig, "headgate-system/internal-private") || strings.Contains(generatedConfig, "external-private") ||
-		strings.Contains(generatedConfig, "::/0") {
-		t.Errorf("only the class internal must name a policy:\n%s", generatedConfig)
+	if !strings.Contains(generatedConfig, "headgate-system/internal-private") {
+		t.Errorf("the class internal must name its policy:\n%s", generatedConfig)
+	}
+	if strings.Contains(generatedConfig, "external-private") || strings.Contains(generatedConfig, "::/0") {
+		t.Errorf("the class external must not be blocked:\n%s", generatedConfig)
 	}
 }

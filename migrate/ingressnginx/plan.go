@@ -119,7 +119,14 @@ func (m *migration) oldAddress() string {
 	}
 	http, _ := m.externalPorts(corev1.ProtocolTCP, m.controller.flag("http-port"))
 	https, _ := m.externalPorts(corev1.ProtocolTCP, m.controller.flag("https-port"))
-	return joinPorts(address, append(http, "80")[0], append(https, "443")[0]) // the first port of each list, or the default
+	httpPort, httpsPort := "80", "443"
+	if len(http) > 0 {
+		httpPort = http[0]
+	}
+	if len(https) > 0 {
+		httpsPort = https[0]
+	}
+	return joinPorts(address, httpPort, httpsPort)
 }
 
 // withListenerPorts appends headgate's HTTP and HTTPS ports to an address.
@@ -152,7 +159,8 @@ func (m *migration) planClients() {
 	movable := service != nil && len(externalAddresses(service)) > 0 && !m.exposure.isCloudLoadBalancer()
 	// Taking over the address is the main way only if the address can move and the user has already made it a VIP. Otherwise the plan
 	// changes DNS, and offers the takeover as an option.
-	if !movable || !slices.ContainsFunc(m.vips(), func(vip string) bool { return slices.Contains(m.exposure.addresses, vip) }) {
+	isAlreadyVIP := slices.ContainsFunc(m.vips(), func(vip string) bool { return slices.Contains(m.exposure.addresses, vip) })
+	if !movable || !isAlreadyVIP {
 		m.addStep(Step{
 			Text: "Point the DNS names, or the load balancer in front, at " + m.newAddress() +
 				". Both gateways serve until the last client has moved.",
@@ -182,7 +190,8 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	release = jsonObject{"type": corev1.ServiceTypeClusterIP}
 	restore = jsonObject{"type": s.Spec.Type}
 	clearIfSet := func(field string, value any) {
-		if !slices.Contains([]string{`""`, "null"}, report.Compact(value)) {
+		asJSON := report.Compact(value)
+		if asJSON != `""` && asJSON != "null" {
 			release[field] = nil // in a merge patch, null removes the field
 			restore[field] = value
 		}
@@ -192,9 +201,10 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	clearIfSet("loadBalancerClass", s.Spec.LoadBalancerClass)
 	clearIfSet("loadBalancerSourceRanges", s.Spec.LoadBalancerSourceRanges)
 	clearIfSet("allocateLoadBalancerNodePorts", s.Spec.AllocateLoadBalancerNodePorts)
-	// The Service requests no particular address, but has been assigned one.
-	if status := s.Status.LoadBalancer.Ingress; s.Spec.LoadBalancerIP == "" && pinnedAddresses(s) == "" && len(status) == 1 {
-		restore["loadBalancerIP"] = status[0].IP // otherwise the Service might get a different address
+	requestsAddress := s.Spec.LoadBalancerIP != "" || pinnedAddresses(s) != ""
+	assigned := s.Status.LoadBalancer.Ingress
+	if !requestsAddress && len(assigned) == 1 {
+		restore["loadBalancerIP"] = assigned[0].IP // otherwise the Service might get a different address
 	}
 	if s.Spec.Type == "" {
 		restore["type"] = corev1.ServiceTypeClusterIP
@@ -220,8 +230,9 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 	}
 	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
 	// commandLine splits such a script into words, which changes their number.
-	args := m.controller.container().Args
-	if len(args) > 0 && len(commandLine(*m.controller.container())) == len(args)+len(m.controller.container().Command) {
+	container := m.controller.container()
+	usesShellScript := len(commandLine(*container)) != len(container.Command)+len(container.Args)
+	if len(container.Args) > 0 && !usesShellScript {
 		appendArg := func(arg string) []string {
 			path := fmt.Sprintf("/spec/template/spec/containers/%d/args/-", m.controller.containerIndex)
 			return []string{m.workloadPatchCommand("json", []any{jsonObject{"op": "add", "path": path, "value": arg}})}
@@ -258,7 +269,8 @@ func (m *migration) planRemoval() {
 		report.Kubectl(m.controller.Namespace, "rollout", "status", strings.ToLower(m.controller.kind), m.controller.Name))
 	if ignore := m.webhookPatches(admissionregistrationv1.Ignore); len(ignore) > 0 {
 		stop.Text += " Disarm its webhook first, which would refuse every change of an Ingress."
-		stop.Lines, start.Lines = append(ignore, stop.Lines...), append(start.Lines, m.webhookPatches(admissionregistrationv1.Fail)...)
+		stop.Lines = slices.Concat(ignore, stop.Lines)
+		start.Lines = append(start.Lines, m.webhookPatches(admissionregistrationv1.Fail)...)
 	}
 	m.addStep(stop, start)
 	if kept := m.objectsToKeep(); len(kept) > 0 {
@@ -277,7 +289,8 @@ func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyT
 	var lines []string
 	for _, configuration := range m.input.webhooks {
 		for i, w := range configuration.Webhooks {
-			if w.ClientConfig.Service == nil || w.FailurePolicy != nil && *w.FailurePolicy == admissionregistrationv1.Ignore {
+			failsOpen := w.FailurePolicy != nil && *w.FailurePolicy == admissionregistrationv1.Ignore
+			if w.ClientConfig.Service == nil || failsOpen {
 				continue
 			}
 			s := m.input.services[snapshot.Key{Namespace: w.ClientConfig.Service.Namespace, Name: w.ClientConfig.Service.Name}]
@@ -304,13 +317,13 @@ func (m *migration) objectsToKeep() []string {
 	if m.class != nil {
 		names = config.IngressNginx{ConfigMap: m.class.ConfigMap, TCPServices: m.class.TCPServices, UDPServices: m.class.UDPServices}
 	}
-	for _, kindAndName := range [][2]string{
+	for _, object := range []struct{ kind, name string }{
 		{"ConfigMap", names.ConfigMap}, {"ConfigMap", names.TCPServices}, {"ConfigMap", names.UDPServices},
 		{"ConfigMap", m.configMapValue("add-headers")}, {"ConfigMap", m.configMapValue("proxy-set-headers")},
 		{"Secret", certificate}, {"Service", m.file.ErrorBackend},
 	} {
-		if kindAndName[1] != "" {
-			all = append(all, kindAndName[0]+" "+kindAndName[1])
+		if object.name != "" {
+			all = append(all, object.kind+" "+object.name)
 		}
 	}
 	return all

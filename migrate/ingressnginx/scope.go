@@ -26,21 +26,28 @@ func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
 	}
 	if name := ing.Spec.IngressClassName; name != nil {
 		class, exists := m.input.objects["IngressClass"][snapshot.Key{Name: *name}].(*snapshot.IngressClass)
-		// If the input has the IngressClass, its owner decides. Otherwise compare the name with --ingress-class.
-		return exists && m.ownsClass(class) || !exists && *name == m.controller.class()
+		if exists {
+			return m.ownsClass(class)
+		}
+		return *name == m.controller.class() // the input lacks the IngressClass, so compare with --ingress-class
 	}
 	if class, annotated := ing.Annotations[annotations.IngressClass]; annotated {
 		return class == m.controller.class()
 	}
+	if m.controller.flagEnabled("watch-ingress-without-class") {
+		return true
+	}
 	// An Ingress without a UID has not been applied to a cluster yet. When it is, the API server will assign it the default class.
-	return m.controller.flagEnabled("watch-ingress-without-class") ||
-		ing.UID == "" && slices.ContainsFunc(m.objects.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && m.ownsClass(c) })
+	isOwnDefaultClass := func(c *snapshot.IngressClass) bool { return c.Default && m.ownsClass(c) }
+	return ing.UID == "" && slices.ContainsFunc(m.objects.IngressClasses, isOwnDefaultClass)
 }
 
 // ownsClass reports whether the controller serves an IngressClass, which it recognizes by spec.controller or, optionally, by name.
 func (m *migration) ownsClass(class *snapshot.IngressClass) bool {
-	return class.Controller == m.controller.flag("controller-class") ||
-		m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
+	if class.Controller == m.controller.flag("controller-class") {
+		return true
+	}
+	return m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
 }
 
 func (m *migration) watchesNamespace(namespace string) bool {
@@ -66,6 +73,7 @@ func (m *migration) assumeClass() {
 	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{ // adds the object
 		ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")},
 	})
+	// The level Alike makes the finding a mere note. Different asks for a review, and NotServed means that requests would fail.
 	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
@@ -102,7 +110,8 @@ func (m *migration) setNamespaces() {
 	const selector = "--watch-namespace-selector"
 	switch watchedNamespace := m.controller.flag("watch-namespace"); {
 	case watchedNamespace != "":
-		if !m.setKey("namespaces", "--watch-namespace", watchedNamespace) {
+		wasSet := m.setKey("namespaces", "--watch-namespace", watchedNamespace)
+		if !wasSet {
 			m.setKey("namespaces", "the controller's own namespace, because --watch-namespace cannot be read", m.controller.Namespace)
 		}
 	case m.controller.flag("watch-namespace-selector") != "":
@@ -165,7 +174,8 @@ func (m *migration) references(ing *snapshot.Ingress) []reference {
 			name = ing.Namespace + "/" + name
 		}
 		key, valid := config.ParseKey(name)
-		if r := (reference{Ref{kind, key}, annotation}); valid && !slices.Contains(all, r) {
+		r := reference{Ref: Ref{kind, key}, annotation: annotation}
+		if valid && !slices.Contains(all, r) {
 			all = append(all, r)
 		}
 	}
