@@ -1,5 +1,6 @@
 --- Limits the disk space of buffered request bodies. A request reserves space before its body is read, and releases it when it ends.
 -- Each virtual host may use only a share of the space that the other hosts leave free, so that one host cannot take everything.
+-- For example, if other hosts use 500 of 1000 MiB, a host may reserve 4/5 of the remaining 500 MiB.
 -- uploads.lua streams the bodies that do not fit. The counters are in KiB, and are shared between the workers.
 --
 -- Buffered responses count towards the same space. They are never rejected: a response that gets
@@ -123,20 +124,24 @@ end
 --- Count the bytes received so far of a body of unknown length.
 -- @treturn boolean false if the body no longer fits
 local function grow(self, request_key, bytes, complete)
-    local kib, previous_kib = ceil(bytes / KIB), self.reserved_kib[request_key]
+    local kib = ceil(bytes / KIB)
+    local previous_kib = self.reserved_kib[request_key]
     if bytes <= UNKNOWN_LENGTH_BYTES then
         return true -- the initial reservation still covers it
     end
     -- A body that has arrived completely is always accepted.
     local fits = complete or self.free() > 0
     if previous_kib then
-        local total_counter, host_counter = self.total_counters[request_key], self.host_counters[request_key]
+        local total_counter = self.total_counters[request_key]
+        local host_counter = self.host_counters[request_key]
         local namespace_counter = self.namespace_counters[request_key]
         add(self, total_counter, kib - previous_kib)
         add(self, namespace_counter, kib - previous_kib)
         add(self, host_counter, kib - previous_kib)
-        fits = complete or fits and not exceeds_share(self, total_counter, host_counter, HOST_SHARE)
-            and not exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE)
+        if fits and not complete then
+            fits = not exceeds_share(self, total_counter, host_counter, HOST_SHARE)
+                and not exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE)
+        end
         if not fits then -- its file is freed at once, so it must not count against others
             add(self, total_counter, -kib)
             add(self, namespace_counter, -kib)
@@ -204,7 +209,8 @@ local function reserve_space(self, host, length, share, route)
         -- The reservation would never be released, so only check that this one body fits.
         return kib <= self.space * share
     end
-    local total_counter, host_counter = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
+    local total_counter = self.counters:find(ALL)
+    local host_counter = self.counters:find(ALL .. "/" .. host)
     local namespace_counter = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
     -- Add first and check afterwards, so that two workers cannot both take the last free space.
     add(self, total_counter, kib)
@@ -217,7 +223,9 @@ local function reserve_space(self, host, length, share, route)
         add(self, host_counter, -kib)
         return false
     end
-    self.reserved_kib[request_key], self.total_counters[request_key], self.host_counters[request_key] = kib, total_counter, host_counter
+    self.reserved_kib[request_key] = kib
+    self.total_counters[request_key] = total_counter
+    self.host_counters[request_key] = host_counter
     self.namespace_counters[request_key] = namespace_counter
     self.count = self.count + 1
     update_largest_user(self, ALL .. "/" .. host, host_counter)
@@ -227,7 +235,12 @@ end
 --- Return the route's limit for a body, or else the default limit (self.most) if the route has the default profile.
 -- @treturn number|nil bytes; nil if no limit is known
 local function size_limit(self, max_bytes, profile)
-    return max_bytes or not profile and self.most > 0 and self.most or nil
+    if max_bytes then
+        return max_bytes
+    elseif not profile and self.most > 0 then
+        return self.most
+    end
+    return nil
 end
 
 --- Reserve space for a body.
@@ -243,13 +256,17 @@ function _M:enter(host, length, max_bytes, profile, route)
         return true -- nginx responds with 413 without reading the body
     end
     if length < 0 then
-        if self.watch and (not max_bytes or max_bytes > UNKNOWN_LENGTH_BYTES) then
+        local may_outgrow_reservation = not max_bytes or max_bytes > UNKNOWN_LENGTH_BYTES
+        if self.watch and may_outgrow_reservation then
             watch_growth(self)
         end
         length = min(max_bytes or UNKNOWN_LENGTH_BYTES, UNKNOWN_LENGTH_BYTES)
     end
-    if length > IN_MEMORY and not reserve_file(self, host) then
-        return false
+    if length > IN_MEMORY then
+        local has_file = reserve_file(self, host)
+        if not has_file then
+            return false
+        end
     end
     return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE, route)
 end
@@ -258,7 +275,8 @@ end
 -- If the body fits, the caller must then call enter() with the same arguments.
 -- @treturn boolean false if the body should be streamed
 function _M:fits(host, length, max_bytes, profile, route)
-    local too_large = length > (size_limit(self, max_bytes, profile) or length) -- it will get 413
+    local limit = size_limit(self, max_bytes, profile)
+    local too_large = limit and length > limit -- it will get 413
     return too_large or reserve_space(self, host, length, STREAMABLE_SHARE, route)
 end
 
@@ -286,13 +304,15 @@ function _M:reserve_response(namespace, max_bytes, length)
     local responses = self.counters:find(RESPONSES)
     local own_counter = self.counters:find(key)
     -- Give no space if it could not be counted and released, or if the response already has a reservation.
-    if not (self.ends and total_counter and responses and own_counter) or self.responses[request_key] then
+    local has_counters = total_counter and responses and own_counter
+    if not self.ends or not has_counters or self.responses[request_key] then
         return 0
     end
     local budget = min(self.space, self.free() / KIB) / 2
     -- The namespace may grow to (budget - others) / 2. Its own usage is subtracted twice, because `responses` includes it too.
-    local available = min(budget - sum(self, responses) - sum(self, own_counter),
-        self.space - sum(self, total_counter)) / 2
+    local free_for_namespace = budget - sum(self, responses) - sum(self, own_counter)
+    local free_in_total = self.space - sum(self, total_counter)
+    local available = min(free_for_namespace, free_in_total) / 2
     local wanted = length and ceil(length / KIB) or available * UNKNOWN_RESPONSE_SHARE
     local size = floor(min(wanted, available, max_bytes / KIB))
     if size * KIB < _M.SMALL then
@@ -318,7 +338,8 @@ function _M:usage()
     local key, size = largest_user(self)
     if size > 0 then
         local kind, name = key:match("^(%l+)/(.*)$")
-        users[(kind == ALL and "uploads to " or "responses of namespace ") .. name] = size * KIB
+        local label = kind == ALL and "uploads to " or "responses of namespace "
+        users[label .. name] = size * KIB
     end
     local used = key and sum(self, self.counters:find(ALL)) or 0
     return { used = used * KIB, limit = self.space * KIB, users = users }
@@ -343,7 +364,9 @@ function _M:leave()
         add(self, self.host_counters[request_key], -kib)
         add(self, self.namespace_counters[request_key], -kib)
         self.namespace_counters[request_key] = nil
-        self.reserved_kib[request_key], self.total_counters[request_key], self.host_counters[request_key] = nil, nil, nil
+        self.reserved_kib[request_key] = nil
+        self.total_counters[request_key] = nil
+        self.host_counters[request_key] = nil
         self.outgrown[request_key] = nil
         self.count = self.count - 1
     end

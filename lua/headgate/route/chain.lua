@@ -1,6 +1,7 @@
 --- Append the call hook(conf, r) to a chain of calls. The chain stops at the first result that is
 -- true, and returns it. It is made of closures, because LuaJIT compiles short loops badly.
 -- @tparam function|nil before the chain so far
+-- @tparam function hook a hook of a filter; it gets the filter's configuration (conf) and the request (r)
 -- @treturn function function(r)
 return function(before, hook, conf)
     if not before then

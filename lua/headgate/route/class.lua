@@ -16,7 +16,8 @@ function _M.of(id)
     return match(id, "/@(.*)$")
 end
 
---- Wrap the collection of all hosts (shared/state.lua), so that its lookup methods find only the hosts of one class.
+--- Wrap the collection of all hosts (shared/state.lua), so that its lookup methods find only the hosts of one class. `stamp` identifies
+-- the version of the configuration.
 function _M.hosts(all, class)
     local suffix = _M.suffix(class)
     return {

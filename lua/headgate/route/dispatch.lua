@@ -67,8 +67,8 @@ function _M.new(context)
         -- An upstream with a concurrency limit (`bounded`) may need a pool without keepalive, and a special location.
         -- limited.pool and limited.location return nil if the normal pool or location will do.
         local has_limits = limited and upstream.runtime.bounded
-        local pool = has_limits and single_use and limited.pool(route)
-            or pool_for(upstream, route.pool)
+        local single_use_pool = has_limits and single_use and limited.pool(route)
+        local pool = single_use_pool or pool_for(upstream, route.pool)
         set("hg_pool", proxy_pass(pool, target))
         if r then
             return -- a request with filters is in its location already
@@ -77,7 +77,9 @@ function _M.new(context)
             profile = (profile or DEFAULT_PROFILE) .. location_suffix
         end
         local location = has_limits and limited.location(route, profile, body_length())
-            or profile and "@" .. profile
+        if not location and profile then
+            location = "@" .. profile
+        end
         if location then
             return ngx.exec(location)
         end

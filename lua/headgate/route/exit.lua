@@ -31,7 +31,8 @@ local function exemptions_hold(r)
     local as_planned = path == r.exempt_path or r.path_set_by_plugin
     for policy, exception in pairs(r.exemptions) do
         -- Either the original entry still matches, or the policy must exempt the new path too.
-        local holds = exceptions.applies(exception, r) and (as_planned or not exception.path)
+        local path_still_matches = as_planned or not exception.path
+        local holds = exceptions.applies(exception, r) and path_still_matches
         if not holds and not exceptions.lists_path(r.route.plan.excepting[policy], r, path) then
             return false
         end
@@ -47,9 +48,14 @@ local function could_request(r, upstream, path)
         end
     end
     local route = r:find_route(path)
+    if not route then
+        return true
+    end
     -- The checks of that path's route matter only if it leads to the same Service. An unavailable route might, so it counts too.
-    local may_lead_there = route and (route.unavailable == true
-        or route.backend and service_of(route.backend) == service_of(upstream))
+    local may_lead_there = route.unavailable == true
+    if not may_lead_there and route.backend then
+        may_lead_there = service_of(route.backend) == service_of(upstream)
+    end
     -- cover() is true if the first set of checks includes the second.
     return not may_lead_there or checks.cover(checks.of(r.route), checks.of(route))
 end
@@ -59,7 +65,10 @@ local RULES = {}
 
 --- The request itself goes to the backend of its route, or to the cache.
 function RULES.backend(r)
-    return r.step == access.PASSED and (not r.exemptions or exemptions_hold(r))
+    if r.step ~= access.PASSED then
+        return false
+    end
+    return not r.exemptions or exemptions_hold(r)
 end
 
 --- A copy of the request goes to a mirror.
@@ -71,7 +80,10 @@ function RULES.copy(r, destination)
     end
     -- The request has skipped checks because of its path. If the copy goes to another path, no skipped policy may protect that path.
     local path = targets.decoded_path(tostring(destination.target))
-    for policy in pairs(path ~= r.exempt_path and r.exemptions or NONE) do
+    if path == r.exempt_path then
+        return true
+    end
+    for policy in pairs(r.exemptions or NONE) do
         local entry = r.route.plan.excepting[policy]
         if exceptions.is_checked_target(entry, r, destination.id, path) then
             return false

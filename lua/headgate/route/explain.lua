@@ -83,8 +83,10 @@ function _M.watch(deps)
 
     function router.match(_, host, path)
         local route, captures, err = deps.router:match(host, path)
-        report.path, report.error = tostring(path), err
-        report.host = route and route.rule and route.rule.host or host.id or host.name
+        report.path = tostring(path)
+        report.error = err
+        local host_of_rule = route and route.rule and route.rule.host -- may be less specific, such as a wildcard
+        report.host = host_of_rule or host.id or host.name
         report.route = route and describe(host, route, report.path)
         deps.publish(report)
         return route, captures, err
@@ -157,7 +159,8 @@ function _M.phase(deps)
     local var = deps.var
     return function(scheme)
         local address = var.proxy_protocol_server_addr or ""
-        var.headgate_server_addr = find(address, ":", 1, true) and "[" .. address .. "]" or address
+        local is_ipv6 = find(address, ":", 1, true)
+        var.headgate_server_addr = is_ipv6 and "[" .. address .. "]" or address
         -- The scheme "forwarded" means that trusted proxies are configured. Decide the trust by the simulated client IP.
         if scheme == "forwarded" then
             var.headgate_trusted = var.headgate_explain_trusted

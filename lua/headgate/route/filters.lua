@@ -38,13 +38,19 @@ end
 local function respond_before_checks(r, plan)
     local route = r.route
     -- The "arrived" hooks see the request before any filter has changed it. A hook returns true if it has responded.
-    if plan.arrived and plan.arrived(r) or plan.first and plan.first(r) then
+    local responded = plan.arrived and plan.arrived(r)
+    if not responded and plan.first then
+        responded = plan.first(r)
+    end
+    if responded then
         return true
     end
-    -- r.listener is the scheme of the listener. redirected() returns true if it has sent the redirect.
-    if route.to_https and r.listener ~= "https"
-        and r.phase.redirected(route.to_https, r.get("host"), r.path, r.listener, r.stamp) then
-        return true
+    local listener_scheme = r.listener
+    if route.to_https and listener_scheme ~= "https" then
+        local redirected = r.phase.redirected(route.to_https, r.get("host"), r.path, listener_scheme, r.stamp)
+        if redirected then
+            return true
+        end
     end
     if route.maxBody and r.body_length() > route.maxBody then
         return r:answer(413, "body-too-large")
@@ -65,7 +71,8 @@ local function divert(r, destination)
     -- configuration and the Gateway (all owners before access.ROUTE) must run before a Service that the route has chosen receives the
     -- request. That is unnecessary for the administrator's error backend, and for a protected Service, which exit.permits refuses.
     local needs_outer_checks = not (r.step or destination.protected or destination.of_administrator)
-    if needs_outer_checks and access.run(r, access.ROUTE - 1) then
+    local rejected = needs_outer_checks and access.run(r, access.ROUTE - 1)
+    if rejected then
         return true
     end
     return exit.permits(r, "error_page", destination)
@@ -87,8 +94,10 @@ end
 -- @treturn boolean|nil true if the request was answered
 local function measure_body(r)
     -- A length of -1 means unknown. A streamed body cannot be read in advance, and a dry run (`headgate explain`) needs no body.
-    if r.route.maxBody and r.body_length() < 0 and not r:streams() and not r.explaining then
-        if not r:reserve_body(-1) then
+    local may_exceed_limit = r.route.maxBody and r.body_length() < 0
+    if may_exceed_limit and not r:streams() and not r.explaining then
+        local reserved = r:reserve_body(-1)
+        if not reserved then
             return r:answer(507, "no-body-space")
         end
         pcall(r.phase.ngx.req.read_body)
@@ -130,7 +139,10 @@ function _M.new(deps)
     --- Report whether the route's filters would reject another interpretation of an ambiguous URL. See ambiguity.lua.
     function self.refuses(r)
         local plan = plan_of(r)
-        return not plan or plan.refuses and plan.refuses(setmetatable(r, request_mt))
+        if not plan then
+            return true
+        end
+        return plan.refuses and plan.refuses(setmetatable(r, request_mt))
     end
 
     --- Register a request object for the later phases. r must have the fields host, route, path, captures, stamp, listener and
@@ -149,7 +161,8 @@ function _M.new(deps)
                 resume(r, saved)
             end
         end
-        r.runner, requests[key] = self, setmetatable(r, request_mt)
+        r.runner = self
+        requests[key] = setmetatable(r, request_mt)
         return true
     end
 
@@ -166,7 +179,10 @@ function _M.new(deps)
     function self.prepared(host, routes)
         local ready = {}
         for _, route in ipairs(routes) do
-            ready[#ready + 1] = plan_of({ host = host, route = route }) and route or nil
+            local plan = plan_of({ host = host, route = route })
+            if plan then
+                ready[#ready + 1] = route
+            end
         end
         return ready
     end
@@ -197,16 +213,18 @@ function _M.new(deps)
             return deps.exit(status)
         end
         -- real_status corrects nginx's 502, for example to 504 after a timeout.
-        if not r:error_page(r:real_status(status)) then
+        local has_page = r:error_page(r:real_status(status))
+        if not has_page then
             return deps.exit(r.status)
         end
     end
 
-    --- @tparam boolean|nil usual true if no request header needs special handling (request_head.lua); nil if filters may add headers
-    local function run(r, usual)
+    --- @tparam boolean|nil has_plain_headers true if no header needs special handling (request_head.lua); nil if filters may add headers
+    local function run(r, has_plain_headers)
         local phase, route = r.phase, r.route
         local plan = route.plan
-        if respond_before_checks(r, plan) or access.run(r, access.ROUTE) then
+        local responded = respond_before_checks(r, plan) or access.run(r, access.ROUTE)
+        if responded then
             return
         end
         -- If the route was selected by an identity header, the client's value must equal the verified identity.
@@ -219,20 +237,27 @@ function _M.new(deps)
             return phase.elsewhere(route, r.captures, r.path)
         end
         -- r.intercepts is the set of statuses that have custom error pages.
-        if r.intercepts and next(r.intercepts) and measure_body(r) then
+        local has_error_pages = r.intercepts and next(r.intercepts)
+        responded = has_error_pages and measure_body(r)
+        if responded then
             return
         end
         r.stamp = deps.state:stamp() -- the configuration may have changed while a filter was waiting
-        -- Let the filters choose the backend. Then reject a URL that a backend could read as a path with other checks. That can only
-        -- happen if the URL was suspicious from the start (r.judged), or if a snippet has rewritten it (r.rerouted).
-        if plan.choose and plan.choose(r)
-            or (r.judged or r.rerouted) and phase.ambiguous(r) then
+        responded = plan.choose and plan.choose(r) -- lets the filters choose the backend
+        if responded then
+            return
+        end
+        -- Reject a URL that a backend could read as a path with other checks. That can only happen if the URL was suspicious from
+        -- the start (r.judged), or if a snippet has rewritten it (r.rerouted).
+        local maybe_ambiguous = r.judged or r.rerouted
+        responded = maybe_ambiguous and phase.ambiguous(r)
+        if responded then
             return
         end
         -- This only prepares the backend request. nginx sends it after this phase, so the hooks below can still change or stop it.
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
-        local responded = plan.send and plan.send(r) -- the response may be an error page from another Service
+        responded = plan.send and plan.send(r) -- the response may be an error page from another Service
         if not responded and not exit.permits(r, "backend") then
             return refuse_at_exit(r, "a filter has changed the path or the method, so the except "
                 .. "of a policy no longer holds")
@@ -242,7 +267,7 @@ function _M.new(deps)
             plan.ready(r)
         end
         if not r.cache then -- with caching, nginx writes the headers itself, and only on a miss
-            phase.write_head(usual, r)
+            phase.write_head(has_plain_headers, r)
         end
     end
 

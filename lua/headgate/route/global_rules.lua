@@ -26,7 +26,8 @@ local function parse_patterns(list)
             -- The options of ngx.re: j enables the JIT, o caches the compiled regex, and i ignores case.
             built[#built + 1] = { regex, star == "" and "jo" or "ijo" }
         else
-            built.texts[lower(pattern)], built.any_text = true, true
+            built.texts[lower(pattern)] = true
+            built.any_text = true
         end
     end
     return built
@@ -64,8 +65,10 @@ local function with_request_rules(handler, deps, on_blocked)
         end
         -- A span points into nginx's memory, which avoids a copy. span.look_up(table, span) is the equivalent of table[text].
         local text = get(variable, span.of) or ""
-        for i = 1, text == "" and 0 or #list do -- as in nginx, no regex matches the empty text
-            local found, _, err = deps.re.find(text, list[i][1], list[i][2])
+        local regex_count = text == "" and 0 or #list -- as in nginx, no regex matches the empty text
+        for i = 1, regex_count do
+            local regex, options = list[i][1], list[i][2]
+            local found, _, err = deps.re.find(text, regex, options)
             if err and match(err, "compile") then
                 deps.report:failed("setting/global", "regex: " .. err)
             end
@@ -116,7 +119,10 @@ local function with_route_variables(handler, deps)
         local source = route and route.source
         if source then
             -- Look up the path of the route's rule once, and cache it in the route.
-            route.rule_path = route.rule_path or select(2, explain.rule(host, route)) or ""
+            if not route.rule_path then
+                local _, path = explain.rule(host, route)
+                route.rule_path = path or ""
+            end
             var.headgate_route_namespace, var.headgate_route_name = source[2], source[3]
             var.headgate_route_service, var.headgate_route_port = source[4], source[5]
             var.headgate_route_path = route.rule_path == "" and "/" or route.rule_path
@@ -161,7 +167,10 @@ function _M.around(handler, deps, on_blocked)
     if deps.config.route_variables then
         handler = with_route_variables(handler, deps)
     end
-    return deps.config.odd_headers and without_lookalikes(handler, deps) or handler
+    if deps.config.odd_headers then -- nginx accepts header names such as X_Real_IP
+        handler = without_lookalikes(handler, deps)
+    end
+    return handler
 end
 
 --- Make the function that sets the headers of every response. The filters of a route run after it.

@@ -88,7 +88,8 @@ function _M.new(context, deps)
             r.path = tostring(r.path)
             span.make_strings(r.captures or {})
         end
-        if not profiles[route.profile] or not filters.begin(r) then
+        local can_run_filters = profiles[route.profile] and filters.begin(r)
+        if not can_run_filters then
             return respond(503, "not-loaded")
         end
         set_request_id()
@@ -98,7 +99,8 @@ function _M.new(context, deps)
         end
         -- Remove forged forwarding headers. Passing r saves their values for the ambiguity check and for snippets.
         -- The result is true if no header needs special handling, such as Upgrade.
-        r.usual = remove_forged(false, (maybe_ambiguous or route.steps.rules) and r)
+        local needs_original_values = maybe_ambiguous or route.steps.rules
+        r.usual = remove_forged(false, needs_original_values and r) -- false: nginx.conf does not clear them here
         filters.enter(r)
         if r.host.has_login and not r.sent_cookies then
             -- Save the original Cookie header, because a snippet may rewrite the request to a path that needs the login.
@@ -118,8 +120,11 @@ function _M.new(context, deps)
         if location then
             return ngx.exec(location)
         end
-        if profile == deps.plain_steps and length == 0 and filters.run_early(r) then
-            return
+        if profile == deps.plain_steps and length == 0 then
+            local finished = filters.run_early(r)
+            if finished then
+                return
+            end
         end
         return ngx.exec("@" .. profile)
     end
@@ -127,7 +132,8 @@ function _M.new(context, deps)
     --- Let a filter serve a path that it owns, such as a login callback (own_paths.lua).
     local function enter_own_path(r)
         set_request_id()
-        if not filters.serve(r) then
+        local responded = filters.serve(r)
+        if not responded then
             return respond(503, "not-loaded")
         end
     end
@@ -145,8 +151,11 @@ function _M.new(context, deps)
         end
         if route.clients then
             local list = deps.clients:get(route.clients, stamp)
-            if not list or not admits(list, get("binary_remote_addr")) then
-                respond(list and 403 or 503, list and "ip-denied" or "not-loaded")
+            if not list then
+                respond(503, "not-loaded")
+                return true
+            elseif not admits(list, get("binary_remote_addr")) then
+                respond(403, "ip-denied")
                 return true
             end
         end
@@ -159,20 +168,27 @@ function _M.new(context, deps)
 
     --- Do too many requests of this route's Service already wait in filters?
     local function is_overloaded(host, route)
-        local backend = route.backend or route.backends and route.backends[1]
+        local backend = route.backend
+        if not backend and route.backends then
+            backend = route.backends[1]
+        end
         return has_room and not has_room(backend or host.name)
     end
 
     return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
         if route.closings and router:closing(route, path) then
             return respond(503, "route-closed")
-        elseif (route.steps or route.own) and is_overloaded(host, route) then
+        end
+        local runs_filters = route.steps or route.own
+        if runs_filters and is_overloaded(host, route) then
             return respond(503, "overloaded", OVERLOAD_RETRY)
         elseif route.steps then
             return enter_filters(new_request(host, route, captures, path, scheme, stamp), maybe_ambiguous)
         elseif route.own then
             return enter_own_path(new_request(host, route, captures, path, scheme, stamp))
-        elseif respond_without_backend(route, captures, path, stamp) then
+        end
+        local responded = respond_without_backend(route, captures, path, stamp)
+        if responded then
             return
         end
         if host.has_login then
@@ -181,7 +197,8 @@ function _M.new(context, deps)
         if maybe_ambiguous then
             local r = new_request(host, route, captures, path, scheme, stamp)
             remove_forged(false, r)
-            if reject_if_ambiguous(ambiguity.judge(r)) then
+            local rejected = reject_if_ambiguous(ambiguity.judge(r))
+            if rejected then
                 return
             end
         end
