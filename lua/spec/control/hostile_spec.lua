@@ -1,5 +1,8 @@
 -- Feeds random and corrupted input to the parsers of configuration records and of the state log, and to the path rewriter.
 -- They must never raise a Lua error or apply a partial record.
+--
+-- The daemon configures nginx with records, each of which has an operation, a key and a value. A "body" is JSON that is stored in a
+-- shared dict under its hash, and a "pointer" maps a name such as host/a to that hash. The state log keeps the records on disk.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
 local record = require "headgate.control.record"
@@ -77,12 +80,17 @@ end
 describe("hostile input", function()
     it("either parses to a record that encodes to the same bytes, or gives an error message", function()
         for _ = 1, ROUNDS do
-            local input = random(2) == 1 and random_bytes(random(0, 40)) or corrupt(random_records(1))
+            local input
+            if random(2) == 1 then
+                input = random_bytes(random(0, 40))
+            else
+                input = corrupt(random_records(1))
+            end
             local op, key, value, next_at = record.parse(input, 1)
             if op then
                 assert.equal(input:sub(1, next_at - 1), fixture.record(op, key, tostring(value)))
             else
-                assert.equal("string", type(key))
+                assert.equal("string", type(key)) -- on failure, the second result is the message
             end
         end
     end)
@@ -104,19 +112,23 @@ describe("hostile input", function()
 
     it("leaves only well-formed entries of known kinds in the dicts", function()
         for _ = 1, ROUNDS do
-            local dict, meta = fixture.dict(random(2) == 1 and random(4000) or nil), fixture.dict()
+            local max_bytes -- nil means no limit
+            if random(2) == 1 then
+                max_bytes = random(4000)
+            end
+            local dict, meta = fixture.dict(max_bytes), fixture.dict()
             local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
-            local ok, kind = applier:all(corrupt(random_records(random(8))))
+            local input = corrupt(random_records(random(8)))
+            local ok, error_kind = applier:all(input)
             if not ok then
-                assert.is_true(kind == "record" or kind == "memory" or kind == "schema")
+                assert.is_true(error_kind == "record" or error_kind == "memory" or error_kind == "schema")
                 applier:undo()
             end
             for key, value in pairs(dict.values) do
-                local pointer = key:match("^(%l+)/")
-                assert.is_true(pointer == "body" or pointer == "host" or pointer == "sni"
-                    or pointer == "cert")
-                if pointer ~= "body" then
-                    assert.equal(32, #value)
+                local prefix = key:match("^(%l+)/")
+                if prefix ~= "body" then
+                    assert.is_true(prefix == "host" or prefix == "sni" or prefix == "cert", "unknown kind of pointer")
+                    assert.equal(32, #value) -- a hash in hex
                 end
             end
             for key in pairs(meta.values) do
@@ -128,12 +140,15 @@ describe("hostile input", function()
     it("loads a truncated state log up to its last complete update", function()
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
-            local text, revision_by_end_offset = "HGSTATE1", {}
+            local text = "HGSTATE1" -- the header of a state log
+            local revision_by_end_offset = {}
             for revision = 1, random(4) do
-                local h = fixture.hash(revision)
-                text = text .. encode_batch(schema .. fixture.record("B", h, "{}")
-                    .. fixture.record("P", "host/" .. revision, h)
-                    .. fixture.record("R", "", tostring(revision)), true, revision)
+                local hash = fixture.hash(revision)
+                local payload = schema
+                    .. fixture.record("B", hash, "{}")
+                    .. fixture.record("P", "host/" .. revision, hash)
+                    .. fixture.record("R", "", tostring(revision))
+                text = text .. encode_batch(payload, true, revision)
                 revision_by_end_offset[#text] = revision
             end
             local cut = random(0, #text)
@@ -158,8 +173,13 @@ describe("hostile input", function()
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1"
             for revision = 1, random(3) do
-                text = text .. encode_batch((random(4) > 1 and schema or "") .. random_records(random(6)),
-                    random(4) > 1, revision)
+                local has_schema = random(4) > 1
+                local payload = random_records(random(6))
+                if has_schema then
+                    payload = schema .. payload
+                end
+                local ends_update = random(4) > 1
+                text = text .. encode_batch(payload, ends_update, revision)
             end
             text = corrupt(corrupt(text))
             local got = statelog.load({
@@ -173,6 +193,7 @@ describe("hostile input", function()
 
     it("is always rewritten to a path that starts with a slash", function()
         for _ = 1, ROUNDS do
+            -- A part of a rewrite target is literal text, or the number of a capture group. A group that has not matched is false.
             local parts, captures = {}, {}
             for i = 1, random(5) do
                 parts[i] = random(2) == 1 and random_bytes(random(8)) or random(9)
@@ -180,9 +201,10 @@ describe("hostile input", function()
             for i = 1, random(0, 9) do
                 captures[i] = random(3) > 1 and random_bytes(random(8))
             end
-            local path = rewrite.build(parts, captures, function(input)
+            local function percent_encode(input)
                 return (input:gsub(".", function(c) return ("%%%02X"):format(c:byte()) end))
-            end)
+            end
+            local path = rewrite.build(parts, captures, percent_encode)
             assert.equal("/", path:sub(1, 1))
         end
     end)

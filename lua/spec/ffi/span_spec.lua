@@ -9,9 +9,10 @@ describe("a span", function()
     local random = require("spec.support.crowd").random()
 
     local function random_string(length)
+        local alphabet = { "a", "a", "a", "a", "/", "Z", ".", "\0", "\196" } -- mostly "a", so that searches often succeed
         local bytes = {}
         for i = 1, length do
-            bytes[i] = ({ "a", "a", "a", "a", "/", "Z", ".", "\0", "\196" })[random(9)]
+            bytes[i] = alphabet[random(#alphabet)]
         end
         return table.concat(bytes)
     end
@@ -28,23 +29,33 @@ describe("a span", function()
             local memory = random_string(140 + random(160))
             local s = memory:sub(1, -10) -- the span must ignore the bytes after its end
             local text = span.of(ffi.cast("unsigned char *", memory), #s)
-            local i, j, wanted = random(640) - 320, random(640) - 320, random_string(random(4))
+            -- The positions may be negative, or lie beyond either end.
+            local i, j = random(640) - 320, random(640) - 320
+            local wanted = random_string(random(4))
             assert.same({ #s, s, s:lower() }, { #text, tostring(text), tostring(text:lower()) })
             assert.equal(s:byte(i) or false, text:byte(i) or false)
             assert.equal(s:sub(i, j), tostring(text:sub(i, j)))
             assert.equal(s:sub(i), tostring(text:sub(i)))
             i = math.abs(i) + 1
             assert.same({ s:find(wanted, i, true) }, { text:find(wanted, i, true) })
-            assert.is_true(text == s and s == text and text == fixture.text(s))
-            assert.is_false(text == s:sub(1, -2) .. "b" or text == memory or text == nil)
+            assert.is_true(text == s)
+            assert.is_true(s == text)
+            assert.is_true(text == fixture.text(s))
+            assert.is_false(text == s:sub(1, -2) .. "b", "the last byte differs")
+            assert.is_false(text == memory, "the length differs")
+            assert.is_false(text == nil)
             assert.equal(s .. "-" .. s, tostring(span.join(text, "-", text)))
         end
     end)
 
     it("finds its exact key in a table of nearly identical long keys", function()
-        local base_path, index, absent_keys = ("/a"):rep(200), { ["/a"] = 0, [true] = 0 }, {}
+        local base_path = ("/a"):rep(200)
+        local index = { ["/a"] = 0, [true] = 0 } -- a short key and a key that is no string must not disturb the lookup
+        local absent_keys = {}
+        local lengths = { 128, 254, 255, 400 }
+        -- Each key differs from the beginning of base_path in one byte. Only every second key goes into the index.
         for n = 1, 400 do
-            local length = ({ 128, 254, 255, 400 })[random(4)]
+            local length = lengths[random(#lengths)]
             local at = random(length)
             local key = base_path:sub(1, at - 1) .. "b" .. base_path:sub(at + 1, length)
             local into = n % 2 == 0 and index or absent_keys
@@ -63,14 +74,22 @@ describe("a span", function()
     -- span.store first sets a placeholder of the same length, and then overwrites nginx's copy in place.
     -- If the getter returns a string instead of a span of that copy, it has to set the real value.
     it("is stored in nginx without becoming a Lua string, if possible", function()
-        local long, memory, set_calls = ("/a"):rep(100), ffi.new("unsigned char[201]"), {}
+        local long = ("/a"):rep(100)
+        local memory = ffi.new("unsigned char[201]") -- stands for nginx's copy: 200 bytes and a NUL
+        local set_calls = {}
         local function set(s)
             set_calls[#set_calls + 1] = s
             ffi.copy(memory, s)
         end
-        span.store(fixture.text(long), set, function(_, make) return make(memory, 200) end, "uri")
-        assert.same({ long, ("x"):rep(199) .. "/" }, { ffi.string(memory), unpack(set_calls) })
-        span.store(fixture.text(long), set, function() return ffi.string(memory) end, "uri")
-        assert.equal(long, set_calls[3])
+        local function get_as_span(_, make_span) return make_span(memory, #long) end
+        local function get_as_string() return ffi.string(memory) end
+        local placeholder = ("x"):rep(#long - 1) .. "/"
+
+        span.store(fixture.text(long), set, get_as_span, "uri")
+        assert.equal(long, ffi.string(memory))
+        assert.same({ placeholder }, set_calls)
+
+        span.store(fixture.text(long), set, get_as_string, "uri")
+        assert.equal(long, set_calls[3]) -- the second call has set the placeholder again
     end)
 end)

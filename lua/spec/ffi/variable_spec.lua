@@ -4,6 +4,10 @@ local variable = require "headgate.ffi.variable"
 -- ffi/variable.lua reads nginx variables directly through the FFI, which is faster than ngx.var. It compares the first read of each
 -- name with ngx.var, and falls back to ngx.var if they differ. The field `bits` of a value holds its length and nginx's flags.
 describe("variable", function()
+    -- nginx's flags in `bits`.
+    local VALID = 0x10000000
+    local NO_CACHEABLE = 0x20000000
+    local NOT_FOUND = 0x40000000
     --- Create a reader on a fake nginx. The FFI returns `values`, and ngx.var returns `var_values` (by default the same).
     -- The second result lists the names that were read through ngx.var. Its field `direct` counts the FFI reads.
     local function new_reader(values, var_values)
@@ -25,16 +29,17 @@ describe("variable", function()
                     local value = ffi.new("headgate_value")
                     keep_alive[#keep_alive + 1] = value
                     if not text then
-                        value.bits = 0x40000000 -- not_found
+                        value.bits = NOT_FOUND
                         return value
                     end
-                    value.bits = #text + 0x10000000 -- valid
+                    value.bits = #text + VALID
                     value.data = ffi.cast("unsigned char *", text)
                     return value
                 end,
                 ngx_atoi = function(data, n)
                     return tonumber(ffi.string(data, n):match("^%d+$") or "-1")
                 end,
+                -- Converts seconds to milliseconds. Like ngx_atoi, it returns -1 for invalid text.
                 ngx_atofp = function(data, n)
                     local s = tonumber(ffi.string(data, n):match("^[%d.]+$") or "-1")
                     return s < 0 and -1 or math.floor(s * 1000 + 0.5)
@@ -46,10 +51,14 @@ describe("variable", function()
 
     it("appends values to a buffer, but not those that are absent or too long", function()
         local values = { host = "a.test", http_agent = "too long", http_empty = "", port = "80" }
-        for _, direct in ipairs({ values, { host = "of another layout" } }) do
-            local reader, out = new_reader(direct, values), require("string.buffer").new()
+        local max_bytes = 6
+        -- In the second round, the FFI returns a wrong value, so the reader falls back to ngx.var.
+        for _, ffi_values in ipairs({ values, { host = "of another layout" } }) do
+            local reader = new_reader(ffi_values, values)
+            local out = require("string.buffer").new()
             for _, name in ipairs({ "host", "http_none", "http_agent", "http_empty", "port" }) do
-                reader.append(out:put("|"), name, 6)
+                out:put("|")
+                reader.append(out, name, max_bytes)
             end
             assert.equal("|a.test||||80", out:get())
         end
@@ -57,8 +66,10 @@ describe("variable", function()
 
     it("returns the length of the body, or -1 if it is not known in advance", function()
         local function length(text, bits)
+            -- nginx keeps a request's variables in an array. Here $content_length has the index 2.
             local value_array = ffi.new("headgate_value[3]")
-            value_array[2].bits, value_array[2].data = bits, ffi.cast("unsigned char *", text)
+            value_array[2].bits = bits
+            value_array[2].data = ffi.cast("unsigned char *", text)
             return variable.open({
                 var = { content_length = bits == #text and text or nil },
                 get_request = function() end,
@@ -71,14 +82,17 @@ describe("variable", function()
             }).body()
         end
         assert.equal(120, length("120", 3))
-        assert.equal(0, length("", 0x40000000)) -- not_found: there is no body
-        assert.equal(-1, length("", 0x60000000)) -- not_found and no_cacheable: the length is still unknown
+        assert.equal(0, length("", NOT_FOUND)) -- there is no body
+        assert.equal(-1, length("", NOT_FOUND + NO_CACHEABLE)) -- the length is still unknown
     end)
 
     it("sets a value directly, or through ngx.var if the allocation fails", function()
-        local value_array, indexes = ffi.new("headgate_value[3]"), { request_uri = 1, pool = 2 }
-        value_array[1].bits, value_array[2].bits = 0x40000000, 0x40000000 -- not_found
-        local var, memory = {}, ffi.new("unsigned char[8]")
+        local value_array = ffi.new("headgate_value[3]")
+        local indexes = { request_uri = 1, pool = 2 }
+        value_array[indexes.request_uri].bits = NOT_FOUND
+        value_array[indexes.pool].bits = NOT_FOUND
+        local var = {}
+        local memory = ffi.new("unsigned char[8]") -- larger allocations fail
         local reader = variable.open({
             var = var, get_request = function() end,
             allocate = function(bytes) return bytes <= 8 and memory or nil end,
@@ -105,7 +119,7 @@ describe("variable", function()
             local values = { uri = uri, request_uri = target or uri }
             local path, is_plain = new_reader(values).path()
             assert.equal(uri, tostring(path))
-            assert.equal(#uri < 128 and "string" or "cdata", type(path))
+            assert.equal(#uri < 128 and "string" or "cdata", type(path)) -- a long path is not copied into a Lua string
             return is_plain
         end
         assert.is_true(plain("/a/b"))
@@ -114,11 +128,13 @@ describe("variable", function()
         assert.is_false(plain("/a\\b"))
         local long = ("/a"):rep(100)
         assert.is_true(plain(long))
-        assert.is_false(plain(long .. ";") or plain(long .. "\\"))
+        assert.is_false(plain(long .. ";"))
+        assert.is_false(plain(long .. "\\"))
     end)
 
     local VALUES = { host = "a.test", bytes_sent = "120", request_time = "0.012", empty = "" }
 
+    -- Check each getter: get returns text, whole an integer, seconds a decimal number, and filled whether the value is not empty.
     local function assert_reads_values(read)
         for _ = 1, 3 do
             assert.equal("a.test", read.get("host"))
@@ -149,17 +165,17 @@ describe("variable", function()
     it("remembers a bounded number of names", function()
         local read, reads = new_reader(VALUES)
         read.get("host")
-        for i = 1, 16384 do
+        for i = 1, 16384 do -- the size of the reader's cache of names
             read.get("cookie_" .. i)
         end
         assert.equal("a.test", read.get("host"))
-        assert.equal("host", reads[#reads])
+        assert.equal("host", reads[#reads]) -- the name was forgotten, so it was compared with ngx.var again
     end)
 
     it("falls back to ngx.var if the FFI returns different values", function()
         local read, reads = new_reader({ host = "x" }, VALUES)
         assert_reads_values(read)
-        assert.is_true(#reads > 30)
+        assert.is_true(#reads > 30) -- each of the three rounds reads more than ten times
         assert.equal(3, reads.direct) -- only the initial comparisons used the FFI
     end)
 
@@ -167,7 +183,10 @@ describe("variable", function()
         local n = 0
         local counter = setmetatable({}, { __index = function(_, name)
             n = n + 1
-            return name == "host" and "a.test" or n == 1 and "7" or "8"
+            if name == "host" then
+                return "a.test"
+            end
+            return n == 1 and "7" or "8" -- the value changes after the first read
         end })
         local read, reads = new_reader(counter)
         assert.equal("8", read.get("connections_active"))

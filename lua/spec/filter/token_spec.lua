@@ -6,7 +6,9 @@ local keys = require "headgate.filter.authenticate.keys"
 local rotation = require "headgate.filter.authenticate.rotation"
 local token = require "headgate.filter.authenticate.token"
 
-local SECRET, NOW = ("s"):rep(32), 1000
+local SECRET = ("s"):rep(32)
+local NOW = 1000
+-- keys.pushed parses the keys that the daemon sends. keys.published, below, parses a key set that a provider serves.
 local KEY = keys.pushed({ { kty = "oct", k = base64url.encode(SECRET) } })[1]
 local HEADER = '{"alg":"HS256","kid":"a"}'
 local CLAIMS = '{"iss":"app","aud":["x","shop"],"sub":"ann","exp":2000,"nbf":900}'
@@ -30,17 +32,27 @@ local function verify_token(text)
         assert(rejection:find("^[%a ]+$"), rejection) -- the message must be plain words, without content from the token
         return nil
     end
-    return keys.fits(KEY, parsed.header)
-        and keys.verify(KEY, parsed.header.alg, parsed.signed, parsed.signature) and parsed.claims
+    local is_authentic = keys.fits(KEY, parsed.header) and keys.verify(KEY, parsed.header.alg, parsed.signed, parsed.signature)
+    if not is_authentic then
+        return nil
+    end
+    return parsed.claims
 end
 
 -- Make one to three random edits.
 local function mutate(text)
     for _ = 1, math.random(3) do
         local at = math.random(0, #text)
-        local piece = math.random(3) == 1 and string.char(math.random(0, 255))
-            or math.random(4) == 1 and "" or FRAGMENTS[math.random(#FRAGMENTS)]
-        text = text:sub(1, at) .. piece .. text:sub(at + 1 + math.random(0, 2) ^ 3)
+        local piece
+        if math.random(3) == 1 then
+            piece = string.char(math.random(0, 255))
+        elseif math.random(4) == 1 then
+            piece = ""
+        else
+            piece = FRAGMENTS[math.random(#FRAGMENTS)]
+        end
+        local removed_bytes = math.random(0, 2) ^ 3 -- 0, 1 or 8
+        text = text:sub(1, at) .. piece .. text:sub(at + 1 + removed_bytes)
     end
     return text
 end
@@ -66,11 +78,14 @@ describe("a JWT", function()
             local claims = verify_token(sign(header, text))
             if claims then
                 passed = passed + 1
-                assert(claims.iss == "app" and claims.exp > NOW and claims.exp < math.huge
-                    and #claims.sub > 0 and text:find('"shop"') and header:find('"HS256"'), text)
+                assert(claims.iss == "app", "accepted a wrong issuer: " .. text)
+                assert(claims.exp > NOW and claims.exp < math.huge, "accepted an invalid expiry: " .. text)
+                assert(#claims.sub > 0, "accepted an empty subject: " .. text)
+                assert(text:find('"shop"'), "accepted a wrong audience: " .. text)
+                assert(header:find('"HS256"'), "accepted a wrong algorithm: " .. header)
             end
         end
-        assert.is_true(passed > 100)
+        assert.is_true(passed > 100) -- enough mutations must be harmless for the test to be meaningful
     end)
 
     it("is never valid under a damaged key, or with a random signature", function()
@@ -85,7 +100,8 @@ describe("a JWT", function()
                 { kty = "EC", crv = "P-256", x = random_number(32), y = random_number(32) },
                 { kty = "OKP", crv = "Ed25519", x = random_number(32), use = "sig" },
             })
-            for _, key in ipairs(keys.published(fixture.decode(mutate(set)))) do
+            local damaged_set = fixture.decode(mutate(set))
+            for _, key in ipairs(keys.published(damaged_set)) do
                 for _, alg in ipairs({ "RS256", "PS512", "ES256", "EdDSA", "HS256" }) do
                     if keys.fits(key, { alg = alg }) then
                         tried = tried + 1
@@ -104,7 +120,10 @@ end)
 
 describe("the signing keys of an identity provider", function()
     it("are refetched after ten minutes, and are kept if the fetch fails", function()
-        local dict, clock, response, calls = fixture.dict(), 0, nil, 0
+        local dict = fixture.dict()
+        local clock = 0
+        local response -- the provider's response; nil means a timeout
+        local calls = 0
         dict.set, dict.add = dict.safe_set, dict.safe_add
         local key_cache = rotation.new({
             dict = dict, now = function() return clock end,
@@ -124,14 +143,16 @@ describe("the signing keys of an identity provider", function()
         local function after(seconds)
             clock = clock + seconds
             dict:delete("keys asked a") -- expire the entry that limits how often the keys are fetched
-            key_cache.current(provider, {})
+            key_cache.current(provider, {}) -- fetches the keys if they are due
             return key_cache.current(provider, {})[1].kid .. " " .. calls
         end
-        assert.same({ "pushed 0", "pushed 0", "pushed 1" }, { after(0), after(590), after(20) })
+        assert.equal("pushed 0", after(0))
+        assert.equal("pushed 0", after(590))
+        assert.equal("pushed 1", after(20)) -- ten minutes have passed, and the fetch times out
         response = { status = 200, body = '{"keys":[]}' }
-        assert.equal("pushed 2", after(20))
+        assert.equal("pushed 2", after(20)) -- an empty key set counts as a failure
         response.body = ('{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"new","x":"%s"}]}')
-            :format(("A"):rep(43))
+            :format(("A"):rep(43)) -- 32 bytes in base64url
         assert.same({ "new 3", "new 3", "new 4" }, { after(20), after(590), after(20) })
     end)
 end)

@@ -28,15 +28,21 @@ describe("a group", function()
         function dict.expire(_, key, seconds) expires_at[key] = clock.time + seconds end
         function dict.ttl(_, key) return expires_at[key] - clock.time end
         function dict:incr(key, ...)
-            self:get(key)
+            self:get(key) -- drops the key if it has expired
             return incr(self, key, ...)
         end
         function dict:set(key, value, seconds)
-            self.values[key], expires_at[key] = value, clock.time + seconds
+            self.values[key] = value
+            expires_at[key] = clock.time + seconds
         end
         function dict:safe_add(key, value, seconds)
             self:get(key)
-            return add(self, key, value) and (self:expire(key, seconds) or true)
+            local added = add(self, key, value)
+            if not added then
+                return added
+            end
+            self:expire(key, seconds)
+            return true
         end
         function dict:get_keys()
             local keys = {}
@@ -66,7 +72,9 @@ describe("a group", function()
             requests = limit.requests, per = limit.per,
         } } }
         hooks.build(conf, {})
-        local host, args, body = { group = group }, nil, nil
+        local host = { group = group }
+        -- put and get are the HTTP handlers that the daemon calls. args is their query, and body their request or response body.
+        local args, body
         local put, get = control.new({
             now = clock.now, yield = function() end, group = group, stores = own_stores,
             ngx = {
@@ -80,10 +88,13 @@ describe("a group", function()
         function host.admits(requests, address)
             local admitted = 0
             for _ = 1, requests do
-                admitted = admitted + (hooks.limit(conf, {
+                local rejected = hooks.limit(conf, {
                     get = function() return address or "abcd" end, exempt = function() end,
                     answer = function() return true end,
-                }) and 0 or 1)
+                })
+                if not rejected then
+                    admitted = admitted + 1
+                end
             end
             return admitted
         end
@@ -92,7 +103,8 @@ describe("a group", function()
             group:flush()
             local lists = group.dict.lists or {}
             group.dict.lists = nil
-            return table.concat(select(2, next(lists)) or {})
+            local _, queue = next(lists) -- the dict has at most one list
+            return table.concat(queue or {})
         end
         -- Deliver records from another host. `hosts` is the size of the group.
         function host.give(text, hosts)
@@ -103,11 +115,13 @@ describe("a group", function()
         function host.page(cursor)
             args = { cursor = cursor }
             get()
-            return body:match("^%S* (%S*)\n(.*)$")
+            return body:match("^%S* (%S*)\n(.*)$") -- the cursor is the second word of the first line
         end
         -- Copy the full state of another host, as after an outage. Return the number of pages.
         function host.catch_up(other)
-            local cursor, pages, text = "", 0
+            local cursor = ""
+            local pages = 0
+            local text
             repeat
                 cursor, text = other.page(cursor)
                 host.give(text)
@@ -119,7 +133,8 @@ describe("a group", function()
     end
 
     before_each(function()
-        clock, folder = clocked(), os.tmpname()
+        clock = clocked()
+        folder = os.tmpname()
         os.execute("rm " .. folder .. " && mkdir " .. folder)
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
@@ -128,10 +143,13 @@ describe("a group", function()
     -- @tparam table offered the requests per second that each host receives
     -- @treturn table the number of requests that the whole group allowed in each second
     local function simulate(limit, offered, seconds)
-        local hosts, pending_requests, admitted, began = {}, {}, {}, clock.time
-        local ticks_per_exchange = math.max(20, 3 * (#offered - 1))
+        local hosts, admitted = {}, {}
+        local pending_requests = {} -- for each host, the fraction of a request that carries over to the next tick
+        local began = clock.time
+        local ticks_per_exchange = math.max(20, 3 * (#offered - 1)) -- 30 ms for each other host, but at least 200 ms
         for i = 1, #offered do
-            hosts[i], pending_requests[i] = new_host(i, limit), i / #offered
+            hosts[i] = new_host(i, limit)
+            pending_requests[i] = i / #offered
         end
         for tick = 0, 100 * seconds - 1 do
             local second = math.floor(tick / 100) + 1
@@ -140,9 +158,14 @@ describe("a group", function()
                 pending_requests[i] = pending_requests[i] + offered[i] / 100
                 admitted[second] = (admitted[second] or 0) + host.admits(math.floor(pending_requests[i]))
                 pending_requests[i] = pending_requests[i] % 1
-                local text = (tick + 7 * i) % ticks_per_exchange == 0 and host.take()
-                for _, other in ipairs(text and hosts or {}) do
-                    local _ = other == host or other.give(text, #hosts)
+                local stagger = 7 * i -- the hosts send their records at different ticks
+                if (tick + stagger) % ticks_per_exchange == 0 then
+                    local text = host.take()
+                    for _, other in ipairs(hosts) do
+                        if other ~= host then
+                            other.give(text, #hosts)
+                        end
+                    end
                 end
             end
         end
@@ -162,10 +185,13 @@ describe("a group", function()
             uniform_rates(2, 150), uniform_rates(3, 100), uniform_rates(8, 40), uniform_rates(16, 20), uniform_rates(16, 300),
             { 300, 5, 5, 5 },
         }) do
-            local admitted, sum = simulate({ requests = 100, per = "second" }, offered, 30), 0
+            local admitted = simulate({ requests = 100, per = "second" }, offered, 30)
+            local sum = 0
             for second, n in ipairs(admitted) do
                 sum = sum + n
-                assert.is_true(second < 20 or n > 50 and n < 150, table.concat(admitted, " "))
+                if second >= 20 then -- by now, the rate must have settled near the limit
+                    assert.is_true(n > 50 and n < 150, table.concat(admitted, " "))
+                end
             end
             assert.near(3100, sum, 100) -- 30 seconds at 100 per second, plus the initial burst
         end
@@ -174,7 +200,7 @@ describe("a group", function()
     it("rejects no request of a client that stays below the limit", function()
         for _, offered in ipairs({ uniform_rates(2, 45), uniform_rates(15, 6), { 80, 5, 5 } }) do
             local admitted = simulate({ requests = 100, per = "second" }, offered, 5)
-            assert.same({ 90, 90, 90 }, { unpack(admitted, 3) })
+            assert.same({ 90, 90, 90 }, { unpack(admitted, 3) }) -- seconds 3 to 5; each case offers 90 requests per second
         end
     end)
 
@@ -213,7 +239,7 @@ describe("a group", function()
     end)
 
     it("does not count repeated records twice when a full quota file evicts counters", function()
-        local a, b = new_host("a", DAILY), new_host("b", DAILY, { 1 })
+        local a, b = new_host("a", DAILY), new_host("b", DAILY, { 1 }) -- b's file has one bucket, which holds 32 counters
         for i = 1, 40 do
             a.admits(10, ("%04d"):format(i))
         end
@@ -222,7 +248,7 @@ describe("a group", function()
             b.give(text)
         end
         for i = 1, 40 do
-            assert.is_true(b.admits(100, ("%04d"):format(i)) >= 87)
+            assert.is_true(b.admits(100, ("%04d"):format(i)) >= 87) -- about 90 are left; counting twice would leave 80
         end
     end)
 
@@ -231,15 +257,19 @@ describe("a group", function()
         a.admits(10)
         clock.time = clock.time + 86400
         records.put(out, records.QUOTA, "12345678", "../x.y.0123456789abcdef", 1, clock.time + 9)
-        records.put(out, 99, "key", "text", 1, 1)
-        b.give(out:get() .. a.take() .. "\2\8\9\0aaaabbbb123")
-        assert.equal(1, b.catch_up(b))
+        local unknown_kind = 99
+        records.put(out, unknown_kind, "key", "text", 1, 1)
+        local expired = a.take()
+        local truncated = "\2\8\9\0aaaabbbb123"
+        b.give(out:get() .. expired .. truncated)
+        assert.equal(1, b.catch_up(b)) -- b's whole state still fits into one page
         assert.is_nil(io.open(folder .. "/x.y.0123456789abcdef"))
         assert.equal(100, b.admits(200))
     end)
 
     it("rotates ticket keys hourly, and drops a key once its last session has expired", function()
-        local a, b, keys = new_host("a", DAILY), new_host("b", DAILY), {}
+        local a, b = new_host("a", DAILY), new_host("b", DAILY)
+        local keys = {} -- for each host, its TLS ticket keys in one string
         for _, host in ipairs({ a, b }) do
             host.hello = tickets.before_hello(nil, {
                 group = host.group, seconds = 600, now = clock.now,
@@ -259,9 +289,12 @@ describe("a group", function()
         assert.equal(first, current_key_after(3500))
         local second = current_key_after(200)
         assert.not_equal(first, second)
-        assert.is_true(can_decrypt(a, first) and can_decrypt(b, first) and can_decrypt(b, second))
-        current_key_after(600)
-        assert.is_false(can_decrypt(a, first) or can_decrypt(b, first))
+        assert.is_true(can_decrypt(a, first))
+        assert.is_true(can_decrypt(b, first))
+        assert.is_true(can_decrypt(b, second))
+        current_key_after(600) -- the lifetime of a session
+        assert.is_false(can_decrypt(a, first))
+        assert.is_false(can_decrypt(b, first))
         a.catch_up(b)
         a.hello()
         assert.is_true(can_decrypt(a, keys[b]:sub(1, 80)))

@@ -6,8 +6,14 @@ local spelling = require "headgate.http.spelling"
 --- The data for a fake ngx.re.find. For each regex in these tests, a function returns the { first, last } positions of its groups.
 local GROUPS = {
     ["/mq(/|$)(.*)"] = function(text)
+        -- Each "()" captures a position: after "/mq", after the optional slash, and after the whole text.
         local slash, rest, last = text:match("^/mq()/?().*()$")
-        if slash and (rest > slash or last == slash) then
+        if not slash then
+            return nil
+        end
+        local has_slash = rest > slash
+        local ends_after_mq = last == slash
+        if has_slash or ends_after_mq then
             return { { slash, rest - 1 }, { rest, last - 1 } }
         end
     end,
@@ -47,16 +53,20 @@ describe("the path of a rewrite", function()
 
     it("is left to nginx if nginx would encode it identically, or if the raw path cannot be reused", function()
         for target, path in pairs({
-            ["/mq/a/b"] = "/mq/a/b", ["/mq/a%20b%3F%23%25"] = "/mq/a b?#%",
-            ["/mq/x?y=%2F"] = "/mq/x", ["/mq/a%2F../b"] = "/mq/b",
-            ["/mq/%2E%2E%2Fmq/b"] = "/mq/b", ["http://h/mq/%2F"] = "/mq/",
-            ["/mq%2Fapi"] = "/mq/api", ["/mq/%"] = "/mq/%",
+            ["/mq/a/b"] = "/mq/a/b", -- nothing is encoded
+            ["/mq/a%20b%3F%23%25"] = "/mq/a b?#%", -- nginx encodes these characters too
+            ["/mq/x?y=%2F"] = "/mq/x", -- only the query is encoded
+            ["/mq/a%2F../b"] = "/mq/b", -- a dot segment
+            ["/mq/%2E%2E%2Fmq/b"] = "/mq/b", -- an encoded dot segment
+            ["http://h/mq/%2F"] = "/mq/", -- an absolute URL
+            ["/mq%2Fapi"] = "/mq/api", -- the regex does not match the raw path
+            ["/mq/%"] = "/mq/%", -- an incomplete escape
         }) do
             assert.is_nil(rewrite_path(target, path), target)
         end
     end)
 
-    it("encodes the target's literal parts as nginx does, and stops at the query", function()
+    it("encodes the literal parts of the rewrite as nginx does, and stops at the query", function()
         assert.equal("/n%20w/a%2Fb/c%3C", rewrite_path("/mq/a%2Fb", "/mq/a/b", { "/n w/", 2, "/c<?d", 2 }))
         assert.equal("/a%2Fb", rewrite_path("/mq/a%2Fb", "/mq/a/b", { 2 }))
     end)

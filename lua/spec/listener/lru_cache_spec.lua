@@ -8,7 +8,8 @@ describe("LRU cache", function()
         released = {}
         released_keys = {}
         cache = lru_cache.new(2, function(value, key)
-            released[#released + 1], released_keys[#released_keys + 1] = value, key or "-" -- the key is nil if a value was replaced
+            released[#released + 1] = value
+            released_keys[#released_keys + 1] = key or "-" -- the key is nil if a value was replaced
         end)
     end)
 
@@ -40,7 +41,9 @@ describe("LRU cache", function()
     end)
 
     it("releases each removed value exactly once, under random operations", function()
-        local random, stored_values, latest_value = crowd.random(), {}, {}
+        local random = crowd.random()
+        local stored_values = {} -- the set of all values that were ever stored
+        local latest_value = {} -- by key
         local is_released = {}
         local large_cache = lru_cache.new(7, function(value)
             assert.is_nil(is_released[value])
@@ -49,9 +52,14 @@ describe("LRU cache", function()
         for n = 1, 5000 do
             local key = random(20)
             local value = large_cache:get(key)
-            assert.equal(latest_value[key] and not is_released[latest_value[key]] and latest_value[key] or nil, value)
+            local expected = latest_value[key]
+            if expected and is_released[expected] then
+                expected = nil -- it was evicted
+            end
+            assert.equal(expected, value)
             if not value or random(10) == 1 then
-                stored_values[n], latest_value[key] = true, n
+                stored_values[n] = true
+                latest_value[key] = n
                 large_cache:set(key, n)
             end
         end

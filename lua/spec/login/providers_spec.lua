@@ -20,7 +20,8 @@ local function identity(text) return text end
 
 local function query_of(text)
     local fields = {}
-    for name, value in text:gsub("^.-%?", ""):gmatch("([^&=]+)=([^&]*)") do
+    local query = text:gsub("^.-%?", "") -- a form body has no "?", and stays as it is
+    for name, value in query:gmatch("([^&=]+)=([^&]*)") do
         fields[name] = value
     end
     return fields
@@ -43,15 +44,18 @@ describe("a login", function()
         if not response then
             return nil, "timeout"
         end
-        local body = type(response[2]) == "table" and cjson.encode(response[2]) or response[2]
-        return { status = response[1], body = body }
+        local status, body = response[1], response[2]
+        if type(body) == "table" then
+            body = cjson.encode(body)
+        end
+        return { status = status, body = body }
     end
 
     local function verify(_, token)
         if not valid_tokens[token] then
             return nil, "the signature of the token is invalid", 401
         end
-        return cjson.decode(cjson.encode(valid_tokens[token]))
+        return cjson.decode(cjson.encode(valid_tokens[token])) -- a deep copy
     end
 
     local function count_calls(endpoint)
@@ -66,14 +70,21 @@ describe("a login", function()
     local function new_dict()
         local entries, dict = {}, {}
         function dict.get(_, key)
-            return entries[key] and now < entries[key].ends and entries[key].value or nil
+            local entry = entries[key]
+            if entry and now < entry.ends then
+                return entry.value
+            end
+            return nil
         end
         function dict.set(_, key, value, seconds)
             entries[key] = { value = value, ends = now + (seconds or math.huge) }
             return true
         end
         function dict.add(_, key, value, seconds)
-            return dict:get(key) == nil and dict:set(key, value, seconds)
+            if dict:get(key) ~= nil then
+                return false
+            end
+            return dict:set(key, value, seconds)
         end
         function dict.incr(_, key, step, initial)
             dict:set(key, (dict:get(key) or initial) + step)
@@ -126,8 +137,11 @@ describe("a login", function()
         local claims = method.identify(conf, r)
         if type(claims) == "table" then
             r.status, r.claims = 200, claims
-        elseif not claims and not method.sign_in(conf, r) then
-            r.status = method.refuse(conf, r)
+        elseif not claims then
+            local responded = method.sign_in(conf, r)
+            if not responded then
+                r.status = method.refuse(conf, r)
+            end
         end
         return r
     end
@@ -158,7 +172,10 @@ describe("a login", function()
     end
 
     before_each(function()
-        now, logged, cookie_jar, calls = 1000, "", {}, {}
+        now = 1000
+        logged = ""
+        cookie_jar, calls = {}, {}
+        -- The tokens are plain words. For example, the ID token is "id", and has these claims.
         valid_tokens = { id = { sub = "ann", iss = "i" } }
         responses = {
             jwks = { 200, { keys = {} } }, revocation = { 200, "" },
@@ -196,6 +213,7 @@ describe("a login", function()
             clientSecret = "secret", key = base64url.encode(("k"):rep(32)), lifetime = 12 * 3600,
             scopes = "openid email offline_access", recheckAfter = 300,
         }
+        -- The route uses the claims groups and email. Its login comes from the policy a/b.
         route = {
             named_claims = { groups = true, email = true }, claims_from = { ["a/b"] = "a/b" },
         }
@@ -270,8 +288,12 @@ describe("a login", function()
                 log_in()
                 local copy = cjson.decode(cjson.encode(cookie_jar))
                 now = now + 300
-                local query = query_of(callback(request(PAGE), prepare()).location)
-                assert.same({ "edge" }, { query.client_id, query.prompt }) -- a normal login, without prompt=none
+                local redirected = request(PAGE)
+                local callback_args = prepare()
+                local query = query_of(callback(redirected, callback_args).location)
+                -- A normal login begins, without prompt=none.
+                assert.equal("edge", query.client_id)
+                assert.is_nil(query.prompt)
                 assert.equal(401, request(SCRIPT).status)
                 cookie_jar = copy
                 assert.equal(401, request(SCRIPT).status)
@@ -331,7 +353,8 @@ describe("a login", function()
             log_in({ expectsRefresh = true })
             cookie_jar = {}
             log_in()
-            assert.equal(1, select(2, logged:gsub("policy a/b: [^\n]* no refresh token", "")))
+            local _, warning_count = logged:gsub("policy a/b: [^\n]* no refresh token", "")
+            assert.equal(1, warning_count)
         end)
     end)
 
@@ -347,20 +370,23 @@ describe("a login", function()
         assert.equal("openid", query_of(third.location).scope)
         assert.equal(502, callback(third, { error = "invalid_scope" }).status)
 
-        local accepted = callback(callback(request(PAGE), { error = "invalid_scope" }))
+        local retried = callback(request(PAGE), { error = "invalid_scope" })
+        local accepted = callback(retried)
         assert.equal(ORIGIN .. "/page", accepted.location)
     end)
 
     it("finds out that the client must send its secret in the body, and remembers it", function()
         local tokens = responses.token
         responses.token = function(sent)
-            return query_of(sent.body).client_secret == "secret" and not sent.headers.authorization
-                and tokens or { 401, { error = "invalid_client" } }
+            if query_of(sent.body).client_secret == "secret" and not sent.headers.authorization then
+                return tokens
+            end
+            return { 401, { error = "invalid_client" } }
         end
         log_in()
         now = now + 300
         assert.equal(200, request(SCRIPT).status)
-        assert.equal(3, count_calls("token"))
+        assert.equal(3, count_calls("token")) -- two tries at the login, and only one at the refresh
         log_out()
         assert.equal("secret", query_of(calls[#calls].request.body).client_secret)
     end)
@@ -437,7 +463,8 @@ describe("a login", function()
         valid_tokens.access = { sub = "ann", azp = "edge", realm_access = roles, scope = "x" }
         log_in({ accessTokenClaims = { "realm_access" } })
         local claims = request(SCRIPT).claims
-        assert.same({ roles }, { claims.realm_access, claims.scope })
+        assert.same(roles, claims.realm_access)
+        assert.is_nil(claims.scope)
         for _, other in ipairs({ { sub = "bob" }, { azp = "other" } }) do
             other.realm_access = roles
             valid_tokens.access = other

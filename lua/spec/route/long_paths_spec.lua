@@ -7,7 +7,8 @@ local rule_hosts = require "headgate.route.matching.hosts"
 
 local random = require("spec.support.crowd").random()
 
-local SOURCE = { "HTTPRoute", "shop", "web", "web", "80" }
+local SOURCE = { "HTTPRoute", "shop", "web", "web", "80" } -- the kind, namespace and name of a route, and its Service and port
+-- Paths of one to three of these segments have lengths on both sides of 128 bytes.
 local SEGMENTS = { "/a", "/b", "/" .. ("c"):rep(123), "/" .. ("c"):rep(140), "/" .. ("C"):rep(140) }
 
 local function random_path()
@@ -43,8 +44,11 @@ local function random_ingress_host(with_regexes)
         decoded.exact, decoded.prefix, decoded.lengths = index.exact, index.prefix, index.lengths
         return router.build_host(decoded)
     end
-    -- On a host with regexes, the index of literal paths is stored in the field `elder`.
-    decoded.elder, decoded.regex, index.under = index, {}, {}
+    -- On a host with regexes, the index of literal paths is stored in the field `elder`. Its list `under` holds the literal prefix of
+    -- each regex.
+    decoded.elder = index
+    decoded.regex = {}
+    index.under = {}
     for n = 1, random(8) do
         local path = random_path()
         decoded.routes[#decoded.routes + 1] = { backends = { "r" .. n } }
@@ -56,15 +60,21 @@ end
 
 local function random_gateway_host()
     local decoded = { rules = {}, routes = {} }
+    local kinds = { "exact", "prefix", "prefix", "regex" }
     for n = 1, 12 do
-        local path, kind = random_path(), ({ "exact", "prefix", "prefix", "regex" })[random(4)]
-        local vague = kind ~= "regex" and random(6) == 1 or nil
-        decoded.rules[n] = { type = kind, path = path, regex = { path }, to = { n }, vague = vague }
+        local path = random_path()
+        local kind = kinds[random(#kinds)]
+        decoded.rules[n] = { type = kind, path = path, regex = { path }, to = { n } }
+        if kind ~= "regex" and random(6) == 1 then
+            decoded.rules[n].vague = true -- a placeholder for a rule whose real match is invalid
+        end
         decoded.routes[n] = { backends = { "u" .. n }, source = SOURCE }
     end
-    return rule_hosts.builder({ route = router.build_route })(decoded, "/listener")
+    local build_host = rule_hosts.builder({ route = router.build_route })
+    return build_host(decoded, "/listener")
 end
 
+-- Return a route that rejects some of its paths. It lists them in `closings`, and router.closing looks a path up there.
 local function random_route_with_denied_paths()
     local function random_rule()
         local kind = ({ "exact", "prefix", "beginning", "regex" })[random(4)]
@@ -86,7 +96,9 @@ describe("a long path in a span", function()
                 local path = random_path() .. ({ "", "", "/", "x" })[random(4)]
                 local route = look_up(test_router, subject, path)
                 assert.is_true(route == look_up(test_router, subject, fixture.text(path)), path)
-                long_matches = long_matches + (route and #path >= 128 and 1 or 0)
+                if route and #path >= 128 then
+                    long_matches = long_matches + 1
+                end
             end
         end
         assert.is_true(long_matches > 50) -- enough long paths must have matched for the test to be meaningful

@@ -13,6 +13,7 @@ describe("the previous version of a host in an old worker", function()
     it("is the last version before the reload, however many updates follow", function()
         local reloaded = false
         local build_host = previous_load.with_previous_version(build, function() return reloaded end)
+        -- The arguments are the new settings, the host's key, and its current version. Here `name` just numbers the versions.
         local first = build_host({ name = 1 }, "h", nil)
         local second = build_host({ name = 2 }, "h", first)
         assert.is_nil(second.before)
@@ -24,7 +25,10 @@ describe("the previous version of a host in an old worker", function()
         assert.same({ nil, "no" }, { build_host({ bad = "no" }, "h", third) })
     end)
 
-    local PLAIN, HTTPS, OTHER_HTTPS = nil, "_https", "headgate_https_0123"
+    -- The names of connection pools, which show the protocol to the backend.
+    local PLAIN = nil
+    local HTTPS = "_https"
+    local OTHER_HTTPS = "headgate_https_0123" -- with other TLS settings
     -- `old` and `new` are the connection pools of the two route versions, and old_ips and new_ips their IP allow-lists.
     -- `profile` belongs to the old version. This worker has the profile "known", but never the new version's profile.
     for name, case in pairs({
@@ -55,7 +59,8 @@ describe("the previous version of a host in an old worker", function()
             -- The new route is always used if the worker has its profile, or if the old host has no matching route.
             deps.profiles.new = true
             assert.equal(new_route, (previous_load.route(deps, old_host, "/p", new_route)))
-            deps.profiles.new, deps.router.match = nil, function() end
+            deps.profiles.new = nil
+            deps.router.match = function() end
             assert.equal(new_route, (previous_load.route(deps, old_host, "/p", new_route)))
         end)
     end

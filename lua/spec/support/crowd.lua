@@ -66,8 +66,11 @@ function _M.random()
         state = bit.bxor(state, bit.lshift(state, 13))
         state = bit.bxor(state, bit.rshift(state, 17))
         state = bit.bxor(state, bit.lshift(state, 5))
-        local unit = bit.band(state, 0x7FFFFFFF) / 0x80000000
-        return n and math.floor(unit * n) + 1 or unit
+        local fraction = bit.band(state, 0x7FFFFFFF) / 0x80000000 -- at least 0, and less than 1
+        if not n then
+            return fraction
+        end
+        return math.floor(fraction * n) + 1
     end
 end
 

@@ -14,9 +14,11 @@ local function identity(text) return text end
 
 local function fake_nginx(options, result)
     local function set_header(name, value) result.sent[name:lower()] = value end
+    -- Each shared dict is created at its first use.
     local shared = setmetatable({}, { __index = function(dicts, name)
         dicts[name] = fixture.dict()
-        dicts[name].expire, dicts[name].set = noop, dicts[name].safe_set
+        dicts[name].expire = noop
+        dicts[name].set = dicts[name].safe_set
         return dicts[name]
     end })
     return {
@@ -24,8 +26,14 @@ local function fake_nginx(options, result)
         escape_uri = identity, unescape_uri = identity, decode_base64 = identity, log = noop,
         hmac_sha1 = function(_, text) return text end,
         print = function(body) result.body = body end,
-        exit = function(status) result.status = status == nil and ngx.status or status end,
-        timer = { at = function(_, f, ...) return f(false, ...) or true end },
+        exit = function(status) result.status = status or ngx.status end,
+        timer = {
+            -- Timers run at once. The first argument of the callback is nginx's flag "premature".
+            at = function(_, callback, ...)
+                callback(false, ...)
+                return true
+            end,
+        },
         req = {
             set_header = set_header, clear_header = function(name) set_header(name, nil) end,
             get_method = function() return options.var.request_method end, discard_body = noop,
@@ -63,6 +71,7 @@ return function(steps, options)
     } })
     _G.ngx = fake_nginx(options, result)
     local objects = { get = function(_, name) return (options.objects or {})[name] end }
+    -- Fake the dependencies of the PDK. They read from `options`, and record their effects in `result`.
     local deps = {
         ngx = ngx, get = fixture.reader(options.var), body = function() return 0 end,
         now = function() return 1 end, random = function() return 0.5 end, re = options.re,
@@ -73,7 +82,11 @@ return function(steps, options)
         later = function(...) return ngx.timer.at(...) end, defer = identity,
         builtin = options.builtin or {}, country = function() return options.country end,
         append = function(out, name) out:put(options.var[name] or "") end,
-        find_header = function(name) return result.sent[name], result.sent[name] and 1 or 0 end,
+        find_header = function(name)
+            local value = result.sent[name]
+            local count = value and 1 or 0
+            return value, count
+        end,
         header_list = function()
             local sent = {}
             for name, value in pairs(result.sent) do
@@ -99,6 +112,8 @@ return function(steps, options)
         state = deps.state, exit = ngx.exit,
         report = { failed = function(_, _, message) error(message) end },
     })
+    -- Fake the ways in which routing can end: with the gateway's own response (answer), at the route's backend (forward), with 503
+    -- (lack_backend), or at another upstream (divert).
     local phase = {
         ngx = ngx, clients = objects,
         answer = function(status, reason)
@@ -111,11 +126,13 @@ return function(steps, options)
             result.status = 503
             return true
         end,
-        write_head = noop, divert = function(_, id)
+        write_head = noop,
+        divert = function(_, id)
             result.backend = id
             return true
         end,
     }
+    -- made_by holds the kind, namespace and name of the route's object, and its Service and port.
     local route = { steps = steps, backend = "main", made_by = { "Ingress", "n", "i", "s", "80" } }
     for _ = 1, options.requests or 1 do
         result.backend = nil
@@ -123,6 +140,7 @@ return function(steps, options)
             host = { name = "a.test" }, route = route, path = fixture.text(options.var.uri),
             listener = "http", phase = phase,
         }
+        -- Call the runner in the order of nginx's phases.
         runner.begin(r)
         runner.enter(r)
         runner.run()
