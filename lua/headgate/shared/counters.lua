@@ -21,21 +21,25 @@ void *mmap(void *addr, size_t length, int prot, int flags, int fd, long offset);
 ]])
 
 -- Flags for mmap, from Linux's sys/mman.h.
-local PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE = 3, 0x4021
+local PROT_READ_WRITE = 3
+local MAP_SHARED_ANONYMOUS_NORESERVE = 0x4021
 -- Each running worker has a slot, which is the index of its part in every counter. Slots are grouped into banks, and the first
 -- bank is in the base page. Nine banks are enough for 256 workers and eight older generations that are still draining after reloads.
-local BANK_SLOTS, BANKS = 256, 9
+local BANK_SLOTS = 256
+local BANKS = 9
 local SLOTS = BANK_SLOTS * BANKS
 local COUNTERS = 32768
 local BANK_SIZE = COUNTERS * BANK_SLOTS
 local RECORD_BYTES = 128
 -- The dict keys for the pages' addresses. Each key describes the layout, because another release may use a different layout.
 local BASE_PAGE, EXTENSION_PAGE = "page/2/256/32768", "extension/1/2048/32768"
--- The indexes of the 32-bit fields at the start of the base page (self.head). USED_SLOTS and USED_EXTENSION_SLOTS count the slots of
--- each page that were ever in use. The other four hold single numbers that all workers share; see events(), stamp(), losses() and
--- load() at the end of this file.
-local EVENTS, USED_SLOTS, STAMP, LOSSES, LOAD = 0, 1, 2, 3, 4
-local USED_EXTENSION_SLOTS = 10
+-- The indexes of the 32-bit fields at the start of the base page (self.head).
+local EVENTS = 0 -- the number of events about failing endpoints
+local USED_SLOTS = 1 -- how many slots of the base page were ever in use
+local STAMP = 2 -- the version of the pushed state
+local LOSSES = 3 -- changes when the counts of a dead worker are cleared
+local LOAD = 4 -- the sequence number of the active nginx configuration
+local USED_EXTENSION_SLOTS = 10 -- how many slots of the extension page were ever in use
 local HEAD_FIELDS = 16
 local UINT32_RANGE = 2 ^ 32
 -- The base page holds the head fields, the time of each counter's last lookup, and the first bank. The extension page holds the
@@ -122,7 +126,8 @@ end
 
 --- Take the slot of a dead process. Only one of the workers that try succeeds.
 local function take_over(self, slot, owner, pid)
-    if not self.home:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS) then
+    local won_lock = self.home:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS)
+    if not won_lock then
         return false
     end
     clear_slot(self, slot)
@@ -175,14 +180,17 @@ end
 -- second, because a slot may become free.
 -- @treturn boolean this worker has a slot
 function _M:ensure_slot()
-    if not self.slot and not take_free_slot(self) then
-        return false
+    if not self.slot then
+        local found = take_free_slot(self)
+        if not found then
+            return false
+        end
     end
     -- No lock protects the number of used slots, so this worker may overwrite a higher number from a worker that starts at the same
     -- moment. After each write, check whether higher slots have an owner, and include them too.
     local highest = self.slot
     while include_slot(self, highest) do
-        while self.home:get("slot/" .. highest + 1) do
+        while self.home:get("slot/" .. (highest + 1)) do
             highest = highest + 1
         end
     end
@@ -200,9 +208,13 @@ function _M:reap(pid, alive)
         local owner = self.home:get("slot/" .. slot)
         -- A slot is abandoned if its owner is not running. It is also abandoned if it has this worker's PID but is not this worker's
         -- slot: the kernel has then reused the PID of a dead worker.
-        if owner and (owner == pid and self.slot ~= slot or not alive(owner))
-            and take_over(self, slot, owner, pid) then
-            self.home:delete("slot/" .. slot)
+        local pid_was_reused = owner == pid and self.slot ~= slot
+        local abandoned = owner and (pid_was_reused or not alive(owner))
+        if abandoned then
+            local cleared = take_over(self, slot, owner, pid)
+            if cleared then
+                self.home:delete("slot/" .. slot)
+            end
         end
     end
 end
@@ -241,7 +253,10 @@ function _M:sum(counter)
         extension_slots = extension_slots - BANK_SLOTS
     end
     -- A worker without a slot has no part in shared memory, so it adds its own count here.
-    return self.slot and sum or sum + (self.unpublished[counter] or 0)
+    if not self.slot then
+        sum = sum + (self.unpublished[counter] or 0)
+    end
+    return sum
 end
 
 --- The record of a counter: 128 bytes, zero at first, that any worker may read and write. No lock
@@ -259,19 +274,25 @@ end
 
 --- Return an unassigned counter: a new one if any is left, or else one whose key has expired. Returns nil if none is found.
 local function allocate_counter(self, now)
-    local next_counter = (self.home:get("cells") or 0) < COUNTERS and self.home:incr("cells", 1)
-    if next_counter and next_counter <= COUNTERS then
-        return next_counter - 1
+    local allocated = self.home:get("cells") or 0
+    if allocated < COUNTERS then
+        allocated = self.home:incr("cells", 1)
+        if allocated and allocated <= COUNTERS then -- another worker may have taken the last counter
+            return allocated - 1
+        end
     end
     -- All counters have been assigned before. Examine a few of them, from a random position on.
     local start = self.random(COUNTERS)
     for i = 0, PROBES - 1 do
         local counter = (start + i) % COUNTERS
         -- Reuse a counter only if its key has expired, no worker still counts in it, and this worker wins the lock for it.
-        if self.last_lookup[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now and self:sum(counter) == 0
-            and self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS) then
-            ffi.fill(self:record(counter), RECORD_BYTES)
-            return counter
+        local expired = self.last_lookup[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now
+        if expired and self:sum(counter) == 0 then
+            local won_lock = self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS)
+            if won_lock then
+                ffi.fill(self:record(counter), RECORD_BYTES)
+                return counter
+            end
         end
     end
 end
@@ -285,7 +306,8 @@ end
 -- @tparam string key
 -- @treturn number|nil nil when no counter is free
 function _M:find(key)
-    local name, now = "cell/" .. key, math.floor(self.now())
+    local name = "cell/" .. key
+    local now = math.floor(self.now())
     local counter = self.dict:get(name)
     if counter then
         self.last_lookup[counter] = now

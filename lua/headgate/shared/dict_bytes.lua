@@ -7,7 +7,9 @@ local C = ffi.C
 local _M = {}
 
 -- Constants of lua-nginx-module: the type of a string value, and the flags of two store operations.
-local STRING, SAFE_SET, SAFE_ADD = 4, 4, 5
+local STRING = 4
+local SAFE_SET = 4
+local SAFE_ADD = 5
 -- Output parameters of the C functions, which all calls reuse.
 local value_type, unused = ffi.new("int[1]"), ffi.new("int[1]")
 local buffer, length = ffi.new("unsigned char *[1]"), ffi.new("size_t[1]")
@@ -24,10 +26,11 @@ end
 -- must free buffer[0].
 -- @treturn number|nil the size of the value; nil if the key has no string value
 local function read(zone, key, destination, size)
-    buffer[0], length[0] = ffi.cast(BYTES, destination), size
+    buffer[0] = ffi.cast(BYTES, destination)
+    length[0] = size
     -- The last four arguments are the user flags, get_stale, is_stale and the error message. The result 0 means success.
-    if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, value_type, buffer, length, number, unused, 0,
-        unused, message) ~= 0 or value_type[0] ~= STRING then
+    local result = C.ngx_http_lua_ffi_shdict_get(zone, key, #key, value_type, buffer, length, number, unused, 0, unused, message)
+    if result ~= 0 or value_type[0] ~= STRING then
         return nil
     end
     return tonumber(length[0])
@@ -79,14 +82,16 @@ local function new_store_function(method, operation)
             return dict[method](dict, key, ffi.string(source, size))
         end
         -- The three zeros are the numeric value, the TTL (never expires) and the user flags.
-        if C.ngx_http_lua_ffi_shdict_store(zone, operation, key, #key, STRING,
-            ffi.cast(BYTES, source), size, 0, 0, 0, message, unused) == 0 then
+        local result = C.ngx_http_lua_ffi_shdict_store(zone, operation, key, #key, STRING,
+            ffi.cast(BYTES, source), size, 0, 0, 0, message, unused)
+        if result == 0 then
             return true
         end
         return nil, ffi.string(message[0])
     end
 end
 
-_M.safe_set, _M.safe_add = new_store_function("safe_set", SAFE_SET), new_store_function("safe_add", SAFE_ADD)
+_M.safe_set = new_store_function("safe_set", SAFE_SET)
+_M.safe_add = new_store_function("safe_add", SAFE_ADD)
 
 return _M

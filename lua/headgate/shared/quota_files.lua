@@ -27,21 +27,27 @@ const char *headgate_quota_error(int number) asm("strerror");
 ]])
 
 -- Constants from Linux's fcntl.h, sys/file.h and errno.h.
-local RDWR_CREAT_CLOEXEC, LOCK_EX, LOCK_UN, EINTR = 0x80042, 2, 8, 4
+local RDWR_CREAT_CLOEXEC = 0x80042
+local LOCK_EX = 2
+local LOCK_UN = 8
+local EINTR = 4
 local FILE_MODE, FOLDER_MODE = tonumber("600", 8), tonumber("700", 8)
 
-local SLOTS, SLOT_BYTES = 32, 16
+local SLOTS = 32 -- in one bucket
+local SLOT_BYTES = 16
 local BUCKET_BYTES = SLOTS * SLOT_BYTES
 -- The number of buckets in each level. The levels take 64 KiB, 1 MiB and 16 MiB.
 local LEVELS = { 128, 2048, 32768 }
 -- If a slot's period ends further in the future than this, the clock was wrong when it was written. The slot counts as free.
 local LONGEST_PERIOD = 32 * 86400
 -- Files are reopened after OPEN_SECONDS, so that deleting a file resets its counts.
-local OPEN_SECONDS, MAX_OPEN_FILES = 5, 256
+local OPEN_SECONDS = 5
+local MAX_OPEN_FILES = 256
 local SCAN_BYTES = 512 * 1024
 
 -- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
-local bucket, slot = new_array("headgate_quota[?]", SLOTS), ffi.new("headgate_quota")
+local bucket = new_array("headgate_quota[?]", SLOTS)
+local slot = ffi.new("headgate_quota")
 -- The 16-byte key that update() is working on, as four words. Words 0 and 1 identify the key in its slot. Word 2 selects the buckets.
 local key_words = ffi.new("uint32_t[4]")
 
@@ -67,7 +73,9 @@ local function open(self, name, now)
         for _, fd in pairs(self.files) do
             C.headgate_quota_close(fd)
         end
-        self.files, self.open_count, self.closed_all_at = {}, 0, now
+        self.files = {}
+        self.open_count = 0
+        self.closed_all_at = now
     end
     local fd = self.files[name]
     if not fd then
@@ -76,7 +84,8 @@ local function open(self, name, now)
         if fd < 0 then
             return nil
         end
-        self.files[name], self.open_count = fd, self.open_count + 1
+        self.files[name] = fd
+        self.open_count = self.open_count + 1
     end
     return fd
 end
@@ -95,7 +104,9 @@ end
 -- @treturn number the key's count in this period
 -- @treturn boolean whether using the slot evicts another key
 local function find_slot(self, fd, period_end, now)
-    local first_bucket, best_offset, lowest_count = 0, 0, math.huge
+    local first_bucket = 0 -- of the current level
+    local best_offset = 0
+    local lowest_count = math.huge
     for _, buckets in ipairs(self.levels) do
         local offset = (first_bucket + key_words[2] % buckets) * BUCKET_BYTES
         ffi.fill(bucket, BUCKET_BYTES) -- slots beyond the end of the file must read as empty
@@ -106,12 +117,15 @@ local function find_slot(self, fd, period_end, now)
             local entry = bucket[i]
             if entry.high == key_words[0] and entry.low == key_words[1] then
                 -- This is the key's slot. A count from another period does not apply.
-                return offset + i * SLOT_BYTES, entry.ends == period_end and entry.count or 0, false
+                local own_count = entry.ends == period_end and entry.count or 0
+                return offset + i * SLOT_BYTES, own_count, false
             end
             -- The slot is empty or belongs to another key. Unless its period is still running, it is free, which equals a count of 0.
-            local count = entry.ends > now and entry.ends <= now + LONGEST_PERIOD and entry.count or 0
+            local period_is_running = entry.ends > now and entry.ends <= now + LONGEST_PERIOD
+            local count = period_is_running and entry.count or 0
             if count < lowest_count then
-                best_offset, lowest_count = offset + i * SLOT_BYTES, count
+                best_offset = offset + i * SLOT_BYTES
+                lowest_count = count
             end
             if entry.ends == 0 then -- never used, so the key is in no later slot
                 return best_offset, 0, false
@@ -124,7 +138,12 @@ end
 
 -- Return count + change, or false if the quota is already used up, or if a count of 0 would be decreased.
 local function add_within_quota(count, change, quota)
-    return (change > 0 and count < quota.requests or change < 0 and count > 0) and count + change
+    local may_increase = change > 0 and count < quota.requests
+    local may_decrease = change < 0 and count > 0
+    if may_increase or may_decrease then
+        return count + change
+    end
+    return false
 end
 
 -- Return the minimum if the count is below it, and false if the count can stay.
@@ -141,10 +160,17 @@ local function update(self, quota, key, next_count, operand, now)
     end
     ffi.copy(key_words, key, 16)
     local offset, count, evicts = find_slot(self, fd, quota.ends, now)
-    local err = not offset and errno_message(self, "read", quota.file) or nil
-    local new_count = not err and next_count(count, operand, quota)
+    local new_count = false
+    local err
+    if offset then
+        new_count = next_count(count, operand, quota)
+    else
+        err = errno_message(self, "read", quota.file)
+    end
     if new_count then
-        slot.high, slot.low, slot.ends, slot.count = key_words[0], key_words[1], quota.ends, new_count
+        slot.high, slot.low = key_words[0], key_words[1]
+        slot.ends = quota.ends
+        slot.count = new_count
         if C.headgate_quota_write(fd, slot, SLOT_BYTES, offset) ~= SLOT_BYTES then
             err = errno_message(self, "write", quota.file)
         end
@@ -177,7 +203,8 @@ end
 -- @tparam function visit function(first 8 bytes of the key, count, ends) returns whether to continue
 -- @treturn number|nil the offset for the next call; nil at the end, or if the file cannot be read
 function _M:scan(file, offset, now, visit)
-    local fd, slots = open(self, file, now), new_array("headgate_quota[?]", SCAN_BYTES / SLOT_BYTES)
+    local fd = open(self, file, now)
+    local slots = new_array("headgate_quota[?]", SCAN_BYTES / SLOT_BYTES)
     if not fd or not lock(fd) then
         return nil
     end
@@ -185,8 +212,11 @@ function _M:scan(file, offset, now, visit)
     C.headgate_quota_flock(fd, LOCK_UN)
     for i = 0, bytes / SLOT_BYTES - 1 do
         local entry = slots[i]
-        if entry.ends > now and entry.count > 0 and not visit(ffi.string(entry, 8), entry.count, entry.ends) then
-            return offset + (i + 1) * SLOT_BYTES
+        if entry.ends > now and entry.count > 0 then
+            local wants_more = visit(ffi.string(entry, 8), entry.count, entry.ends)
+            if not wants_more then
+                return offset + (i + 1) * SLOT_BYTES
+            end
         end
     end
     return bytes == SCAN_BYTES and offset + bytes or nil

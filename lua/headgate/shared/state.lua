@@ -110,7 +110,8 @@ function _M:refresh()
         published = stamp
         stamp, revision = read_stamp(meta)
     until stamp == published
-    self.cached_stamp, self.stamp_low_bits = stamp, stamp % UINT32_RANGE
+    self.cached_stamp = stamp
+    self.stamp_low_bits = stamp % UINT32_RANGE
     if revision ~= self.cached_revision then
         self.cached_revision = revision
         self.report.revision = revision
@@ -119,7 +120,8 @@ function _M:refresh()
     return revision
 end
 
-local body_buffer, bodies_read = buffer.new(), 0
+local body_buffer = buffer.new()
+local bodies_read = 0
 local WHITESPACE = { [0] = " ", "\t", "\n", "\r" }
 -- A buffer that has grown beyond this many bytes is freed after use.
 local MAX_RETAINED_BYTES = 65536
@@ -128,12 +130,15 @@ local MAX_RETAINED_BYTES = 65536
 -- hosts would collide (see span.lua). The last eight bytes are always hashed, and JSON may end in whitespace. This function
 -- therefore appends a counter, written in base 4 as eight whitespace characters.
 local function body_of(dict, hash)
-    if not dict_bytes.append(dict, "body/" .. hash, body_buffer:reset()) then
+    body_buffer:reset()
+    local found = dict_bytes.append(dict, "body/" .. hash, body_buffer)
+    if not found then
         return nil
     end
     bodies_read = (bodies_read + 1) % 4 ^ 8
     for shift = 0, 14, 2 do
-        body_buffer:put(WHITESPACE[bit.band(bit.rshift(bodies_read, shift), 3)])
+        local digit = bit.band(bit.rshift(bodies_read, shift), 3) -- the next two bits
+        body_buffer:put(WHITESPACE[digit])
     end
     local body = body_buffer:tostring()
     if #body > MAX_RETAINED_BYTES then
@@ -204,7 +209,8 @@ local function load(self, name, stamp)
         clear(self.fresh)
         self.stamp = stamp
     end
-    local state, pointer = self.state, self.prefix .. name
+    local state = self.state
+    local pointer = self.prefix .. name
     local hash = state.dict:get(pointer)
     if not hash then
         note_deleted(self, name)
@@ -299,7 +305,8 @@ end
 -- @treturn[1] table as it was pushed
 -- @treturn[2] nil when there is none that can be decoded
 function collection:read(name)
-    local dict, pointer = self.state.dict, self.prefix .. name
+    local dict = self.state.dict
+    local pointer = self.prefix .. name
     local hash = dict:get(pointer)
     local body = hash and read_body(dict, pointer, hash)
     local decoded = body and self.state.decode(body)

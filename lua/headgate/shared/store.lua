@@ -73,8 +73,11 @@ local function record_evictable(self, key, tag)
     self.evicts = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
-    elseif account:evict() then
-        self.count_overflow()
+    else
+        local lost_live_entry = account:evict()
+        if lost_live_entry then
+            self.count_overflow()
+        end
     end
     account:record(key, tag)
 end
@@ -109,15 +112,19 @@ local function create(self, key, value, seconds)
     local registry, entries = self.registry, self.entries
     if not self.evicts then
         -- If the sweep finds an expired entry, the new entry takes its place, even if the namespace is at its limit.
-        if self.account:sweep(SWEPT_PER_NEW_ENTRY) == 0 and not has_room(self) then
+        local freed = self.account:sweep(SWEPT_PER_NEW_ENTRY)
+        if freed == 0 and not has_room(self) then
             return refuse(self)
         end
     end
     local tag = math.random(store_index.TAGS - 1)
     local ok, err = entries:safe_add(key, value, seconds, tag)
     -- By itself, nginx only frees expired entries that are also the least recently used.
-    if err == "no memory" and entries:flush_expired(FLUSHED_AT_ONCE) > 0 then
-        ok, err = entries:safe_add(key, value, seconds, tag)
+    if err == "no memory" then
+        local freed = entries:flush_expired(FLUSHED_AT_ONCE)
+        if freed > 0 then
+            ok, err = entries:safe_add(key, value, seconds, tag)
+        end
     end
     if err == "exists" then
         return false, err
@@ -243,11 +250,12 @@ local Stores = {}
 --   overflow_counter  function(kind, namespace) returns a function that counts an evicted or refused entry
 --   kinds             replaces KINDS in tests
 function _M.new(deps)
+    local has_old_entries = deps.previous and deps.previous:get_keys(1)[1]
     local self = setmetatable({
         entries = deps.entries, index = deps.index, hash = deps.hash, wall_clock = deps.wall_clock,
         lost_workers = deps.lost_workers, overflow_counter = deps.overflow_counter,
         -- Ignore the old dict if it is empty, which saves a lookup for each key.
-        previous = deps.previous and deps.previous:get_keys(1)[1] and deps.previous,
+        previous = has_old_entries and deps.previous,
         -- `opened` caches the stores by name. Its values are weak, so a store that no filter uses is collected.
         kinds = {}, opened = setmetatable({}, { __mode = "v" }),
         -- The batch of new entries that are not in the index yet: the tag and the store of each key.
@@ -284,8 +292,11 @@ function Stores:open(kind, owner)
     local namespace = owner:match("^[^/]*")
     local name = kind .. "/" .. namespace
     local store = self.opened[name]
-        or new_store(self, assert(self.kinds[kind], "no such kind of store"), namespace, name)
-    self.opened[name] = store
+    if not store then
+        local definition = assert(self.kinds[kind], "no such kind of store")
+        store = new_store(self, definition, namespace, name)
+        self.opened[name] = store
+    end
     return store
 end
 
@@ -313,7 +324,8 @@ function Stores:sweep()
     for _, store in ipairs(stores) do
         -- Keep sweeping a store while at least half of the checked items have expired.
         for _ = 1, MAX_SWEEP_ROUNDS do
-            if store.account:sweep(items) < items / 2 then
+            local expired = store.account:sweep(items)
+            if expired < items / 2 then
                 break
             end
         end

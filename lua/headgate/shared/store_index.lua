@@ -61,9 +61,12 @@ end
 
 --- Add an entry to the account. Its item consists of the tag (3 bytes), the generation (1 byte) and the key.
 function _M:record(key, tag)
-    local head = char(tag % 256, floor(tag / 256) % 256, floor(tag / 65536),
-        self.generation() % 256)
-    if self.index:rpush(self.name, head .. key) then
+    local low = tag % 256
+    local middle = floor(tag / 256) % 256
+    local high = floor(tag / 65536)
+    local item = char(low, middle, high, self.generation() % 256) .. key
+    local pushed = self.index:rpush(self.name, item)
+    if pushed then
         tally(self.index, self.total_key) -- adds 1
     end
 end
@@ -141,16 +144,20 @@ function _M:evict()
     local victim, victim_key, shortest_ttl
     for _ = 1, min(EVICTION_SAMPLE, self.index:llen(self.name) or 0) do
         local item, key = take_live_item(self)
-        local seconds = item and self.entries:ttl(key) or 0
-        if item and victim and seconds >= shortest_ttl then
-            put_back(self, item)
-        else
-            -- This item expires sooner, or its entry is already gone. Either way, the previous victim is spared.
+        if not item then
+            -- This entry was already gone, which has made room. Spare the victim.
             if victim then
                 put_back(self, victim)
             end
-            if not item then
-                return false
+            return false
+        end
+        local seconds = self.entries:ttl(key) or 0
+        if victim and seconds >= shortest_ttl then
+            put_back(self, item)
+        else
+            -- This entry expires sooner, so it replaces the previous victim.
+            if victim then
+                put_back(self, victim)
             end
             victim = item
             victim_key = key

@@ -18,5 +18,8 @@ return function(dict, key, seconds, flags)
         return 1
     end
     -- Another worker may have created the key in the meantime.
-    return err == "exists" and dict:incr(key, 1) or nil
+    if err == "exists" then
+        n = dict:incr(key, 1)
+    end
+    return n
 end

@@ -21,14 +21,16 @@ local _M = {}
 local ITEMS_PER_CHUNK = 64
 -- A series is a C struct with all counters of one route or upstream. Its array `slot` starts at 0, whereas the slot numbers
 -- in metrics.lua start at 1, hence the "- 1" throughout. A histogram takes one slot for its sum, followed by its buckets.
-local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
+local SERIES = ffi.typeof("headgate_series")
+local BUCKETS = metrics.BUCKETS
 -- A route's label has fields that are separated by line feeds. The compact line separates them by tabs.
 local SEPARATORS = { ["\n"] = "\t", ["\t"] = " " }
 
 --- Write the sum of a histogram in milliseconds, which is the resolution of nginx's clock, and then
 -- its buckets. Empty buckets at the end are left out.
 local function write_histogram(buf, series, sum_slot)
-    local slot, last_bucket = series.slot, BUCKETS
+    local slot = series.slot
+    local last_bucket = BUCKETS
     while last_bucket > 0 and slot[sum_slot + last_bucket - 1] == 0 do
         last_bucket = last_bucket - 1
     end
@@ -50,14 +52,16 @@ local function write_route(buf, label, series, failures)
             buf:put(method, "/", status, "=", series.count[k], " ")
         end
     end
-    buf:put("\t", failures or "", "\t", (gsub(label, "[\n\t]", SEPARATORS)), "\n")
+    local label_fields = gsub(label, "[\n\t]", SEPARATORS)
+    buf:put("\t", failures or "", "\t", label_fields, "\n")
 end
 
 --- Write the line of each route.
 -- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries.
 --   They are collected here because the dict stores them together with the routes.
 local function write_routes(dict, buf, print, yield)
-    local upstreams, series = {}, SERIES()
+    local upstreams = {}
+    local series = SERIES()
     -- Each route and upstream has a numeric ID in the dict. The key "next" holds the highest ID.
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
@@ -95,11 +99,11 @@ local function write_used_upstreams(each_used, buf, print)
     print(buf:get())
 end
 
--- A writer is a function(buf, scrape, item, metric_name) that appends the lines of one item.
--- The *_writer functions return the name of the list in `scrape` that holds the items, and a writer.
+-- A writer is a function(buf, scrape, item, metric_name) that appends the lines of one item, such as an upstream. `scrape` holds the
+-- data for all metrics; see _M.write. The *_writer functions create writers.
 
 local function upstream_counter_writer(slot)
-    return "upstreams", function(buf, _, upstream_item, name)
+    return function(buf, _, upstream_item, name)
         local n = upstream_item.series.slot[slot - 1]
         if n > 0 then
             buf:put(name, "{", upstream_item.labels, "} ", n, "\n")
@@ -108,14 +112,16 @@ local function upstream_counter_writer(slot)
 end
 
 local function single_value_writer(field)
-    return "once", function(buf, scrape, _, name)
+    return function(buf, scrape, _, name)
         buf:put(name, " ", scrape[field], "\n")
     end
 end
 
 local function dict_writer(method)
-    return "dicts", function(buf, _, named_dict, name)
-        buf:put(name, '{dict="', named_dict.name, '"} ', named_dict.dict[method](named_dict.dict), "\n")
+    return function(buf, _, named_dict, name)
+        local dict = named_dict.dict
+        local bytes = dict[method](dict)
+        buf:put(name, '{dict="', named_dict.name, '"} ', bytes, "\n")
     end
 end
 
@@ -123,7 +129,8 @@ local SLOT = metrics.OF_UPSTREAM
 
 -- Write the numbers of requests that an upstream has refused at its concurrency limit (broken), and in its queue (overflowed).
 local function write_refusals(buf, _, upstream_item, name)
-    local limit, queue = upstream_item.series.slot[SLOT.broken - 1], upstream_item.series.slot[SLOT.overflowed - 1]
+    local limit = upstream_item.series.slot[SLOT.broken - 1]
+    local queue = upstream_item.series.slot[SLOT.overflowed - 1]
     if limit > 0 then
         buf:put(name, "{", upstream_item.labels, ',reason="limit"} ', limit, "\n")
     end
@@ -140,7 +147,7 @@ local function write_connections(buf, scrape, state, name)
 end
 
 local function connection_count_writer(field)
-    return "once", function(buf, scrape, _, name)
+    return function(buf, scrape, _, name)
         local n = scrape.counted[field]
         if n then -- nil if nginx was built without stub_status
             buf:put(name, " ", n, "\n")
@@ -150,20 +157,20 @@ end
 
 -- For each metric name: the field of `scrape` that lists the items, and the writer. The list "once" has a single dummy item.
 local WRITERS = {
-    retries_total = { upstream_counter_writer(SLOT.retries) },
-    retries_denied_total = { upstream_counter_writer(SLOT.refused) },
-    ejections_total = { upstream_counter_writer(SLOT.ejections) },
-    returns_total = { upstream_counter_writer(SLOT.returns) },
-    refusals_total = { "upstreams", write_refusals },
-    connections = { "states", write_connections },
-    connections_accepted_total = { connection_count_writer("accepted") },
-    connections_dropped_total = { connection_count_writer("dropped") },
-    websockets = { single_value_writer("websockets") },
-    workers = { single_value_writer("workers") },
-    revision = { single_value_writer("revision") },
-    dict_capacity_bytes = { dict_writer("capacity") },
-    dict_free_bytes = { dict_writer("free_space") },
-    metrics_dropped_total = { single_value_writer("dropped") },
+    retries_total = { list = "upstreams", write = upstream_counter_writer(SLOT.retries) },
+    retries_denied_total = { list = "upstreams", write = upstream_counter_writer(SLOT.refused) },
+    ejections_total = { list = "upstreams", write = upstream_counter_writer(SLOT.ejections) },
+    returns_total = { list = "upstreams", write = upstream_counter_writer(SLOT.returns) },
+    refusals_total = { list = "upstreams", write = write_refusals },
+    connections = { list = "states", write = write_connections },
+    connections_accepted_total = { list = "once", write = connection_count_writer("accepted") },
+    connections_dropped_total = { list = "once", write = connection_count_writer("dropped") },
+    websockets = { list = "once", write = single_value_writer("websockets") },
+    workers = { list = "once", write = single_value_writer("workers") },
+    revision = { list = "once", write = single_value_writer("revision") },
+    dict_capacity_bytes = { list = "dicts", write = dict_writer("capacity") },
+    dict_free_bytes = { list = "dicts", write = dict_writer("free_space") },
+    metrics_dropped_total = { list = "once", write = single_value_writer("dropped") },
 }
 
 local function write_line(buf, _, line)
@@ -173,10 +180,11 @@ end
 --- Write one metric family, given as { name, type, labels, help }. A family without series produces no output.
 -- A family that is not in WRITERS is either a filter's counter, or is already covered by the compact lines.
 local function write_family(scrape, family, print, yield)
-    local name, buf = family[1], scrape.buf
+    local name, metric_type, help = family[1], family[2], family[4]
+    local buf = scrape.buf
     local writer = WRITERS[match(name, "^headgate_proxy_(.*)$")]
-    local items = writer and scrape[writer[1]] or filter_counters.lines(scrape.dict, name)
-    local write = writer and writer[2] or write_line
+    local items = writer and scrape[writer.list] or filter_counters.lines(scrape.dict, name)
+    local write = writer and writer.write or write_line
     local wrote_header = false
     for first = 1, #items, ITEMS_PER_CHUNK do
         for i = first, min(first + ITEMS_PER_CHUNK - 1, #items) do
@@ -186,8 +194,7 @@ local function write_family(scrape, family, print, yield)
         if piece ~= "" then
             if not wrote_header then
                 wrote_header = true
-                piece = "# HELP " .. name .. " " .. family[4] .. "\n# TYPE " .. name .. " " .. family[2]
-                    .. "\n" .. piece
+                piece = "# HELP " .. name .. " " .. help .. "\n# TYPE " .. name .. " " .. metric_type .. "\n" .. piece
             end
             print(piece)
         end

@@ -68,13 +68,16 @@ function _M.new(deps)
         local group = find_group(reason, used)
         group.count = group.count + 1
         -- Collect the failed endpoints only for faults, not for routine failures such as a 404 or for deliberate refusals.
-        for endpoint in (class == "fault" and get("headgate_failed_at") or ""):gmatch("%S+") do
-            group.endpoints = group.endpoints or {}
-            group.endpoints[endpoint] = true
+        if class == "fault" then
+            local failed_endpoints = get("headgate_failed_at") or ""
+            for endpoint in failed_endpoints:gmatch("%S+") do
+                group.endpoints = group.endpoints or {}
+                group.endpoints[endpoint] = true
+            end
         end
+        local has_room = group.count <= MAX_SAMPLES_PER_GROUP and used.samples < MAX_SAMPLES
         -- A request that is excluded from the access log ($headgate_log is "0") is never used as a sample.
-        if group.count <= MAX_SAMPLES_PER_GROUP and used.samples < MAX_SAMPLES
-            and get("headgate_log") ~= "0" then
+        if has_room and get("headgate_log") ~= "0" then
             used.samples = used.samples + 1
             group.samples = group.samples or {}
             table.insert(group.samples, sample(status))
