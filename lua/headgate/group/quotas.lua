@@ -25,7 +25,7 @@ long headgate_readlink(const char *path, char *to, size_t n) asm("readlink");
 ]])
 
 local ORIGIN_DIGITS, KEY_BYTES = 16, 8
--- Splits a file name of the form NAME.ORIGIN into these two parts.
+-- Splits a file name of the form NAME.ORIGIN, such as "shop.addresses.0123456789abcdef", into these two parts.
 local ORIGIN_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(ORIGIN_DIGITS) .. ")$"
 
 --- Expand an 8-byte key to the 16 bytes that quota_files.lua expects. A file stores only the first 8 bytes of a key,
@@ -90,7 +90,8 @@ end
 -- @treturn string|nil an error message
 function _M:merge(own_origin, file, key, count, period_end, now)
     local name, origin = file:match(ORIGIN_FILE_PATTERN)
-    if not name or origin == own_origin or #key ~= KEY_BYTES or period_end <= now then
+    local is_valid = name and #key == KEY_BYTES
+    if not is_valid or origin == own_origin or period_end <= now then
         return nil
     end
     local increase, err = self:store(file, key, count, period_end, now)
@@ -98,18 +99,21 @@ function _M:merge(own_origin, file, key, count, period_end, now)
         return err
     end
     local sum = { file = name .. ".others", ends = period_end, requests = math.huge }
-    return (select(2, self.files:add(sum, expand_key(key), increase, now))) -- returns only the error
+    local _, add_err = self.files:add(sum, expand_key(key), increase, now)
+    return add_err
 end
 
 --- Return the alphabetically first NAME.ORIGIN file whose name is not less than `from` and whose origin is not excluded.
 local function first_file(self, from, excluded_origins)
-    local found, first = ffi.new("headgate_found"), nil
+    local found = ffi.new("headgate_found")
+    local first
     if C.headgate_glob(self.files.folder .. "/*.*.*", 0, nil, found) == 0 then
         for i = 0, tonumber(found.count) - 1 do
             local file = ffi.string(found.paths[i]):match("[^/]*$")
             local _, origin = file:match(ORIGIN_FILE_PATTERN)
-            if origin and file >= from and not excluded_origins:find(origin, 1, true)
-                and (not first or file < first) then
+            local qualifies = origin and file >= from and not excluded_origins:find(origin, 1, true)
+            local is_earlier = not first or file < first
+            if qualifies and is_earlier then
                 first = file
             end
         end
@@ -129,14 +133,18 @@ function _M:list(out, bytes, cursor, excluded_origins, now)
         return ""
     end
     local text = file
-    local next_offset = self.files:scan(file, file == from and tonumber(offset) or 0, now,
+    local start = file == from and tonumber(offset) or 0
+    local next_offset = self.files:scan(file, start, now,
         function(key, count, period_end)
             records.put(out, records.QUOTA, key, text, count, period_end)
             text = "" -- only the first record carries the file name
             return #out < bytes
         end)
+    if next_offset then
+        return file .. ":" .. next_offset
+    end
     -- The suffix "~" makes the cursor sort after a finished file, so that the next call continues with the next file.
-    return next_offset and file .. ":" .. next_offset or file .. "~:0"
+    return file .. "~:0"
 end
 
 return _M

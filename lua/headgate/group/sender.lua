@@ -9,7 +9,8 @@ local ceil = math.ceil
 local _M = {}
 local mt = { __index = _M }
 
-local BATCH_SECONDS, MAX_BATCH_KEYS = 0.05, 512
+local BATCH_SECONDS = 0.05
+local MAX_BATCH_KEYS = 512
 -- The queue leaves this much of the shared dict free, because the TLS session ticket keys are stored there too.
 local RESERVED_BYTES = 1024 * 1024
 -- A record must fit into one message between hosts.
@@ -17,9 +18,12 @@ local MAX_VALUE_BYTES = 16 * 1024
 
 --- If the shared dict is new, queue a START record to tell the daemon. Call this in nginx's master process.
 function _M.prepare(dict)
-    if dict:safe_add("started", true) then
+    local is_new = dict:safe_add("started", true)
+    if is_new then
         outbox.prepare(dict)
-        outbox.put(dict, records.put(buffer.new(), records.START, "", "", 0, 0):get())
+        -- A record has a kind, a key, a text and two numbers. START needs only its kind.
+        local start_record = records.put(buffer.new(), records.START, "", "", 0, 0)
+        outbox.put(dict, start_record:get())
     end
 end
 
@@ -57,7 +61,8 @@ function _M:flush()
         return
     end
     local rates, counts, out = self.rates, self.counts, self.out
-    self.rates, self.counts, self.batch_size = {}, {}, 0
+    self.rates, self.counts = {}, {}
+    self.batch_size = 0
     for key, rate in pairs(rates) do
         if rate.cost > 0 then
             -- The depth is the bucket's capacity. The record carries it in milliseconds.
@@ -67,8 +72,8 @@ function _M:flush()
     end
     -- The "origin" is the random ID under which this host reports its counts. If it cannot be created, they are not sent.
     local origin = next(counts) and self.quotas:ensure_origin()
-    for key, quota in pairs(origin and counts or {}) do
-        if quota.count > 0 then
+    for key, quota in pairs(counts) do
+        if origin and quota.count > 0 then
             local file = quota.name .. "." .. origin
             -- Keep a copy on disk, from which a host that missed the record can fetch it later.
             self.quotas:store(file, key, quota.count, quota.ends, self.now())
@@ -81,10 +86,15 @@ end
 --- Add a key to the batch. The first key starts the flush timer. The batch is flushed immediately if it is full,
 -- or if the timer cannot be started, as in a worker that is shutting down.
 local function add_to_batch(self, batch, key, entry)
-    batch[key], self.batch_size = entry, self.batch_size + 1
-    if self.batch_size >= MAX_BATCH_KEYS
-        or self.batch_size == 1 and not self.later(BATCH_SECONDS, self.on_timer) then
+    batch[key] = entry
+    self.batch_size = self.batch_size + 1
+    if self.batch_size >= MAX_BATCH_KEYS then
         self:flush()
+    elseif self.batch_size == 1 then
+        local timer_started = self.later(BATCH_SECONDS, self.on_timer)
+        if not timer_started then
+            self:flush()
+        end
     end
 end
 

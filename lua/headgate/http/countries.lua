@@ -5,13 +5,14 @@
 -- range. An IPv6 address is stored as four 32-bit words. The Go package geoip describes the format in full.
 local ffi = require "ffi"
 
-local unmapped = require("headgate.http.address_list").unmapped
+local plain_ipv4 = require("headgate.http.address_list").unmapped
 
 local byte, floor, C = string.byte, math.floor, ffi.C
 
 local _M = {}
 
-local MAGIC, HEADER_BYTES, CODE_BYTES = "HGC1", 32, 2
+local MAGIC = "HGC1"
+local HEADER_BYTES, CODE_BYTES = 32, 2
 local PROT_READ, MAP_SHARED = 1, 1
 local REFRESH_SECONDS = 1
 
@@ -31,7 +32,7 @@ local function map_table(file, header)
         return nil
     end
     local numbers = ffi.cast(NUMBERS, header)
-    local ipv4_count, ipv6_count = numbers[1], numbers[2]
+    local ipv4_count, ipv6_count = numbers[1], numbers[2] -- numbers[0] is the magic
     local expected_size = HEADER_BYTES + 4 * ipv4_count + 16 * ipv6_count + CODE_BYTES * (ipv4_count + ipv6_count)
     if ipv4_count == 0 or ipv6_count == 0 or size ~= expected_size then
         return nil
@@ -57,7 +58,9 @@ end
 
 --- Report whether a range starts after the address. Usually the first 32-bit word decides.
 local function starts_after(family, range, first_word, address)
-    local at, i, address_word = range * family.words, 0, first_word
+    local at = range * family.words
+    local i = 0
+    local address_word = first_word
     while family.starts[at + i] == address_word and i < family.words - 1 do
         i = i + 1
         address_word = word_at(address, i)
@@ -67,7 +70,8 @@ end
 
 -- Find the last range that starts at or before the address. Return its country code, or false if the code is zero bytes.
 local function search(family, address)
-    local low, high, first_word = 0, family.count - 1, word_at(address, 0)
+    local low, high = 0, family.count - 1
+    local first_word = word_at(address, 0)
     while low < high do
         local middle = floor((low + high + 1) / 2)
         if starts_after(family, middle, first_word, address) then
@@ -86,7 +90,8 @@ end
 -- @treturn function takes $binary_remote_addr and returns a country code such as "DE". It returns false if the address
 --   has no country, and nil if no table is loaded.
 function _M.finder(path, now)
-    local mapped, next_refresh = nil, -math.huge
+    local mapped -- the memory-mapped table
+    local next_refresh = -math.huge
 
     -- If the file cannot be read, keep the old table, because the worker may just have run out of file descriptors.
     local function refresh()
@@ -96,7 +101,11 @@ function _M.finder(path, now)
         end
         local header = file:read(HEADER_BYTES) or ""
         -- The header contains a hash of the content, so an equal header means that the table has not changed.
-        local new = not (mapped and mapped.header == header) and map_table(file, header)
+        local unchanged = mapped and mapped.header == header
+        local new
+        if not unchanged then
+            new = map_table(file, header)
+        end
         file:close()
         if new and mapped then
             C.headgate_unmap(mapped.memory, mapped.size)
@@ -113,7 +122,7 @@ function _M.finder(path, now)
         if not mapped then
             return nil
         end
-        address = unmapped(address or "") -- converts ::ffff:a.b.c.d to IPv4
+        address = plain_ipv4(address or "") -- converts ::ffff:a.b.c.d to IPv4
         local family = mapped[#address]
         return family ~= nil and search(family, address)
     end

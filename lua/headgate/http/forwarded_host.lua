@@ -31,7 +31,10 @@ function _M.claimed(get)
     -- The texts differ, but perhaps only in the port. host_name() strips the port, and returns nil for an invalid name.
     -- server_name() converts to lower case and drops a trailing dot.
     local name = host_name(claimed)
-    return not name or name ~= get("host") and server_name(name)
+    if not name then
+        return true
+    end
+    return name ~= get("host") and server_name(name)
 end
 
 --- Send the backend the routed host instead of the host from X-Forwarded-Host.
@@ -39,7 +42,8 @@ function _M.restore(get, var)
     local routed, claimed = get("headgate_host") or "", get("headgate_best_host")
     var.headgate_best_host = routed
     if get("headgate_peer_host") == claimed then -- the nginx location has already copied the claimed host
-        var.headgate_peer_host, var.headgate_sent_x_forwarded_host = routed, routed
+        var.headgate_peer_host = routed
+        var.headgate_sent_x_forwarded_host = routed
     end
 end
 
@@ -51,8 +55,13 @@ local function is_served_here(router, r, name)
     end
     -- r.host is the configuration of the routed host. Look the name up in the same Ingress class and configuration version (stamp).
     local host, failed_to_load = router:in_class(r.host.class):host(name, r.stamp)
+    if failed_to_load then
+        return true -- fail closed
+    elseif not host then
+        return false
+    end
     -- A name that only the catch-all host matches counts as served only if this request was routed to the catch-all host too.
-    return failed_to_load or host and (host.name ~= "" or r.host.name == "")
+    return host.name ~= "" or r.host.name == ""
 end
 
 --- Call this for a request that is subject to access control. If X-Forwarded-Host names another host that is served here,

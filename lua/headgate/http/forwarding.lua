@@ -21,13 +21,16 @@ local REPLACED = {
     ["x-forwarded-for"] = true, ["x-forwarded-host"] = true, ["x-forwarded-port"] = true,
     ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
 }
-local X, S = byte("xs", 1, 2)
+local LETTER_X, LETTER_S = byte("x"), byte("s")
 local BYTE_VALUES = 256
 
 --- Rule out the usual headers of browsers without making a Lua string of their names. `key` is a lower-case header name
 -- as a C pointer (data) and a length (len). Test for the "x" of "x-" or the second "s" of "ssl-".
 local function may_have_prefix(key)
-    return key.len > SHORTEST_PREFIX and (key.data[0] == X or key.data[1] == S)
+    if key.len <= SHORTEST_PREFIX then
+        return false
+    end
+    return key.data[0] == LETTER_X or key.data[1] == LETTER_S
 end
 
 local function has_prefix(name)
@@ -61,7 +64,10 @@ function _M.reserved(names)
         listed[name] = true
     end
     return function(name, spelling)
-        return not listed[spelling] and (set[name] or REPLACED[name] or has_prefix(name))
+        if listed[spelling] then
+            return false
+        end
+        return set[name] or REPLACED[name] or has_prefix(name)
     end
 end
 
@@ -94,13 +100,14 @@ end
 --   trusts  true if any trusted proxy is configured
 -- @treturn function remove(prefixes_only, r). Set prefixes_only if no proxy is trusted and nginx.conf removes the listed names.
 --   If the request object r is given, r.removed receives the removed values by lower-case name. The result is true only for
---   a "usual" request, which has no Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host header.
+--   a request that has no Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host header.
 function _M.new(deps)
     local get, clear, list = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
     local listed, fingerprints = {}, {}
     for _, name in ipairs(deps.names) do
-        listed[name], fingerprints[#name * BYTE_VALUES + byte(name)] = true, true
+        listed[name] = true
+        fingerprints[#name * BYTE_VALUES + byte(name)] = true
     end
 
     return function(prefixes_only, r)
@@ -109,15 +116,19 @@ function _M.new(deps)
             return false
         end
         local headers, n = list()
-        local usual = true
+        local no_special_headers = true
         for i = 0, n - 1 do
             local key = headers[i].key
-            usual = usual and not needs_special_handling(key)
-            local suspect = may_have_prefix(key)
+            no_special_headers = no_special_headers and not needs_special_handling(key)
+            local maybe_prefixed = may_have_prefix(key)
             -- Create a Lua string only if a cheap test says that the name may have a prefix, or may be listed.
-            if suspect or not prefixes_only and fingerprints[key.len * BYTE_VALUES + key.data[0]] then
+            local needs_string = maybe_prefixed
+            if not maybe_prefixed and not prefixes_only then
+                needs_string = fingerprints[key.len * BYTE_VALUES + key.data[0]]
+            end
+            if needs_string then
                 local name = ffi_string(key.data, key.len)
-                if listed[name] or suspect and has_prefix(name) then
+                if listed[name] or (maybe_prefixed and has_prefix(name)) then
                     if r then
                         save_removed_value(r, name, headers[i].value)
                     end
@@ -125,7 +136,7 @@ function _M.new(deps)
                 end
             end
         end
-        return usual
+        return no_special_headers
     end
 end
 

@@ -47,7 +47,8 @@ end
 -- @tparam string ending is appended if the last segment was "." or ".."; either "/" or ""
 local function dot_segment_resolver(ending)
     return function(path)
-        local kept, last = {}, nil
+        local kept = {}
+        local last
         for segment in gmatch(path, "/([^/]*)") do
             if segment == ".." then
                 kept[#kept] = nil
@@ -56,11 +57,12 @@ local function dot_segment_resolver(ending)
             end
             last = segment
         end
-        return "/" .. concat(kept, "/") .. (kept[1] and find(last, "^%.%.?$") and ending or "")
+        local needs_ending = #kept > 0 and (last == "." or last == "..")
+        return "/" .. concat(kept, "/") .. (needs_ending and ending or "")
     end
 end
 
-local decode = percent_decoder(".")
+local decode = percent_decoder(".") -- the class "." matches every character
 -- Decodes characters that are not delimiters and that clients normally encode, such as the space. Raw readings skip this step.
 local decode_text = percent_decoder("[^%w._~/\\;?#%%-]")
 
@@ -92,13 +94,18 @@ local STEPS = {
 function _M.of_path(target, raw)
     local sent_path = match(target, "^/[^?]*") or "/"
     local first = raw and sent_path or decode_text(sent_path)
-    local readings, seen, bytes = { first }, { [first] = true }, #first
+    local readings = { first }
+    local seen = { [first] = true }
+    local bytes = #first
     -- The list grows while we iterate, so each new reading is normalized further.
     for _, path in ipairs(readings) do
         for _, step in ipairs(STEPS) do
-            local other = find(path, step[1], 1, true) and step[2](path)
+            local trigger, normalize = step[1], step[2]
+            local other = find(path, trigger, 1, true) and normalize(path)
             if other and not seen[other] then
-                readings[#readings + 1], seen[other], bytes = other, true, bytes + #other
+                readings[#readings + 1] = other
+                seen[other] = true
+                bytes = bytes + #other
             end
         end
         if #readings > MAX_READINGS or bytes > MAX_TOTAL_BYTES then
@@ -130,7 +137,8 @@ end
 -- @treturn table|nil names; nil if it is too long
 -- @treturn string|nil the part from the first "\", "?" or "#". A backend that joins Host and target reads it as part of the target.
 function _M.of_name(name)
-    local names, seen = {}, { [name] = true, [""] = true }
+    local names = {}
+    local seen = { [name] = true, [""] = true }
     if #name > MAX_NAME_LENGTH then
         return nil
     end
@@ -138,10 +146,11 @@ function _M.of_name(name)
     local authority = match(decoded, "^[^\\?#]*")
     -- A backend may read the name from its start, after the user info of a URL ("a@b"), or as the last item of a list ("a,b").
     for _, text in ipairs({ decoded, match(authority, "[^@]*$"), match(decoded, "[^@,]*$") }) do
-        -- Keep the leading valid characters, and drop trailing dots.
-        local other = match(match(text, "^[%w._-]*"), "^(.-)%.*$")
+        local valid_start = match(text, "^[%w._-]*")
+        local other = match(valid_start, "^(.-)%.*$") -- without trailing dots
         if not seen[other] then
-            names[#names + 1], seen[other] = other, true
+            names[#names + 1] = other
+            seen[other] = true
         end
     end
     return names, match(name, "[\\?#].*")

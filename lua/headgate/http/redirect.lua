@@ -30,7 +30,10 @@ end
 
 --- Drop the slash at the end of a request target that has no query.
 function _M.without_slash(uri)
-    return uri:sub(-1) == "/" and not uri:find("?", 1, true) and uri:sub(1, -2) or uri
+    if uri:sub(-1) == "/" and not uri:find("?", 1, true) then
+        uri = uri:sub(1, -2)
+    end
+    return uri
 end
 
 --- Build the value of the Location header.
@@ -39,9 +42,14 @@ end
 -- @param uri $request_uri, as the client sent it
 -- @tparam number|nil port the HTTPS port; nil for 443
 function _M.location(redirect, name, uri, port)
-    uri = redirect.keepSlash and uri or _M.without_slash(uri)
-    port = port or redirect.withPort and 443
-    return span.join("https://" .. name, port and ":" .. port or "", uri)
+    if not redirect.keepSlash then
+        uri = _M.without_slash(uri)
+    end
+    if not port and redirect.withPort then
+        port = 443
+    end
+    local port_suffix = port and (":" .. port) or ""
+    return span.join("https://" .. name, port_suffix, uri)
 end
 
 --- Return a function(location, status) that responds to the current request with a redirect.

@@ -8,25 +8,29 @@ local buffer = require "string.buffer"
 local _M = {}
 
 local ANY_LENGTH = 2 ^ 28 -- a length limit that no nginx variable can reach
-local U, X = ("ux"):byte(1, 2)
+local LETTER_U, LETTER_X = string.byte("u"), string.byte("x")
 
---- Could a header be Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host? A request without
--- any such header is "usual", and nginx need not search for them.
+--- Report whether a header could be one of the special headers: Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host. Most
+-- requests have none, and nginx then need not search for their values.
 -- @tparam cdata key a lower-case header name from header_list.lua, with the fields data and len
 function _M.needs_special_handling(key)
     -- For speed, compare only the first letter and the length. A false positive merely takes the slower path.
     local length, first = key.len, key.data[0]
-    return first == U and length == #"upgrade" or first == X and (length == #"x-request-id"
-        or length == #"x-forwarded-for" or length == #"x-forwarded-host")
+    if first == LETTER_U then
+        return length == #"upgrade"
+    elseif first == LETTER_X then
+        return length == #"x-request-id" or length == #"x-forwarded-for" or length == #"x-forwarded-host"
+    end
+    return false
 end
 
 --- Create the function that sets $hg_head for the current request.
 -- @tparam table variables reads and sets nginx variables; see variable.lua
--- @tparam function list returns the request headers as a C array, and their number; see header_list.lua
--- @treturn function write(usual, r). Pass nil for `usual` if you do not know whether the request is usual (see above).
+-- @tparam function list_headers returns the request headers as a C array, and their number; see header_list.lua
+-- @treturn function write(no_special_headers, r). Pass nil for no_special_headers to have the function check the headers itself.
 --   r is the request object of the route's filters, or nil. r.connection is true if $headgate_connection was set explicitly.
-function _M.new(variables, list)
-    local append, filled, set = variables.append, variables.filled, variables.set
+function _M.new(variables, list_headers)
+    local append, is_non_empty, set = variables.append, variables.filled, variables.set
     local out = buffer.new()
 
     local function add_header(prefix, variable)
@@ -34,13 +38,13 @@ function _M.new(variables, list)
     end
 
     local function add_header_if_set(prefix, variable)
-        if filled(variable) then
+        if is_non_empty(variable) then
             add_header(prefix, variable)
         end
     end
 
-    local function is_usual()
-        local headers, n = list()
+    local function has_no_special_headers()
+        local headers, n = list_headers()
         for i = 0, n - 1 do
             if _M.needs_special_handling(headers[i].key) then
                 return false
@@ -49,21 +53,22 @@ function _M.new(variables, list)
         return true
     end
 
-    return function(usual, r)
-        if usual == nil then
-            usual = is_usual()
+    return function(no_special_headers, r)
+        if no_special_headers == nil then
+            no_special_headers = has_no_special_headers()
         end
         append(out:reset(), "headgate_host", ANY_LENGTH)
-        if not usual or r and r.connection then
+        local connection_is_set = r and r.connection
+        if not no_special_headers or connection_is_set then
             add_header_if_set("\r\nUpgrade: ", "headgate_upgrade")
             add_header_if_set("\r\nConnection: ", "headgate_connection")
         end
         -- $hg_id is the generated ID. $headgate_request_id prefers the client's own X-Request-ID.
-        add_header("\r\nX-Request-ID: ", usual and "hg_id" or "headgate_request_id")
+        add_header("\r\nX-Request-ID: ", no_special_headers and "hg_id" or "headgate_request_id")
         add_header("\r\nX-Real-IP: ", "remote_addr")
         add_header("\r\nX-Forwarded-For: ", "remote_addr")
         add_header("\r\nX-Forwarded-Host: ", "headgate_host")
-        if not usual then
+        if not no_special_headers then
             add_header_if_set("\r\nX-Original-Forwarded-For: ", "http_x_forwarded_for")
             add_header_if_set("\r\nX-Original-Forwarded-Host: ", "http_x_forwarded_host")
         end

@@ -38,8 +38,13 @@ end
 function _M.edit(edits)
     for i = 1, #edits do
         local action, name, value = edits[i][1], edits[i][2], edits[i][3]
-        write(action == "add" and add_header or set_header, name,
-            (action == "add" or action == "set") and value or nil)
+        if action == "add" then
+            write(add_header, name, value)
+        elseif action == "set" then
+            write(set_header, name, value)
+        else
+            write(set_header, name, nil)
+        end
     end
 end
 

@@ -50,16 +50,18 @@ end
 
 local function build(conf, route)
     scopes.prepare(conf.program)
-    -- `intercepts` is the set of statuses that have an error_page. conf.pages says whether there is any. Then add the statuses of
-    -- custom-http-errors, because a request has only one such set. route.steps holds the settings of the route's other filters.
-    local intercepts = conf.program.intercepts
-    conf.pages = next(intercepts) ~= nil
-    for status in ((route.steps.error_pages or EMPTY).statuses or ""):gmatch("%d+") do
+    local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
+    conf.pages = next(intercepts) ~= nil -- whether there is any
+    -- Add the statuses of custom-http-errors, because a request has only one such set. route.steps has the other filters' settings.
+    local error_pages = route.steps.error_pages or EMPTY
+    for status in (error_pages.statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
     -- The auth-url server may replace request headers such as Authorization. The snippet must then see the new values.
     conf.replaced = {}
-    for i, name in ipairs(((route.steps.auth or EMPTY).external or EMPTY).copied or EMPTY) do
+    local auth = route.steps.auth or EMPTY
+    local auth_url = auth.external or EMPTY
+    for i, name in ipairs(auth_url.copied or EMPTY) do
         conf.replaced[i] = text.header_variable(name)
     end
 end
@@ -71,7 +73,9 @@ local function saved_variables(conf, route)
         conf.saved = {}
         for name, read in pairs(conf.program.kept) do -- all header variables that the program reads
             local header = (name:match("^http_(.*)") or ""):gsub("_", "-")
-            conf.saved[name] = not credentials.identity_setter(route, header) and read or nil
+            if not credentials.identity_setter(route, header) then
+                conf.saved[name] = read
+            end
         end
     end
     return conf.saved
@@ -82,8 +86,11 @@ local function target_of(_, r)
     local scope = r.snippet and r.snippet.scope or EMPTY
     local pool = r.route.pool
     local target = scope.target and scope.target(r) or ""
-    -- The target must be a path, and the backend must speak HTTP (no `pool`) or HTTPS, rather than gRPC for example.
-    if target:sub(1, 1) == "/" and (not pool or pool:find("https", 1, true)) then
+    if target:sub(1, 1) ~= "/" then
+        return
+    end
+    -- The backend must speak HTTP (no `pool`) or HTTPS, rather than gRPC for example.
+    if not pool or pool:find("https", 1, true) then
         return text.encode(target, actions.UNSAFE)
     end
 end
@@ -100,14 +107,17 @@ function _M.new(pdk)
     -- Run the program's actions, such as set, if, return and rewrite. This happens before access control.
     function hooks.first(conf, r)
         local state = state_of(conf, r)
-        for _, line in ipairs(r.explaining and conf.summary or EMPTY) do -- describe the program for `headgate explain`
-            r:note(line)
+        if r.explaining then -- describe the program for `headgate explain`
+            for _, line in ipairs(conf.summary or EMPTY) do
+                r:note(line)
+            end
         end
         for name, read in pairs(saved_variables(conf, r.route)) do
             state.values[name] = state.values[name] or read(r) or ""
         end
         -- The proxy has removed forged headers or credentials. Blocking rules must still see them.
-        if (r.removed or r.withheld) and not state.claimed then
+        local has_hidden_headers = r.removed or r.withheld
+        if has_hidden_headers and not state.claimed then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
         -- If the program rejects some requests, keep X-Forwarded-Host from naming another host of this gateway.
@@ -116,7 +126,8 @@ function _M.new(pdk)
         end
         -- Save Authorization before basicauth removes it, because the request for an error page must authenticate again.
         state.authorization = conf.pages and get("http_authorization") or nil
-        r.intercepts, r.is_page = conf.program.intercepts, state.page
+        r.intercepts = conf.program.intercepts
+        r.is_page = state.page
         return flow.route(conf, r)
     end
 
@@ -173,7 +184,9 @@ function _M.new(pdk)
     function hooks.header(conf, r)
         local state = state_of(conf, r)
         -- If a backend has successfully served an error page, send it with the status that the error_page rule has chosen.
-        if state.status and (r.is_page and r.forwarded or state.diverted) and ngx.status < 300 then
+        local page_from_this_route = r.is_page and r.forwarded
+        local page_from_backend = page_from_this_route or state.diverted
+        if state.status and page_from_backend and ngx.status < 300 then
             ngx.status = state.status
         end
         -- If enable-cors allows all origins, $http_origin becomes "*", as in ingress-nginx. A snippet that echoed the real origin

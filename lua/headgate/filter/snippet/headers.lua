@@ -47,11 +47,15 @@ local function matching_names(rule, get_headers, also_lookalikes)
     if sub(rule.key, -1) ~= "*" then
         return { rule.name }
     end
-    local found, prefix = {}, sub(rule.key, 1, -2)
+    local prefix = sub(rule.key, 1, -2)
+    local found = {}
     for name in pairs((get_headers(0))) do -- 0 means no limit on their number
         local start = sub(name, 1, #prefix)
-        if (start == prefix or also_lookalikes and normalize_to_dashes(start) == prefix)
-            and not FRAMING[name] then
+        local matches = start == prefix
+        if not matches and also_lookalikes then
+            matches = normalize_to_dashes(start) == prefix
+        end
+        if matches and not FRAMING[name] then
             found[#found + 1] = name
         end
     end
@@ -62,15 +66,20 @@ end
 -- be in the set rule.types.
 local function applies(r, rule)
     local get = r.get
-    return (not rule.ifPresent or get(header_variable(rule.key)))
-        and (not rule.types or rule.types[_M.media_type(get("content_type"))])
+    if rule.ifPresent and not get(header_variable(rule.key)) then
+        return false
+    end
+    return not rule.types or rule.types[_M.media_type(get("content_type"))]
 end
 
 --- Apply more_set_input_headers: change a header as if the client had sent that value. Like a client, the rule cannot set identity
 -- headers that a policy forwards to the backend.
 function _M.input(r, rule)
-    local req, value = ngx.req, value_of(r, rule)
-    for _, name in ipairs(applies(r, rule) and matching_names(rule, req.get_headers, true) or EMPTY) do
+    local value = value_of(r, rule)
+    if not applies(r, rule) then
+        return
+    end
+    for _, name in ipairs(matching_names(rule, ngx.req.get_headers, true)) do
         if identity_setter(r.route, lower(name)) ~= "policy" then
             set_header(r, name, value)
             -- Update the snippet's saved copy of $http_NAME too.
@@ -108,8 +117,10 @@ end
 --- Replace or remove a header of the response.
 function _M.set(r, rule)
     -- A rule may be limited to a set of statuses and to a set of media types.
-    if rule.statuses and not rule.statuses[ngx.status]
-        or rule.types and not rule.types[_M.media_type(ngx.header["Content-Type"])] then
+    if rule.statuses and not rule.statuses[ngx.status] then
+        return
+    end
+    if rule.types and not rule.types[_M.media_type(ngx.header["Content-Type"])] then
         return
     end
     if rule.append then

@@ -29,14 +29,18 @@ local MAX_SEARCH_BYTES = 255
 -- @treturn string|nil the new cookie. After a regex error, nil drops the cookie, because it might have needed Secure or HttpOnly.
 local function with_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
-        local found, _, err = re.find(match(cookie, "^%s*([^=%s]*)"), rule.pattern, "jo")
+        local cookie_name = match(cookie, "^%s*([^=%s]*)")
+        local found, _, err = re.find(cookie_name, rule.pattern, "jo")
         if err then
             return nil
         elseif found then
-            -- Remove the listed attributes, and then append the new ones, such as "; Secure". A false result keeps an attribute.
+            -- Remove the listed attributes, and then append the new ones, such as "; Secure". The pattern matches "; Name" or ";
+            -- Name=value".
             for _, flag in ipairs(rule.remove) do
                 cookie = gsub(cookie, ";%s*([^;=%s]*)[^;]*", function(name)
-                    return lower(name) == flag and ""
+                    if lower(name) == flag then
+                        return ""
+                    end
                 end)
             end
             return cookie .. rule.append
@@ -54,7 +58,10 @@ function _M.received(r, scope)
     if cookies then
         local flagged = {}
         for _, cookie in ipairs(type(cookies) == "table" and cookies or { cookies }) do
-            flagged[#flagged + 1] = with_flags(r.re, cookie, scope.cookies)
+            local flagged_cookie = with_flags(r.re, cookie, scope.cookies)
+            if flagged_cookie then
+                flagged[#flagged + 1] = flagged_cookie
+            end
         end
         ngx.header["Set-Cookie"] = flagged
     end
@@ -64,7 +71,8 @@ end
 local function set_expires(time)
     local values = FIXED_EXPIRES[time]
     if find(time, "^[+-]?%d") then
-        local seconds, is_negative = 0, find(time, "^%-")
+        local is_negative = find(time, "^%-")
+        local seconds = 0
         for number, unit in gmatch(time, "(%d+)(%a*)") do
             seconds = math.min(seconds + number * (UNIT_SECONDS[unit] or 0), 2 ^ 31 - 1)
         end
@@ -83,15 +91,17 @@ local function set_sub_filters(r, scope)
     local types = scope.replaceTypes or EMPTY
     local media_type = headers.media_type(ngx.header["Content-Type"])
     -- Substitute only in HTML and in the sub_filter_types, only in uncompressed bodies, and only if nginx.conf has the variables.
-    if not (media_type == "text/html" or types[media_type] or types["*"])
-        or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then
+    local type_matches = media_type == "text/html" or types[media_type] or types["*"]
+    if not type_matches or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then
         return
     end
     -- Each pair has two templates: the search text and its replacement.
     for i, pair in ipairs(scope.replace) do
-        local text = pair[1](r)
+        local search, replacement = pair[1], pair[2]
+        local text = search(r)
         if #text <= MAX_SEARCH_BYTES then
-            ngx.var["headgate_find_" .. i], ngx.var["headgate_put_" .. i] = text, pair[2](r)
+            ngx.var["headgate_put_" .. i] = replacement(r)
+            ngx.var["headgate_find_" .. i] = text
         end
     end
 end

@@ -22,11 +22,15 @@ local INHERITED = {
 -- percent-encoded again.
 local function new_escaper(class)
     return function(value, name)
-        return (name == "uri" or find(name, "^%d")) and encode(value, class) or value
+        if name == "uri" or find(name, "^%d") then
+            value = encode(value, class)
+        end
+        return value
     end
 end
 
-local escape_for_path, escape_for_query = new_escaper("[%%?#\\]"), new_escaper("[%%?#&+;]")
+local escape_for_path = new_escaper("[%%?#\\]")
+local escape_for_query = new_escaper("[%%?#&+;]")
 
 local function escape_for_redirect(value, name)
     return name == "uri" and escape_for_path(value, name) or value
@@ -60,7 +64,8 @@ local function compile_templates(scope, compile)
     -- Rules for request headers (input, send), response headers (set, add) and error_page.
     for _, field in ipairs({ "input", "send", "set", "add", "errorPages" }) do
         for _, rule in ipairs(scope[field] or EMPTY) do
-            rule.value, rule.key = compile(rule.value), rule.name and lower(rule.name)
+            rule.value = compile(rule.value)
+            rule.key = rule.name and lower(rule.name)
             rule.statuses, rule.types = set_of(rule.statuses), set_of(rule.types)
         end
     end
@@ -78,8 +83,13 @@ local function compile_templates(scope, compile)
     for _, action in ipairs(scope.actions or EMPTY) do
         action.bans_host = bans_host(action)
         -- Only values that become a redirect URL need escaping. A rewrite redirects if it has a status.
-        action.value = compile(action.value, action.verb == "redirect" and escape_for_redirect
-            or action.verb == "rewrite" and action.status and escape_for_path)
+        local escape
+        if action.verb == "redirect" then
+            escape = escape_for_redirect
+        elseif action.verb == "rewrite" and action.status then
+            escape = escape_for_path
+        end
+        action.value = compile(action.value, escape)
         action.query = action.query and compile(action.query, escape_for_query)
         action.equals = action.equals and compile(action.equals)
     end
@@ -94,7 +104,9 @@ end
 --   kept        the readers of the header variables that the program uses
 function _M.prepare(program)
     local compile, kept = variables.compiler(program)
-    program.kept, program.named, program.intercepts = kept, {}, {}
+    program.kept = kept
+    program.named = {}
+    program.intercepts = {}
 
     local function prepare(scope, outer)
         compile_templates(scope, compile)
@@ -104,9 +116,12 @@ function _M.prepare(program)
             end
         end
         -- own_access keeps the allow/deny list that the block itself has, because `access` may be inherited below.
-        scope.outer, scope.own_access = outer, scope.access
-        for _, field in ipairs(outer and INHERITED or EMPTY) do
-            scope[field] = scope[field] or outer[field]
+        scope.own_access = scope.access
+        scope.outer = outer
+        if outer then
+            for _, field in ipairs(INHERITED) do
+                scope[field] = scope[field] or outer[field]
+            end
         end
         for _, action in ipairs(scope.actions or EMPTY) do
             if action.scope then
@@ -129,8 +144,12 @@ function _M.prepare(program)
 
     local paths = program.paths
     -- ownAdd and ownErrorPages forbid inheriting add_header and error_page from the server. An empty list achieves that.
-    paths.add = paths.add or program.ownAdd and EMPTY
-    paths.errorPages = paths.errorPages or program.ownErrorPages and EMPTY
+    if program.ownAdd then
+        paths.add = paths.add or EMPTY
+    end
+    if program.ownErrorPages then
+        paths.errorPages = paths.errorPages or EMPTY
+    end
     prepare(program.http)
     prepare(program.server, program.http)
     prepare(paths, program.server)
@@ -147,23 +166,32 @@ end
 --   fold(prefix), whole(path): normalize a prefix and a whole path for comparison
 -- @tparam number min_length shorter prefixes are ignored, because the route's own path is a better match
 local function choose_location(scope, query, min_length)
-    local longest, path = nil, query.whole(query.path)
+    local path = query.whole(query.path)
+    local longest
     -- First look for an exact match and the longest prefix. candidate.match is nginx's modifier: "=", "" or "^~" for a prefix, or "~".
     for _, candidate in ipairs(scope.locations or EMPTY) do
-        if not query.skipped[candidate] and candidate.match == "=" and query.whole(candidate.path) == path then
-            return candidate
-        elseif not query.skipped[candidate] and (candidate.match == "" or candidate.match == "^~")
-            and #candidate.path >= min_length and sub(path, 1, #candidate.path) == query.fold(candidate.path) then
-            longest, min_length = candidate, #candidate.path + 1
+        if not query.skipped[candidate] then
+            if candidate.match == "=" and query.whole(candidate.path) == path then
+                return candidate
+            end
+            local is_prefix = candidate.match == "" or candidate.match == "^~"
+            local length = #candidate.path
+            if is_prefix and length >= min_length and sub(path, 1, length) == query.fold(candidate.path) then
+                longest = candidate
+                min_length = length + 1
+            end
         end
     end
     -- Search the locations that are nested in the longest prefix.
     local inner = longest and choose_location(longest, query, 0)
-    -- Then try the regexes, unless something beats them: a route with an exact path (min_length is infinite), a "^~" prefix, or a
-    -- nested exact or regex match.
-    local skip_regexes = min_length == math.huge or longest and longest.match == "^~"
-        or inner and (inner.match == "=" or inner.match == "~")
-    for _, candidate in ipairs(not skip_regexes and scope.locations or EMPTY) do
+    -- Then try the regexes, unless something beats them.
+    local route_is_exact = min_length == math.huge
+    local prefix_wins = longest and longest.match == "^~"
+    local nested_wins = inner and (inner.match == "=" or inner.match == "~")
+    if route_is_exact or prefix_wins or nested_wins then
+        return inner or longest
+    end
+    for _, candidate in ipairs(scope.locations or EMPTY) do
         if candidate.match == "~" and not query.skipped[candidate] then
             if query.match(query.path, candidate.path) then
                 return choose_location(candidate, query, 0) or candidate
@@ -185,7 +213,8 @@ end
 function _M.locations(conf, path, match, loose)
     local program = conf.program
     -- A route with a regex path ignores case, and so do its locations. Otherwise tostring leaves the path unchanged.
-    local fold = (loose or conf.pathType == "regex") and lower or tostring
+    local ignores_case = loose or conf.pathType == "regex"
+    local fold = ignores_case and lower or tostring
     local query = {
         path = path, match = match, skipped = {}, fold = fold, whole = loose and lower_with_slash or fold,
     }

@@ -9,9 +9,11 @@ local EMPTY = {}
 -- could wrongly authenticate the client.
 local function may_rewrite(scope, path, matches)
     for _, action in ipairs(scope.actions or EMPTY) do
-        -- A rewrite with a status is a redirect, and does not count. action.scope is the block of an `if`.
-        if action.verb == "rewrite" and not action.status and matches(path, action.pattern)
-            or action.scope and may_rewrite(action.scope, path, matches) then
+        local is_rewrite = action.verb == "rewrite" and not action.status -- with a status, it is a redirect
+        if is_rewrite and matches(path, action.pattern) then
+            return true
+        end
+        if action.scope and may_rewrite(action.scope, path, matches) then -- the block of an `if`
             return true
         end
     end
@@ -39,12 +41,17 @@ return function(conf, client_snippet, path, r)
         return false
     end
     -- A matching location must do nothing but pass the request on: it may not reject it, lack proxy_pass, or rewrite it.
-    if location and (conf.restricts or not location.proxies or may_rewrite(location, path, matches)) then
-        return false
+    if location then
+        if conf.restricts or not location.proxies or may_rewrite(location, path, matches) then
+            return false
+        end
     end
     if regex_error then
         return false
     end
     -- Rules that can reject any path may be skipped only if the client's request has passed the very same snippet.
-    return not conf.everywhere or client_snippet and client_snippet.id == conf.id
+    if conf.everywhere then
+        return client_snippet and client_snippet.id == conf.id
+    end
+    return true
 end

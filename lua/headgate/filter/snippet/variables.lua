@@ -10,6 +10,7 @@ local find, lower, match, sub = string.find, string.lower, string.match, string.
 local _M = {}
 
 local EMPTY = {}
+local FAMILY_BY_LENGTH = { [4] = "4", [16] = "6" }
 -- The total size of the variable values that one request may read. Without a limit, repeating "set $a $a$a" would exhaust the memory.
 local MAX_COPIED_BYTES = 1024 * 1024
 
@@ -37,7 +38,8 @@ function _M.by_address(r, list)
     if not address then
         local raw = unmap_ipv4(r.get("binary_remote_addr") or "")
         -- A client without an IP address, as on a Unix socket, gets "x", which is in no range.
-        address = (#raw == 4 and "4" or #raw == 16 and "6" or "x") .. gsub(raw, ".", hex)
+        local family = FAMILY_BY_LENGTH[#raw] or "x"
+        address = family .. gsub(raw, ".", hex)
         r.snippet.address = address
     end
     for _, rule in ipairs(list) do
@@ -48,7 +50,11 @@ function _M.by_address(r, list)
 end
 
 local function port(r)
-    return match(r:authority(), ":(%d+)$") or r:scheme() == "https" and "443" or "80"
+    local explicit = match(r:authority(), ":(%d+)$")
+    if explicit then
+        return explicit
+    end
+    return r:scheme() == "https" and "443" or "80"
 end
 
 -- Readers for the variables that ingress-nginx defines, and for the regex captures $1 to $9.
@@ -78,8 +84,10 @@ local function auth_response_reader(name)
         return function(r) return (r.auth.kept or EMPTY)[header] end -- `kept` holds the saved response headers
     elseif name == "upstream_status" then
         return function(r) return tostring(r.auth.status) end
+    elseif not cookie then
+        return nil
     end
-    return cookie and function(r)
+    return function(r)
         for _, line in ipairs(r.auth.cookies or EMPTY) do
             if lower(sub(line, 1, #cookie + 1)) == cookie .. "=" then
                 return match(line, "=([^;]*)")
@@ -93,14 +101,17 @@ local function evaluate_map(r, map)
     if map.networks then
         return _M.by_address(r, map.networks) or map.default(r)
     end
-    local key, state = map.key(r), r.snippet
+    local key = map.key(r)
+    local state = r.snippet
     local exact = (map.exact or EMPTY)[lower(key)]
     if exact then
         return exact(r)
     end
-    for _, row in ipairs(key ~= "" and map.patterns or EMPTY) do
-        local groups, saved_groups = _M.match(r, key, row.pattern), state.groups
+    local patterns = key ~= "" and map.patterns -- an empty key matches no regex
+    for _, row in ipairs(patterns or EMPTY) do
+        local groups = _M.match(r, key, row.pattern)
         if groups then
+            local saved_groups = state.groups
             -- The row's captures are visible only while its value is expanded.
             state.groups = groups
             local value = row.value(r)
@@ -140,15 +151,16 @@ function _M.compiler(program)
 
     local function reader(name)
         local read = BUILT_IN[name] or template.reader(name)
-        -- Note the variables that come from request headers, unless a map or geo block (program.tables) redefines the name.
-        if (find(name, "^http_") or find(name, "^cookie_") or name == "remote_user")
-            and not (program.tables or EMPTY)[name] then
+        local is_from_header = find(name, "^http_") or find(name, "^cookie_") or name == "remote_user"
+        local is_redefined = program.tables and program.tables[name] -- by a map or geo block
+        if is_from_header and not is_redefined then
             header_readers[name] = read
         end
         return function(r)
             local state = r.snippet
             -- A value that was set or saved wins, then the snippet's definition, and then the standard variable.
-            local value = state.values[name] or (custom_readers[name] or read)(r) or ""
+            local read_unsaved = custom_readers[name] or read
+            local value = state.values[name] or read_unsaved(r) or ""
             state.copied = state.copied + #value
             if state.copied > MAX_COPIED_BYTES then
                 r:fail("internal-error", "the variables of a snippet are too large")
