@@ -139,7 +139,8 @@ func convert(base *framework.Conversion) {
 			}
 			c.applySecurityPolicies(securityPolicies[rule], r, rule)
 			if len(clientPolicies[rule]) > 0 && r.IsHTTP() {
-				convertLateHeaders(clientPolicies[rule][0].spec.Get("headers.lateResponseHeaders"), rule) // only the most specific policy applies
+				mostSpecific := clientPolicies[rule][0].spec // only this policy applies
+				convertLateHeaders(mostSpecific.Get("headers.lateResponseHeaders"), rule)
 			}
 			dropRealIP(rule)
 			reportHeaderVariables(r, rule)
@@ -205,7 +206,8 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 	}
 	for _, list := range byRule {
 		slices.SortStableFunc(list, func(a, b attachment) int {
-			return cmp.Or(a.distance-b.distance, a.spec.Object().Created.Compare(b.spec.Object().Created))
+			byAge := a.spec.Object().Created.Compare(b.spec.Object().Created)
+			return cmp.Or(cmp.Compare(a.distance, b.distance), byAge)
 		})
 	}
 	return byRule
@@ -230,13 +232,17 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 	}
 	// The policy may target a Gateway of the route, where t.Section names a listener. r.Parents[i] is the reference to r.Gateways[i].
 	for i, g := range r.Gateways {
-		switch section := r.Parents[i].SectionName; {
-		case g != t.Gateway: // not the target
-		case t.Section == "":
+		if g != t.Gateway {
+			continue
+		}
+		if t.Section == "" {
 			return r.Rules, onGateway
-		case section == nil || string(*section) == t.Section:
+		}
+		section := r.Parents[i].SectionName // nil attaches the route to all listeners
+		if section == nil || string(*section) == t.Section {
 			// The converted policy is attached to the rules, so it also applies on the route's other listeners.
-			if policy.Kind != "ClientTrafficPolicy" && (section == nil || len(r.Parents) > 1) {
+			mayUseOtherListeners := section == nil || len(r.Parents) > 1
+			if policy.Kind != "ClientTrafficPolicy" && mayUseOtherListeners {
 				policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", t.Section)
 			}
 			return r.Rules, onListener
@@ -266,7 +272,12 @@ func effectivePolicies(all []attachment) (specs policyStack) {
 
 // get returns a field from the most specific policy that sets it. If none does, it returns the missing field of the first policy.
 func (l policyStack) get(path string) framework.Field {
-	return l[max(0, slices.IndexFunc(l, func(spec framework.Field) bool { return spec.Get(path).Exists() }))].Get(path)
+	for _, spec := range l {
+		if field := spec.Get(path); field.Exists() {
+			return field
+		}
+	}
+	return l[0].Get(path)
 }
 
 // checkGrant returns the namespace of a reference. If the reference lacks a ReferenceGrant, it fails closed and ok is false.
@@ -276,7 +287,8 @@ func (c conversion) checkGrant(ref framework.Field, kind string) (namespace stri
 	ref.Key("group").Use()
 	ref.Key("kind").Use()
 	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)
-	if ok = c.Granted(from, kind, namespace, name); !ok {
+	ok = c.Granted(from, kind, namespace, name)
+	if !ok {
 		ref.Close("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it",
 			from.Kind, from.Namespace, kind, namespace, name)
 	}
@@ -294,7 +306,9 @@ func (c conversion) secretKey(ref framework.Field, key string) []framework.Value
 // withoutEmpty deletes the empty strings and the empty lists of strings from m, and returns m.
 func withoutEmpty(m framework.Map) framework.Map {
 	for name, value := range m {
-		if list, isList := value.([]string); value == "" || isList && len(list) == 0 {
+		list, isList := value.([]string)
+		isEmptyList := isList && len(list) == 0
+		if value == "" || isEmptyList {
 			delete(m, name)
 		}
 	}
@@ -303,7 +317,7 @@ func withoutEmpty(m framework.Map) framework.Map {
 
 // acceptIfValue marks a field as converted if it has one of the given values, which match headgate's normal behaviour.
 func acceptIfValue(f framework.Field, values ...any) {
-	// Compare as JSON, so that the Go types of the values do not matter.
+	// Compare as JSON (report.Compact), so that the Go types do not matter. Peek reads a field without marking it as converted.
 	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
 		f.Use()
 	}

@@ -14,7 +14,7 @@ import (
 // This file converts the settings of Envoy Gateway that apply to a whole Gateway: client certificates and the EnvoyProxy resource.
 // Field.Use marks an input field as converted. Note and Differs add a line to the migration report, and Close also makes the affected
 // routes fail closed.
-//
+
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
 func (c conversion) convertClientValidation(f framework.Field, t framework.Target) {
 	spec := &t.Gateway.Spec
@@ -26,32 +26,37 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 	for _, ref := range f.Key("caCertificateRefs").Items() {
 		kind := cmp.Or(ref.Key("kind").Text(), "Secret")
 		name := ref.Key("name").Text()
-		switch namespace, ok := c.checkGrant(ref, kind); {
-		case !ok: // a ReferenceGrant is missing, which checkGrant has reported
+		namespace, granted := c.checkGrant(ref, kind)
+		if !granted { // checkGrant has reported the missing ReferenceGrant
 			return
-		case namespace == t.Gateway.Namespace: // the Gateway can use it as it is
-		case kind == "Secret": // copy only ca.crt, because a ReferenceGrant would also expose the private key
-			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
-		default:
-			ref.Close("copy this %s into the namespace of the Gateway", kind)
-			return
+		}
+		if namespace != t.Gateway.Namespace {
+			if kind != "Secret" {
+				ref.Close("copy this %s into the namespace of the Gateway", kind)
+				return
+			}
+			// Generate a Secret with only ca.crt, because a ReferenceGrant would also expose the private key.
+			keys := map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")}
+			name = c.Secret(ref, t.Gateway.Namespace, name, keys)
 		}
 		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{
 			Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name),
 		})
 	}
 	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
-	// The policy targets the listener that t.Section names. If there is none, it applies to the whole Gateway.
+	// The policy targets the listener that target.Section names. If there is none, it applies to the whole Gateway.
 	listenerIndex := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
+	coversWholeGateway := listenerIndex < 0
+	coversTLSListener := slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
+		covered := coversWholeGateway || string(l.Name) == t.Section
+		return covered && l.Protocol == gatewayv1.TLSProtocolType
+	})
 	switch {
 	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
 		f.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
-	case slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
-		return l.Protocol == gatewayv1.TLSProtocolType && (listenerIndex < 0 || string(l.Name) == t.Section)
-	}):
-		// The policy covers a listener with the protocol TLS.
+	case coversTLSListener:
 		f.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
-	case listenerIndex < 0:
+	case coversWholeGateway:
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
 		// Gateway API can limit the validation to a port, but not to one listener.
@@ -112,8 +117,10 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	// specs.get returns a field from the first EnvoyProxy that sets it.
 	const service = "provider.kubernetes.envoyService."
 	// Do not publish a Gateway whose Service is private, whether by a patch, by its type, or by its class.
-	if framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" ||
-		specs.get(service+"loadBalancerClass").Text() == "tailscale" {
+	isPrivate := framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") ||
+		specs.get(service+"type").Text() == "ClusterIP" ||
+		specs.get(service+"loadBalancerClass").Text() == "tailscale"
+	if isPrivate {
 		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").
@@ -122,22 +129,28 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"input, and convert again")
 	}
 	// A merge patch may set source ranges. A JSON patch, whose value is a list, is not analysed, and so may do the same.
-	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
-		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
+	patch := specs.get(service + "patch")
+	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || len(patch.Key("value").Items()) > 0 {
+		patch.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
 	}
 	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
 	}
 	// An annotation may ask the cloud for an internal load balancer. max keeps the stricter value Private.
-	if len(framework.ReportInternal(specs.get(service+"annotations"))) > 0 {
+	annotations := specs.get(service + "annotations")
+	internalAnnotations := framework.ReportInternal(annotations)
+	if len(internalAnnotations) > 0 {
 		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
 	// Copy the Service's addresses to the Gateway, unless the Gateway has its own.
-	addresses := specs.get(service+"loadBalancerIP").Text() + "," + convertServiceAnnotations(g, specs.get(service+"annotations"))
+	loadBalancerIP := specs.get(service + "loadBalancerIP").Text()
+	annotatedIPs := convertServiceAnnotations(g, annotations)
 	if len(g.Spec.Addresses) > 0 {
 		return
 	}
-	for _, text := range slices.Compact(slices.Sorted(strings.FieldsSeq(strings.ReplaceAll(addresses, ",", " ")))) {
+	addresses := strings.Fields(strings.ReplaceAll(loadBalancerIP+","+annotatedIPs, ",", " "))
+	slices.Sort(addresses)
+	for _, text := range slices.Compact(addresses) {
 		if _, err := netip.ParseAddr(text); err == nil {
 			g.Spec.Addresses = append(g.Spec.Addresses, gatewayv1.GatewaySpecAddress{Value: text})
 		}

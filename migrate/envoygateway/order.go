@@ -12,6 +12,9 @@ import (
 // preserveOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In Gateway
 // API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
 // Field.Close reports that and makes the rule fail closed.
+//
+// For example, a route lists the prefix "/" with a login, and then "/docs" without one. Envoy sends /docs to the first rule, but
+// Gateway API would choose the second. So the conversion drops the second rule, which never got a request.
 func (c conversion) preserveOrder() {
 	ordered := func(g *framework.Gateway) bool {
 		specs := c.proxiesOf(g)
@@ -28,11 +31,14 @@ func (c conversion) preserveOrder() {
 			}
 		}
 	}
-	// Within a route it can, but only if all of the route's Gateways want it.
+	// The order within one route can be reproduced, but only if all of the route's Gateways preserve it.
 	for _, r := range routes {
-		if len(r.Rules) > 1 && slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !ordered(g) }) {
+		if len(r.Rules) <= 1 {
+			continue
+		}
+		if slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !ordered(g) }) {
 			r.Source.Get("spec.parentRefs").Close("only some of its Gateways have preserveRouteOrder; write a route for each Gateway")
-		} else if len(r.Rules) > 1 {
+		} else {
 			orderRules(r)
 		}
 	}
@@ -59,8 +65,9 @@ func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 // orderRules rewrites the matches so that each request goes to the same rule under the precedence of Gateway API.
 func orderRules(r *framework.Route) {
 	matches := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
+	sameRule := func(first, second *framework.Rule) bool { return first == second }
 	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached.
-	for _, claim := range rule.Order(claimsOf(r), func(first, second *framework.Rule) bool { return first == second }) {
+	for _, claim := range rule.Order(claimsOf(r), sameRule) {
 		// StealsFrom is set if the match would still win against an earlier rule. From[0] is the rule's own field in the input.
 		if claim.StealsFrom != nil {
 			claim.Target.From[0].Close("it would take requests of an earlier rule; make the matches of the two rules disjoint")
@@ -75,7 +82,8 @@ func orderRules(r *framework.Route) {
 		routeRule.Matches = matches[routeRule]
 		kind, _ := framework.PathOf(routeRule.Matches[0])
 		// Gateway API allows a prefix replacement only in a rule with exactly one match, which must be a prefix.
-		if replacesPrefix(routeRule) && (len(routeRule.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
+		hasSinglePrefixMatch := len(routeRule.Matches) == 1 && kind == gatewayv1.PathMatchPathPrefix
+		if replacesPrefix(routeRule) && !hasSinglePrefixMatch {
 			routeRule.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
 			routeRule.Filters = nil // the API server would refuse the route
 		}
@@ -86,7 +94,9 @@ func orderRules(r *framework.Route) {
 func replacesPrefix(routeRule *framework.Rule) bool {
 	replaces := func(path *gatewayv1.HTTPPathModifier) bool { return path != nil && path.ReplacePrefixMatch != nil }
 	return slices.ContainsFunc(routeRule.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
-		return f.URLRewrite != nil && replaces(f.URLRewrite.Path) || f.RequestRedirect != nil && replaces(f.RequestRedirect.Path)
+		inRewrite := f.URLRewrite != nil && replaces(f.URLRewrite.Path)
+		inRedirect := f.RequestRedirect != nil && replaces(f.RequestRedirect.Path)
+		return inRewrite || inRedirect
 	})
 }
 
@@ -97,7 +107,10 @@ func competes(a, b *framework.Route) bool {
 	for i, own := range a.Parents {
 		for j, other := range b.Parents {
 			sameSection := own.SectionName == nil || other.SectionName == nil || *own.SectionName == *other.SectionName
-			sameListener = sameListener || a.Gateways[i] == b.Gateways[j] && sameSection
+			if sameSection && a.Gateways[i] == b.Gateways[j] {
+				sameListener = true
+				break
+			}
 		}
 	}
 	if !sameListener || !framework.ShareHost(a.Hostnames, b.Hostnames) {
@@ -124,9 +137,10 @@ func reportCompetitor(r, other *framework.Route) {
 			return lacksExternalAuth || slices.ContainsFunc(guarded.Policies, missing)
 		})
 	}
-	if nameField := r.Source.Get("metadata.name"); slices.ContainsFunc(other.Rules, lacksCheck) {
+	nameField := r.Source.Get("metadata.name") // a finding on the name applies to the whole route
+	if slices.ContainsFunc(other.Rules, lacksCheck) {
 		nameField.Close(message, other.Source)
 	} else {
-		nameField.Differs(message, other.Source)
+		nameField.Differs(message, other.Source) // only a warning
 	}
 }

@@ -14,24 +14,26 @@ import (
 
 // This file converts Envoy Gateway's SecurityPolicies. Field.Use marks an input field as converted. Note and Differs add a line to the
 // migration report, and Close also makes the affected routes fail closed.
-//
+
 // applySecurityPolicies converts the policies that cover a rule; `all` has the most specific first. Sometimes the winner depends on
 // the listener or on the policies' age, which manifest files do not show. To be safe, the checks of all candidates then apply.
 func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
 	specs := effectivePolicies(all) // the most specific policy, and any that it merges with
 	for i, a := range slices.Backward(all) {
 		isEffective := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
-		// Skip a policy that is certainly overridden: the winner targets the route or the rule, is more specific, and merges with nothing.
-		if !isEffective && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
+		// Skip a policy that is certainly overridden, such as a Gateway's policy if the route has its own.
+		// The distance grows from a rule over a route and a listener to a Gateway.
+		winner := all[0]
+		winnerIsCertain := winner.distance < onListener && winner.distance < a.distance
+		winnerMerges := len(specs) > 1
+		if !isEffective && winnerIsCertain && !winnerMerges {
 			continue
 		}
 		c.applied[a.spec.Object()] = true
 		// Warn if the result is stricter than in Envoy Gateway, where this policy would lose, or where the winner's block of the same kind
 		// would replace its block.
-		if i > 0 &&
-			(!isEffective || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
-				return a.spec.Key(block).Exists() && specs[0].Key(block).Exists()
-			})) {
+		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
+		if i > 0 && replacedInEnvoy {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
 		}
 		for _, block := range c.accessPolicies(a.spec, r) {
@@ -46,6 +48,12 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 	}
 }
 
+// shareSecurityBlock reports whether two SecurityPolicy specs configure the same kind of access check.
+func shareSecurityBlock(a, b framework.Field) bool {
+	blocks := []string{"basicAuth", "apiKeyAuth", "jwt", "oidc", "extAuth", "authorization"}
+	return slices.ContainsFunc(blocks, func(block string) bool { return a.Key(block).Exists() && b.Key(block).Exists() })
+}
+
 // addGatewayWideChecks records the SecurityPolicies that target a Gateway or a listener as gateway-wide checks, which routes that are added
 // later need too.
 func (c conversion) addGatewayWideChecks() {
@@ -54,7 +62,8 @@ func (c conversion) addGatewayWideChecks() {
 			if t.Gateway == nil {
 				continue
 			}
-			spec, installation := o.Key("spec"), c.installations[t.Gateway]
+			spec := o.Key("spec")
+			installation := c.installations[t.Gateway]
 			// Convert the policy for an imaginary route of this Gateway.
 			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
 			for _, block := range c.accessPolicies(spec, laterRoute) {
@@ -99,7 +108,7 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 // placeholder is returned.
 func (c conversion) generateSecret(f framework.Field, suffix string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
-		if values == nil {
+		if values == nil { // secretKey found no ReferenceGrant
 			return framework.ClosedPolicy
 		}
 	}
@@ -113,7 +122,7 @@ func authenticationPolicy(methods []framework.Map, header framework.Field) frame
 	}
 	out := framework.Map{"authenticate": methods}
 	if name := header.Text(); name != "" {
-		out["forward"] = framework.Map{name: "sub"}
+		out["forward"] = framework.Map{name: "sub"} // the claim "sub" holds the user name
 	}
 	return out
 }
@@ -176,7 +185,7 @@ func convertCORS(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	}
 }
 
-// convertExtAuth converts the extAuth section f into an ExternalAuth filter, which runs before the rule's other filters.
+// convertExtAuth converts the extAuth section into an ExternalAuth filter, which runs before the rule's other filters.
 func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	// The server speaks either HTTP or gRPC.
 	server := f.Key("http")
@@ -218,20 +227,23 @@ func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *
 		status.Note("headgate chooses the status with which it refuses requests while the server does not answer")
 	}
 	// Resolve the server: the first of backendRefs, or else the older field backendRef.
-	ref := append(server.Key("backendRefs").Items(), server.Key("backendRef"))[0]
+	ref := server.Key("backendRef")
+	if refs := server.Key("backendRefs").Items(); len(refs) > 0 {
+		ref = refs[0]
+	}
 	kind := cmp.Or(ref.Key("kind").Text(), "Service")
 	name := ref.Key("name").Text()
-	namespace, ok := c.checkGrant(ref, kind)
-	if !ok {
+	namespace, granted := c.checkGrant(ref, kind)
+	if !granted {
 		return
 	}
 	filter.BackendRef = c.Backend(namespace, name, ref.Key("port").Int()).BackendObjectReference
-	ok = kind == "Service" && name != ""
+	resolved := kind == "Service" && name != ""
 	if kind == "Backend" { // Envoy Gateway's own kind, for which a Service is generated
-		filter.BackendRef, ok = c.serviceFor(rule, namespace, name)
+		filter.BackendRef, resolved = c.serviceFor(rule, namespace, name)
 	}
 	switch {
-	case !ok:
+	case !resolved:
 		f.Close("its server is neither a Service nor a Backend with one endpoint")
 	case r.Kind == "GRPCRoute":
 		r.Source.Get("metadata.name").Close("a GRPCRoute has no filter ExternalAuth for %s", f.Object())
@@ -253,8 +265,9 @@ func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, h
 	}
 	for _, other := range c.Routes() {
 		// Skip the routes of other Gateways. A route without a known Gateway might share one, so it is checked.
-		if !slices.ContainsFunc(other.Gateways, func(g *framework.Gateway) bool { return slices.Contains(r.Gateways, g) }) &&
-			len(other.Gateways) > 0 && len(r.Gateways) > 0 {
+		gatewaysKnown := len(other.Gateways) > 0 && len(r.Gateways) > 0
+		sharesGateway := slices.ContainsFunc(other.Gateways, func(g *framework.Gateway) bool { return slices.Contains(r.Gateways, g) })
+		if gatewaysKnown && !sharesGateway {
 			continue
 		}
 		for _, name := range append(matchedHeaders(other.Source), "Host") { // every route is also chosen by Host
@@ -291,6 +304,7 @@ func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace str
 				refs = append(refs, filter.Get("requestMirror.backendRef"), filter.Get("externalAuth.backendRef"))
 			}
 			for _, ref := range refs {
+				// Peek reads a field without marking it as converted.
 				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == serverNamespace {
 					ref.Close("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication",
 						serverNamespace, server)

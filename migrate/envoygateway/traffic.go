@@ -18,7 +18,8 @@ import (
 
 // This file converts Envoy Gateway's BackendTrafficPolicies. Reading a framework.Field, or calling Use, marks it as converted. Note
 // and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
-//
+// Peek reads a field without marking it, and acceptIfValue marks it only if it has the given value.
+
 // convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
 func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
@@ -37,8 +38,9 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 		}
 		for _, b := range rule.BackendRefs {
 			namespace := r.NamespaceOf(b.BackendObjectReference)
+			isService := b.Kind == nil || *b.Kind == "Service"
 			// Do not change a Service in another namespace unless a ReferenceGrant lets the route use it.
-			if c.Granted(r.Source, "Service", namespace, string(b.Name)) && (b.Kind == nil || *b.Kind == "Service") {
+			if c.Granted(r.Source, "Service", namespace, string(b.Name)) && isService {
 				c.AnnotateService(from, namespace, string(b.Name), "headgate.io/"+name, value)
 			}
 		}
@@ -68,7 +70,9 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 		policySpec["proxy"] = proxy
 	}
 	mostSpecific := specs[0].Object()
-	limits := append(convertRateLimits(specs.get("rateLimit.local"), ""), convertRateLimits(specs.get("rateLimit.global"), "group")...)
+	localLimits := convertRateLimits(specs.get("rateLimit.local"), "")
+	globalLimits := convertRateLimits(specs.get("rateLimit.global"), "group")
+	limits := slices.Concat(localLimits, globalLimits)
 	if len(limits) > 0 {
 		// Each route has separate counters, so it needs its own policy.
 		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": limits}))
@@ -85,7 +89,9 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	}
 }
 
-// compressorPath matches a JSONPath to the settings of Envoy's compressor filter.
+// compressorPath matches a JSONPath to the settings of Envoy's compressor filter. Such a path ends like this:
+//
+//	http_filters[?(@.name == "envoy.filters.http.compressor.gzip")].typed_config
 var compressorPath = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
 
 // acceptCompressorPatches accepts the patches of an EnvoyPatchPolicy that only tune compression. Any other patch stays unread, and so fails
@@ -96,9 +102,10 @@ func acceptCompressorPatches(spec framework.Field) {
 	for _, patch := range spec.Key("jsonPatches").Items() {
 		operation := patch.Key("operation")
 		path, _ := operation.Key("jsonPath").Peek().(string)
-		kind, typed := operation.Get("value.@type").Peek().(string) // another type would make it another filter
-		// The patch must address the compressor, must not move or copy anything (`from`), and must leave it a compressor.
-		if compressorPath.MatchString(path) && !operation.Key("from").Exists() && (!typed || strings.HasSuffix(kind, ".Compressor")) {
+		filterType, setsType := operation.Get("value.@type").Peek().(string)
+		staysCompressor := !setsType || strings.HasSuffix(filterType, ".Compressor")
+		movesOrCopies := operation.Key("from").Exists()
+		if compressorPath.MatchString(path) && !movesOrCopies && staysCompressor {
 			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
 		}
 	}
@@ -109,7 +116,8 @@ func proxyBlock(specs policyStack) framework.Map {
 	proxy := framework.Map{}
 	if f := specs.get("requestBuffer.limit"); f.Exists() {
 		if size, err := resource.ParseQuantity(f.Text()); err == nil && size.Value() > 0 {
-			proxy["maxBodySize"], proxy["bufferRequests"] = units.FormatSize(size.Value()), true
+			proxy["maxBodySize"] = units.FormatSize(size.Value())
+			proxy["bufferRequests"] = true
 		} else {
 			f.Differs("it is not a size such as 4Mi, so bodies have no limit")
 		}
@@ -117,7 +125,9 @@ func proxyBlock(specs policyStack) framework.Map {
 	if f := specs.get("timeout.http.streamIdleTimeout"); f.Text() != "" {
 		const longest = 24 * time.Hour
 		// Use whole seconds from 1 s to 24 h. Envoy's 0 (no limit) becomes 24 h.
-		proxy["idleTimeout"] = units.FormatDuration(min(max(cmp.Or(f.Duration(), longest).Round(time.Second), time.Second), longest))
+		timeout := cmp.Or(f.Duration(), longest).Round(time.Second)
+		timeout = min(max(timeout, time.Second), longest)
+		proxy["idleTimeout"] = units.FormatDuration(timeout)
 	}
 	return proxy
 }
@@ -145,19 +155,21 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 	if longest := f.Get("perRetry.backOff.maxInterval"); longest.Exists() {
 		longest.Note("the pause between attempts does not grow")
 	}
-	switch {
-	case rule.Retry != nil || len(rule.BackendRefs) == 0: // the rule has its own setting, or nothing to retry
-	case attempts == 0 || len(codes) == 0 && timeout == 0: // avoid a needless retry setting, which would buffer all request bodies
+	if rule.Retry != nil || len(rule.BackendRefs) == 0 { // the rule has its own setting, or nothing to retry
+		return
+	}
+	onlyFailedConnections := len(codes) == 0 && timeout == 0
+	if attempts == 0 || onlyFailedConnections { // avoid a needless retry setting, which would buffer all request bodies
 		f.Note("headgate retries failed connections by default, and no statuses")
-	default:
-		rule.SetRetry(f.Key("numRetries"), attempts, codes)
-		if backoff > 0 {
-			rule.Retry.Backoff = framework.Duration(backoff)
-		}
-		if timeout > 0 {
-			rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
-			rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, framework.Duration(timeout))
-		}
+		return
+	}
+	rule.SetRetry(f.Key("numRetries"), attempts, codes)
+	if backoff > 0 {
+		rule.Retry.Backoff = framework.Duration(backoff)
+	}
+	if timeout > 0 {
+		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
+		rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, framework.Duration(timeout))
 	}
 }
 
@@ -177,7 +189,8 @@ func retriedStatuses(retryOn framework.Field) (codes []int) {
 	for _, trigger := range triggers {
 		codes = append(codes, byTrigger[trigger]...)
 	}
-	return slices.Compact(slices.Sorted(slices.Values(codes)))
+	slices.Sort(codes)
+	return slices.Compact(codes)
 }
 
 // annotator sets a headgate.io annotation on all Services of a rule.
@@ -208,12 +221,16 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 		return
 	}
 	annotate(f, "health-check", strings.ToLower(f.Key("type").Text()))
-	interval := max(time.Second, cmp.Or(f.Key("interval").Duration(), 3*time.Second).Truncate(time.Second))
+	interval := cmp.Or(f.Key("interval").Duration(), 3*time.Second)
+	interval = max(time.Second, interval.Truncate(time.Second))
 	annotate(f, "health-check-interval", fmt.Sprint(interval.Seconds(), "s"))
-	annotate(f,
-		"health-check-timeout", string(*framework.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
-	annotate(f, "health-check-fall", strconv.Itoa(cmp.Or(f.Key("unhealthyThreshold").Int(), 3)))
-	annotate(f, "health-check-rise", strconv.Itoa(cmp.Or(f.Key("healthyThreshold").Int(), 1)))
+	timeout := cmp.Or(f.Key("timeout").Duration(), time.Second)
+	timeout = min(timeout, interval, time.Minute)
+	annotate(f, "health-check-timeout", string(*framework.Duration(timeout)))
+	failures := cmp.Or(f.Key("unhealthyThreshold").Int(), 3)
+	annotate(f, "health-check-fall", strconv.Itoa(failures))
+	successes := cmp.Or(f.Key("healthyThreshold").Int(), 1)
+	annotate(f, "health-check-rise", strconv.Itoa(successes))
 	if http := f.Key("http"); http.Exists() {
 		annotate(f, "health-check-path", http.Key("path").Text())
 		annotate(f, "health-check-status", cmp.Or(strings.Join(http.Key("expectedStatuses").Texts(), ","), "200"))
@@ -237,7 +254,7 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 		case requests == 0 && rule.Get("limit.requests").Exists():
 			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
 			continue
-		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !isPerClientIP(selectors[0]):
+		case requests < 1 || per == "year" || !supportsClientSelectors(selectors):
 			// headgate supports no yearly limit, and no selector other than one counter per client IP.
 			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
 			continue
@@ -247,6 +264,13 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 		all = append(all, withoutEmpty(framework.Map{"requests": requests, "per": per, "scope": scope}))
 	}
 	return all
+}
+
+func supportsClientSelectors(selectors []framework.Field) bool {
+	if len(selectors) == 1 {
+		return isPerClientIP(selectors[0])
+	}
+	return len(selectors) == 0
 }
 
 // isPerClientIP reports whether a selector does nothing but give every client IP its own counter.
@@ -263,7 +287,8 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 		response := item.Key("response")
 		acceptIfValue(item.Key("source"), "All")
 		media, _, _ := strings.Cut(response.Key("contentType").Text(), ";")
-		extension, body := map[string]string{"text/html": ".html", "application/json": ".json"}[media], c.responseBody(response.Key("body"))
+		extension := map[string]string{"text/html": ".html", "application/json": ".json"}[media]
+		body := c.responseBody(response.Key("body"))
 		if extension == "" || body == "" {
 			item.Differs("only a body of text/html or application/json replaces an error")
 			continue
@@ -276,9 +301,13 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 			if end := code.Get("range.end").Int(); start%100 == 0 && end == start+99 {
 				status = fmt.Sprint(start/100, "xx")
 			}
-			if len(status) != 3 || !slices.Contains([]byte("45"), status[0]) {
+			isErrorClass := strings.HasPrefix(status, "4") || strings.HasPrefix(status, "5")
+			if len(status) != 3 || !isErrorClass {
 				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
-			} else if pages[status[:1]+"xx"+extension] == "" { // unless an earlier override covers the whole class
+				continue
+			}
+			classPage := status[:1] + "xx" + extension
+			if pages[classPage] == "" { // no earlier override covers the whole class
 				pages[status+extension] = cmp.Or(pages[status+extension], body)
 			}
 		}

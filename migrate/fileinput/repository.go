@@ -29,12 +29,17 @@ func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (fo
 // mayHoldOverlay reports whether a skipped folder may contain a Kustomize overlay, which could add access control to a route.
 // It is always true for a symlink, because the target may be outside the repository, where the command must not look.
 func mayHoldOverlay(folder manifestfiles.SkippedFolder) bool {
-	return folder.IsLink || filepath.Base(folder.Path) != ".git" && hasKustomization(folder.Path)
+	if folder.IsLink {
+		return true
+	}
+	return filepath.Base(folder.Path) != ".git" && hasKustomization(folder.Path)
 }
 
 func hasKustomization(folder string) (found bool) {
 	_ = filepath.WalkDir(folder, func(_ string, entry fs.DirEntry, err error) error { // ignore unreadable entries
-		found = found || err == nil && strings.HasPrefix(strings.ToLower(entry.Name()), "kustomization")
+		if err == nil && strings.HasPrefix(strings.ToLower(entry.Name()), "kustomization") {
+			found = true
+		}
 		return nil
 	})
 	return found
@@ -43,11 +48,20 @@ func hasKustomization(folder string) (found bool) {
 // isCoveredByPaths reports whether folder resolves to one of the paths, or to a non-hidden folder below one of them.
 func isCoveredByPaths(folder string, paths []string) bool {
 	target, err := filepath.EvalSymlinks(folder)
-	return err == nil && slices.ContainsFunc(paths, func(path string) bool {
+	if err != nil {
+		return false
+	}
+	return slices.ContainsFunc(paths, func(path string) bool {
 		root, _ := filepath.EvalSymlinks(path)
-		// A relative path with "/." passes through a hidden folder, which the search skips.
 		relative, err := filepath.Rel(root, target)
-		return err == nil && filepath.IsLocal(relative) && (relative == "." || !strings.Contains("/"+relative, "/."))
+		if err != nil || !filepath.IsLocal(relative) {
+			return false
+		}
+		if relative == "." {
+			return true
+		}
+		inHiddenFolder := strings.Contains("/"+relative, "/.") // the search skips such folders
+		return !inHiddenFolder
 	})
 }
 

@@ -13,12 +13,16 @@ import (
 // Each converted route and rule records in From the input fields that it was made from. Findings are attached to input fields too.
 // This file connects the two: a rule is "closed", and rejects all requests, if one of its fields has a finding of level Closed.
 //
+// For example, an Ingress has an authentication annotation that no converter understands. The annotation gets a Closed finding,
+// the rules made from it are closed, and the report shows that as the verdict (the overall result) of the Ingress.
+// A finding on the field metadata.name applies to the whole object. A finding of level Alike is only a note.
+
 // checkRules closes the rules that Gateway API cannot express, such as a backend without a port. It also adds the product's
 // annotations on backend Services to From.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// at is the field that gets the findings below: the rule's backendRefs if the rule comes from the route's own source object.
-		// Otherwise it is metadata.name, which stands for the whole object. Field.Close adds a finding of level Closed.
+		// The findings below go to the rule's backendRefs if the rule comes from the route's own source object, and otherwise to the whole
+		// object. Field.Close adds a finding of level Closed.
 		at := r.Source.Get("metadata.name")
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
 			at = rule.From[0].Key("backendRefs")
@@ -146,14 +150,18 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 		// kind is nil unless the object is one of the product's custom resources. c.owners says which product serves a standard object, such
 		// as an Ingress, an HTTPRoute or a Gateway.
 		kind := c.kindOf(o)
-		definesRoutes := kind != nil && kind.DefinesRoutes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
+		isCustom := kind != nil
+		isOwned := c.owners[o] == c
+		isCustomRoute := isCustom && kind.DefinesRoutes
+		isCustomSetting := isCustom && !kind.DefinesRoutes // such as a policy or a middleware
+		isStandardRoute := isOwned && o.Kind != "Gateway" && o.Kind != "ListenerSet"
 		switch {
-		case kind != nil && !kind.DefinesRoutes && !used[o] && !o.Touched(): // Touched means that a field was read or has a finding.
+		case isCustomSetting && !used[o] && !o.Touched(): // Touched means that a field was read or has a finding.
 			o.Note("no route uses it, so it is not converted")
-		case kind != nil || used[o] || c.owners[o] == c:
+		case isCustom || used[o] || isOwned:
 			c.reportUnreadFields(o)
 		}
-		if definesRoutes {
+		if isCustomRoute || isStandardRoute {
 			c.sources = append(c.sources, o)
 		}
 	}
@@ -167,11 +175,27 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 			continue
 		}
 		c.addToVerdict(o, o.findings)
-		// An unused object counts as not served, unless it has findings and all of them are mere notes (level Alike).
-		if v := c.Verdicts[o]; !used[o] && (len(o.findings) == 0 || v.Verdict != report.Alike) {
+		v := c.Verdicts[o]
+		hasOnlyNotes := len(o.findings) > 0 && v.Verdict == report.Alike
+		if !used[o] && !hasOnlyNotes {
 			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
 		}
 	}
+}
+
+// isSourceOfAnyRule reports whether a rule of the routes was made from this field, or from a field that contains it.
+func isSourceOfAnyRule(field Field, routes []*Route) bool {
+	for _, route := range routes {
+		for _, rule := range route.Rules {
+			for _, from := range rule.From {
+				isWholeObject := from.path == ""
+				if !isWholeObject && from.contains(field) {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // closeRules closes the rules of r that a closing finding applies to. siblings are all routes that were made from the same source.
@@ -180,17 +204,14 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	// First collect the findings that apply to the whole route.
 	findings := findingsAffecting(r.fields())
 	for _, f := range r.Source.findings {
-		belongsToRule := slices.ContainsFunc(siblings, func(other *Route) bool {
-			return slices.ContainsFunc(other.Rules, func(rule *Rule) bool {
-				return slices.ContainsFunc(rule.From, func(from Field) bool { return from.path != "" && from.contains(f.at) })
-			})
-		})
-		if !belongsToRule {
+		if !isSourceOfAnyRule(f.at, siblings) {
 			findings = append(findings, f)
 		}
 	}
 	for _, g := range r.Gateways { // Mere notes about a Gateway are not repeated under each route.
-		findings = append(findings, slices.DeleteFunc(findingsAffecting(g.fields()), func(f *finding) bool { return f.level == report.Alike })...)
+		gatewayFindings := findingsAffecting(g.fields())
+		gatewayFindings = slices.DeleteFunc(gatewayFindings, func(f *finding) bool { return f.level == report.Alike })
+		findings = append(findings, gatewayFindings...)
 	}
 	closes := func(f *finding) bool { return f.level == report.Closed }
 	wholeRouteClosed := slices.ContainsFunc(findings, closes)
@@ -201,7 +222,9 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	}
 	c.addToVerdict(r.Source, findings)
 	v := c.Verdicts[r.Source]
-	v.Hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(v.Hosts, r.Hostnames))))
+	hosts := slices.Concat(v.Hosts, r.Hostnames)
+	slices.Sort(hosts)
+	v.Hosts = slices.Compact(hosts)
 }
 
 // addToVerdict lists findings under a source object in the report, which updates its verdict.
