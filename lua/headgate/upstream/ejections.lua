@@ -85,14 +85,19 @@ end
 -- The time of the first failure is stored in the entry's flags.
 local function failures_of(self, key)
     local n, first_failure_at = self.dict:get("failures/" .. key)
-    return n or 0, n and self.now() - (first_failure_at or 0) >= FAILURE_SECONDS
+    if not n then
+        return 0, false
+    end
+    local age = self.now() - (first_failure_at or 0)
+    return n, age >= FAILURE_SECONDS
 end
 
 --- Count a failure.
 -- @tparam string key of the peer
 -- @treturn number failures in a row, of all workers; 1 when they cannot be counted
 function _M:failure(key)
-    local dict, name = self.dict, "failures/" .. key
+    local dict = self.dict
+    local name = "failures/" .. key
     local _, expired = failures_of(self, key)
     if expired then
         dict:delete(name)
@@ -122,7 +127,10 @@ end
 local function recent_ejections(self, key)
     -- The entry's flags hold the time at which the count is forgotten.
     local ejection_count, forget_at = self.dict:get("times/" .. key)
-    return ejection_count and self.now() < (forget_at or 0) and ejection_count or 0
+    if ejection_count and self.now() < (forget_at or 0) then
+        return ejection_count
+    end
+    return 0
 end
 
 --- Eject a peer.
@@ -132,7 +140,8 @@ end
 -- @treturn number the time at which the ejection ends
 -- @treturn number|nil how often it was ejected recently; nil when another worker has already ejected it
 function _M:eject(key, policy, now)
-    local dict, name = self.dict, "ejected/" .. key
+    local dict = self.dict
+    local name = "ejected/" .. key
     local ejection_count = recent_ejections(self, key) + 1
     local seconds = self:back_off(ejection_count, policy)
     local ends_at = now + seconds
@@ -185,7 +194,10 @@ end
 --- Return the time at which a peer's ejection ends, or nil if the peer is not ejected now.
 function _M:ejected(key)
     local ends_at = self.dict:get("ejected/" .. key)
-    return ends_at and ends_at > self.now() and ends_at or nil
+    if ends_at and ends_at > self.now() then
+        return ends_at
+    end
+    return nil
 end
 
 --- Elect one worker to report that an ejection has ended.

@@ -135,14 +135,16 @@ local function probe_others(self, runtime, suspect, target)
         for _, peer in ipairs(peers) do
             -- Compare only with peers that get traffic. In a multi-cluster upstream, a cluster with weight 0 is not in use.
             local in_use = not peer.cluster or peer.cluster.in_use
-            if peer ~= suspect and in_use and not peer.blocked and not peer.ejected_until then
+            local gets_traffic = in_use and not peer.blocked and not peer.ejected_until
+            if peer ~= suspect and gets_traffic then
                 others[#others + 1] = peer
             end
         end
     end
     local outcome = { responded = false }
     for _ = 1, math.min(COMPARED_PEERS, #others) do
-        local peer = table.remove(others, math.floor(self.peers.random() * #others) + 1)
+        local random_index = math.floor(self.peers.random() * #others) + 1
+        local peer = table.remove(others, random_index)
         self.ngx.thread.spawn(function()
             if send_within_limits(self, runtime, peer, target) == "responded" then
                 outcome.responded = true
@@ -172,7 +174,10 @@ local function probe_suspect(self, runtime, peer, target)
     local ejections = self.peers.ejections
     local watched_since = self.peers.now()
     ejections:watch(key_of(runtime, peer))
-    local others = may_eject(runtime) and probe_others(self, runtime, peer, target)
+    local others
+    if may_eject(runtime) then
+        others = probe_others(self, runtime, peer, target)
+    end
     if probe_done:wait(COMPARE_SECONDS) then
         return result
     end
@@ -211,9 +216,12 @@ local function check_suspect(self, runtime, work, peer, target)
     -- A peer that was ejected after failed requests needs no check until shortly before it returns.
     local stays_ejected = peer.ejected_until and not peer.silence
         and peer.ejected_until - registry.now() > RECHECK_SECONDS
+    if peer.gone or stays_ejected then
+        return
+    end
     -- Only the first worker that adds this period's key runs the check.
-    if peer.gone or stays_ejected
-        or not registry.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
+    local is_first_worker = registry.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS)
+    if not is_first_worker then
         return
     end
     local result, other_responded = probe_suspect(self, runtime, peer, target)
@@ -240,7 +248,7 @@ end
 -- upstream with many hung peers cannot keep the timers from the other upstreams.
 local function run_checks(_, self, runtime, work)
     local deadline = self.peers.now() + 1
-    while work.queue[1] and self.peers.now() < deadline and not self.ngx.worker.exiting() do
+    while #work.queue > 0 and self.peers.now() < deadline and not self.ngx.worker.exiting() do
         local peer = table.remove(work.queue, 1)
         local ok, err = pcall(check_suspect, self, runtime, work, peer, work.targets[peer])
         work.targets[peer] = nil
@@ -276,7 +284,7 @@ function _M:tick()
                 work.hung[peer] = nil
             end
         end
-        if work.queue[1] then
+        if #work.queue > 0 then
             due[#due + 1] = runtime
         elseif work.running == 0 then
             self.upstreams[runtime] = nil

@@ -35,6 +35,7 @@ local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, and each one takes locks of shared dicts. So long loops yield regularly to let requests run.
 local RENEWED_PER_YIELD = 100
 local LISTED_PER_YIELD = 500
+local SWEPT_PER_YIELD = 1000
 
 local function noop() end
 local function single_worker() return 1 end
@@ -118,7 +119,8 @@ function _M:describe_unloaded(id, config, has_ejection)
     -- Otherwise all peers are healthy, and counting them is enough.
     if has_ejection or config.down or members.tracks_requests(config) then
         local temporary = new_runtime(self, id)
-        return pcall(temporary.update, temporary, config) and temporary:describe() or nil
+        local is_valid = pcall(temporary.update, temporary, config)
+        return is_valid and temporary:describe() or nil
     end
     return {
         upstream = id, peers = #(config.peers or EMPTY_LIST) + #(config.draining or EMPTY_LIST),
@@ -149,8 +151,11 @@ function _M:apply_events()
             return
         end
         local peer = runtime and peers_by_address(runtime)[address]
-        if peer and not peer.gone and runtime:refresh_peer(peer) then -- `gone`: removed from the upstream
-            runtime:update_blocked()
+        if peer and not peer.gone then -- `gone`: removed from the upstream
+            local changed = runtime:refresh_peer(peer)
+            if changed then
+                runtime:update_blocked()
+            end
         end
     end)
     if not complete then
@@ -168,9 +173,12 @@ function _M:finished(id, status, get)
         self:apply_events()
     end
     local runtime = self.runtimes[id]
+    if not runtime then
+        return
+    end
     -- Most requests need no work here. The runtime only examines statuses that may indicate a failure, unless it must see every
     -- request, for example to count the requests in flight.
-    if runtime and (runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP) then
+    if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)
     end
 end
@@ -208,7 +216,10 @@ function _M:sweep(exists, yield)
     local now = self.now()
     local renewing = now - self.renewed_at >= RENEW_SECONDS
     -- The later loops yield, and requests may then add runtimes. So they iterate over a copy of the IDs, which is only made if needed.
-    local ids = (exists or renewing) and {}
+    local ids
+    if exists or renewing then
+        ids = {}
+    end
     for id, runtime in pairs(self.runtimes) do
         if runtime.busy then -- some peer is ejected, in slow start or at its concurrency limit
             runtime:advance_temporary_states()
@@ -224,7 +235,7 @@ function _M:sweep(exists, yield)
             if runtime and not exists(id) and runtime:idle() then
                 self.runtimes[id], self.reported_requests[id] = nil, nil
             end
-            if i % 1000 == 0 then
+            if i % SWEPT_PER_YIELD == 0 then
                 yield()
             end
         end

@@ -53,7 +53,8 @@ local function exchange(socket, target)
     if not sent then
         return err
     end
-    return select(2, socket:receiveany(4096))
+    local _, receive_err = socket:receiveany(4096)
+    return receive_err
 end
 
 --- Probe a peer over a new connection. It yields.

@@ -110,7 +110,8 @@ function _M:remove(waiter)
 end
 
 --- Estimate how many requests of other workers are ahead of this worker's oldest one. The estimate
--- is never too low, and it is 0 for the oldest request of the host.
+-- is never too low, and it is 0 for the oldest request of the host. For example, our oldest ticket is 10, and another worker has five
+-- requests, starting with ticket 7. At most three of them are ahead.
 -- @treturn number
 -- @treturn number|nil the oldest ticket among them
 function _M:ahead()
@@ -130,7 +131,9 @@ function _M:ahead()
             still_stalled = self.stalled_ticket
         elseif gap > 0 then
             requests = requests + counters:part(self.length.counter, slot)
-            oldest = gap > widest_gap and ticket or oldest
+            if gap > widest_gap then
+                oldest = ticket
+            end
             widest_gap = max(widest_gap, gap)
         end
     end

@@ -10,7 +10,10 @@ return function(cluster, crc32, ketama)
     cluster.rings = cluster.rings or {}
     if not cluster.rings[name] then
         local earlier = cluster.earlier_rings and cluster.earlier_rings[name]
-        local draining = ketama and #cluster.ready > 0 and {} or cluster.draining
+        local draining = cluster.draining
+        if ketama and #cluster.ready > 0 then
+            draining = {}
+        end
         cluster.rings[name] = ring.new(cluster.ready, draining, earlier, crc32, ketama)
     end
     return cluster.rings[name]

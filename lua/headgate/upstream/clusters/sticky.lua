@@ -15,12 +15,14 @@ local _M = {}
 local function pick_persistent(self, upstream, ctx, pick_by_algorithm)
     local name, is_forgeable = self.jar:read() -- the second result is true for ingress-nginx's format
     local bound_peer = name and self:find(name, is_forgeable)
-    -- Ignore the cookie if a test request selects another cluster, or if a forgeable cookie names a peer in a cluster with weight 0.
-    if bound_peer and (ctx.cluster and ctx.cluster ~= bound_peer.cluster
-        or is_forgeable and not bound_peer.cluster.in_use) then
-        bound_peer = nil
-    elseif bound_peer and is_forgeable then
-        self:bind(bound_peer) -- sends a new cookie for the same peer
+    if bound_peer then
+        local tests_other_cluster = ctx.cluster and ctx.cluster ~= bound_peer.cluster
+        local may_be_forged_for_unused_cluster = is_forgeable and not bound_peer.cluster.in_use
+        if tests_other_cluster or may_be_forged_for_unused_cluster then
+            bound_peer = nil -- ignore the cookie
+        elseif is_forgeable then
+            self:bind(bound_peer) -- sends a new cookie for the same peer
+        end
     end
     return self:pick_for(bound_peer, upstream, ctx, pick_by_algorithm) -- bound_peer if it is available, or else another peer
 end
@@ -68,10 +70,14 @@ function _M.new(config, upstream, choice, previous, deps)
     options.choice = choice
     options.clusters = upstream.runtime.clusters
     options.first = config.clusters.first -- the cluster of cookies that were issued before there were several clusters
-    if config.cookie then
-        return config.cookie.persistent and new_persistent(options) or balanced_cookie.new(options)
+    if config.cookie and config.cookie.persistent then
+        return new_persistent(options)
+    elseif config.cookie then
+        return balanced_cookie.new(options)
+    elseif config.clientIP then
+        return new_client_ip(options)
     end
-    return config.clientIP and new_client_ip(options) or hashed.new(options)
+    return hashed.new(options)
 end
 
 return _M

@@ -1,6 +1,6 @@
 --- Assigns nginx keepalive pools to backend TLS settings. nginx reuses any idle connection in a pool that has the right address,
 -- regardless of the settings with which its certificate was verified. Different settings must therefore never use the same address
--- in the same pool.
+-- in the same pool. Otherwise, for example, a route that verifies the backend could reuse a connection that nobody has verified.
 --
 -- An "owner" is one combination of TLS settings and protocol. A "lease" reserves the addresses of one upstream in one pool for an
 -- owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
@@ -35,10 +35,12 @@ function _M.claim(lease, address)
     if not pool or lease.addresses[address] then
         return true
     end
-    if (pool.owners[address] or lease.owner) ~= lease.owner then
+    local current_owner = pool.owners[address]
+    if current_owner and current_owner ~= lease.owner then
         return false
     end
-    pool.owners[address], pool.holders[address] = lease.owner, (pool.holders[address] or 0) + 1
+    pool.owners[address] = lease.owner
+    pool.holders[address] = (pool.holders[address] or 0) + 1
     lease.addresses[address] = true
     return true
 end
@@ -61,8 +63,9 @@ end
 -- nginx has not yet run the timers that close the expired connections.
 local function sweep(self)
     for lease in pairs(self.leases) do
+        local expired = lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS
         -- Always drop a lease without a pool, so that the next request looks for a free pool again.
-        if not lease.pool or lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS then
+        if expired or not lease.pool then
             drop_lease(self, lease)
         end
     end
@@ -89,16 +92,23 @@ local function new_lease(self, key, owner, runtime)
     }
     self.turn = self.turn + 1
     -- Prefer the pool of the previous lease, which may still have idle connections for this owner.
-    local first = previous and previous.pool and previous.pool.number or self.turn
+    local first = self.turn
+    if previous and previous.pool then
+        first = previous.pool.number
+    end
     for i = first, first + POOLS - 1 do
         local pool = self.pools[(i - 1) % POOLS + 1]
-        if every_peer(runtime, function(address) return (pool.owners[address] or owner) == owner end) then
+        local function is_free_or_ours(address)
+            return pool.owners[address] == nil or pool.owners[address] == owner
+        end
+        if every_peer(runtime, is_free_or_ours) then
             lease.pool, lease.name = pool, pool.name
             break
         end
     end
     every_peer(runtime, function(address) return _M.claim(lease, address) end) -- reserves all addresses
-    self.newest[key], self.leases[lease] = lease, true
+    self.newest[key] = lease
+    self.leases[lease] = true
     return lease
 end
 
@@ -122,7 +132,8 @@ end
 
 --- Return a lease when its request has ended.
 function _M:release(lease)
-    lease.active_requests, lease.last_used_at = lease.active_requests - 1, self.now()
+    lease.active_requests = lease.active_requests - 1
+    lease.last_used_at = self.now()
 end
 
 return _M

@@ -32,9 +32,14 @@ local system_store -- loaded when it is first needed
 
 -- Call use(certificate, index) for each certificate in a PEM text. Like an OpenSSL function, `use` returns 1 for success.
 local function each_certificate(ssl, pem, use)
-    local certificates, ok = assert(ssl.parse_pem_cert(pem)), true
+    local certificates = assert(ssl.parse_pem_cert(pem))
+    local ok = true
     for i = 0, C.OPENSSL_sk_num(certificates) - 1 do
-        ok = ok and use(C.OPENSSL_sk_value(certificates, i), i) == 1
+        local certificate = C.OPENSSL_sk_value(certificates, i)
+        ok = use(certificate, i) == 1
+        if not ok then
+            break
+        end
     end
     C.ngx_http_lua_ffi_free_cert(ffi.gc(certificates, nil)) -- ffi.gc(…, nil) removes the finalizer, which would free it again
     assert(ok, "OpenSSL refuses a certificate")
@@ -63,8 +68,10 @@ local function new_context(ssl, settings, ca_paths)
     -- The client certificate for mutual TLS, followed by its intermediates.
     if settings.chain then
         each_certificate(ssl, settings.chain, function(certificate, i)
-            return i == 0 and C.SSL_CTX_use_certificate(context, certificate)
-                or C.SSL_CTX_ctrl(context, ADD_TO_CHAIN, 1, certificate)
+            if i == 0 then
+                return C.SSL_CTX_use_certificate(context, certificate)
+            end
+            return C.SSL_CTX_ctrl(context, ADD_TO_CHAIN, 1, certificate) -- 1: the context takes its own reference
         end)
         local key = assert(ssl.parse_pem_priv_key(settings.key))
         assert(C.SSL_CTX_use_PrivateKey(context, key) == 1, "OpenSSL refuses the key")
@@ -86,10 +93,11 @@ function _M.builder(ssl, ca_paths)
         if not ok then
             return nil, context -- after an error, `context` is the error message
         end
-        return {
-            context = context, server_name = settings.serverName,
-            names = not settings.unverified and (settings.names or "") or nil,
-        }
+        local names
+        if not settings.unverified then
+            names = settings.names or ""
+        end
+        return { context = context, server_name = settings.serverName, names = names }
     end
 end
 

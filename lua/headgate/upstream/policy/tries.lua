@@ -44,7 +44,8 @@ end
 -- @treturn table the functions below, and `used`, which becomes true when the first request has a policy
 function _M.new(deps)
     local ngx, get, request_key, now = deps.ngx, deps.get, deps.place, deps.now
-    local policies, tls_pools = {}, pools.new(now)
+    local policies = {} -- by request key
+    local tls_pools = pools.new(now)
     local self = { used = false }
 
     --- Clean up at the end of the current request.
@@ -76,7 +77,8 @@ function _M.new(deps)
     --   tried       the set of addresses that failed before a back-off
     function self.begin(policy)
         self.finish() -- releases any earlier policy with the same request key
-        self.used, policies[request_key()] = true, policy
+        self.used = true
+        policies[request_key()] = policy
     end
 
     --- Share the parent request's policy with a subrequest. Pass nil as the parent to remove it.
@@ -93,7 +95,9 @@ function _M.new(deps)
         end
         policy = policy or {}
         -- HTTP/1 and HTTP/2 cannot share connections, so they lease their pools under different names.
-        policy.tls, policy.lease = tls, tls_pools:take(http2 and name .. " h2" or name, upstream.runtime)
+        local owner = http2 and name .. " h2" or name
+        policy.lease = tls_pools:take(owner, upstream.runtime)
+        policy.tls = tls
         self.begin(policy)
         return policy.lease.name
     end
@@ -107,7 +111,10 @@ function _M.new(deps)
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
         local bound_peer = policy.bound_name and deps.sessions.peer(policy.session, upstream.runtime, policy.bound_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
-        local peer = bound_peer and resumable(bound_peer, ctx.tried) and bound_peer
+        local peer
+        if bound_peer and resumable(bound_peer, ctx.tried) then
+            peer = bound_peer
+        end
         -- With several clusters, a test request that selects another cluster must not resume the session.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
@@ -118,43 +125,65 @@ function _M.new(deps)
             peer = pick_by_algorithm(upstream, ctx)
         end
         -- Start a new session if another peer was picked, unless the session's peer is merely at its concurrency limit (`full`).
-        policy.new_peer = policy.session and peer ~= bound_peer and not (bound_peer and bound_peer.full) and peer
+        local bound_peer_is_full = bound_peer and bound_peer.full
+        local starts_session = policy.session and peer ~= bound_peer and not bound_peer_is_full
+        policy.new_peer = starts_session and peer
         return peer
     end
 
     -- balance() gives the balancer a view of the upstream in which this picker replaces the affinity.
     local picker = {}
     function picker.pick(_, view, ctx, pick_by_algorithm)
-        local policy, tried = policies[request_key()], ctx.tried
+        local policy = policies[request_key()]
+        local tried = ctx.tried
         -- After a back-off, the balancer sees a first try and leaves ctx.tried empty. Lend it the failed addresses for this choice.
         ctx.tried = tried or policy.tried
         local peer = choose_peer(policy, view.upstream, ctx, pick_by_algorithm)
         ctx.tried = tried
         -- If only blocked peers are left, forget those failures. A peer that was tried is better than one that is known to be down.
-        if policy.tried and not tried and (not peer or peer.blocked) then
+        local follows_backoff = policy.tried and not tried
+        local only_blocked_left = not peer or peer.blocked
+        if follows_backoff and only_blocked_left then
             policy.tried = nil
             peer = choose_peer(policy, view.upstream, ctx, pick_by_algorithm)
         end
         policy.address = peer and peer.address
+        if not peer then
+            return nil
+        end
         -- Refuse the peer if the leased pool may hold a connection to it that was verified with other TLS settings.
-        return peer and (not policy.lease or pools.claim(policy.lease, peer.address)) and peer or nil
+        if policy.lease and not pools.claim(policy.lease, peer.address) then
+            return nil
+        end
+        return peer
     end
 
     local NO_TLS = {}
 
     -- Pass the timeout, the statuses to retry and the TLS settings of this try to the hooks inside nginx (ffi/hooks.lua).
     local function begin_try(policy)
-        policy.deadline = policy.deadline or now() + (policy.total or huge)
-        local seconds, tls = min(policy.deadline - now(), policy.try or huge), policy.tls or NO_TLS
+        if not policy.deadline then
+            policy.deadline = now() + (policy.total or huge)
+        end
+        local seconds = min(policy.deadline - now(), policy.try or huge)
+        local tls = policy.tls or NO_TLS
         -- The hooks discard a response with one of these statuses, so pass them only if a retry can follow.
-        local codes = policy.codes and policy.retries > 0 and not policy.streamed and policy.codes or nil
+        local codes
+        if policy.codes and policy.retries > 0 and not policy.streamed then
+            codes = policy.codes
+        end
         if seconds == huge and not policy.codes and not policy.tls then
             return
         end
-        -- The hooks only work if our C declarations match the running nginx. They take the timeout in milliseconds, or 0 for none.
-        if not layout_matches.upstream or not native.hooks().begin_try(deps.get_request(),
-            seconds < huge and max(1, ceil(seconds * 1000)) or 0, codes, tls.context,
-            tls.server_name, tls.names) then
+        local timeout_ms = 0 -- no timeout
+        if seconds < huge then
+            timeout_ms = max(1, ceil(seconds * 1000))
+        end
+        local applied = false
+        if layout_matches.upstream then -- The hooks only work if our C declarations match the running nginx.
+            applied = native.hooks().begin_try(deps.get_request(), timeout_ms, codes, tls.context, tls.server_name, tls.names)
+        end
+        if not applied then
             error("this build of nginx does not support timeouts, retry and BackendTLSPolicy", 0)
         end
     end
@@ -177,7 +206,8 @@ function _M.new(deps)
         -- retry() would choose another peer, but a dropped connection must not move a session.
         local keeps_peer = dropped and (policy.bound_name or is_sticky(upstream))
         -- A try that reached the peer is left to retry(), which applies the back-off and the route's number of retries.
-        if failure and policy.retries and request_was_sent() and not keeps_peer then
+        local retries_with_backoff = failure and policy.retries and request_was_sent()
+        if retries_with_backoff and not keeps_peer then
             return upstream, true
         end
         begin_try(policy)
@@ -188,8 +218,8 @@ function _M.new(deps)
 
     -- Send an error response directly. nginx's own error handling would lead to retry() again.
     local function fail(status, policy)
-        return policy and policy.request and policy.request:error_page(status)
-            or respond(ngx, status, BODIES[status] or status .. "\n", "text/plain; charset=utf-8")
+        local custom_page = policy and policy.request and policy.request:error_page(status)
+        return custom_page or respond(ngx, status, BODIES[status] or status .. "\n", "text/plain; charset=utf-8")
     end
     self.fail = fail
 
@@ -201,8 +231,11 @@ function _M.new(deps)
     --- Report whether a try that got no response headers may be repeated. A peer may have processed a request without responding, so a
     -- request that is not idempotent is only retried if it was not sent.
     local function is_safe_to_retry(policy)
-        return not policy.streamed and not last_value("upstream_header_time")
-            and not (NOT_IDEMPOTENT[get("request_method")] and request_was_sent())
+        if policy.streamed or last_value("upstream_header_time") then
+            return false
+        end
+        local is_idempotent = not NOT_IDEMPOTENT[get("request_method")]
+        return is_idempotent or not request_was_sent()
     end
 
     --- Count a failed try against its peer, unless the balancer has already done so.
@@ -231,35 +264,47 @@ function _M.new(deps)
     function self.retry()
         local policy = policies[request_key()]
         -- Work out the status for the client in case there is no retry. nginx says 502 whenever the balancer gave up, whatever the cause.
-        local status = last_value("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
-            or balancer.real_status(get, BAD_GATEWAY)
+        local status = last_value("upstream_status")
+        if status ~= GATEWAY_TIMEOUT then
+            status = balancer.real_status(get, BAD_GATEWAY)
+        end
         if not policy or not policy.runtime then
             return fail(status, policy)
         end
         -- If the hooks have discarded a response because of policy.codes, this is its status. Otherwise it is 0.
         local discarded_status = policy.codes and native.hooks().dropped(deps.get_request()) or 0
         policy.new_peer = nil
-        -- Give up if no retry is left, or if a retry is unsafe. A discarded response is always retried, because the route asks for that.
-        if (policy.retries or 0) == 0 or discarded_status == 0 and not is_safe_to_retry(policy) then
+        if (policy.retries or 0) == 0 then
             return fail(status, policy)
         end
-        local runtime, mark = policy.runtime, record_failure(policy, discarded_status > 0 and discarded_status or status)
+        -- Give up if a retry is unsafe. A discarded response is always retried, because the route asks for that.
+        if discarded_status == 0 and not is_safe_to_retry(policy) then
+            return fail(status, policy)
+        end
+        local runtime = policy.runtime
+        local failed_status = discarded_status > 0 and discarded_status or status
+        local mark = record_failure(policy, failed_status)
         -- If the request ends during the back-off, the suffix keeps the log phase from counting this failure again.
         ngx.var.headgate_peer = mark .. REFUSED
         -- Avoid this peer in the next try, unless it is the session's peer and has responded, although with an error.
-        if policy.address and not (policy.bound_name and discarded_status > 0) then
+        local session_peer_responded = policy.bound_name and discarded_status > 0
+        if policy.address and not session_peer_responded then
             policy.tried = policy.tried or {}
             policy.tried[policy.address] = true
         end
-        local pause, seconds_left = policy.backoff * (1 + JITTER * deps.random()), policy.deadline - now()
-        if not wait(min(pause, seconds_left)) then
+        local pause = policy.backoff * (1 + JITTER * deps.random())
+        local seconds_left = policy.deadline - now()
+        local client_stayed = wait(min(pause, seconds_left))
+        if not client_stayed then
             return reasons.exit(ngx, CLIENT_CLOSED, "client-closed")
         end
         if now() >= policy.deadline then
             return fail(GATEWAY_TIMEOUT, policy)
         end
         runtime:note("retries") -- for the metrics
-        policy.retries, policy.runtime, ngx.var.headgate_peer = policy.retries - 1, nil, mark
+        policy.retries = policy.retries - 1
+        policy.runtime = nil
+        ngx.var.headgate_peer = mark
     end
 
     return self
