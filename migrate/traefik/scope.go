@@ -45,7 +45,8 @@ func (in *installation) privateDefaultReason() string {
 		if !e.option("asdefault").isTrue() {
 			continue
 		}
-		if e.onMainAddress() && (e.port == 80 || e.port == 443) {
+		isWebPort := e.port == 80 || e.port == 443
+		if e.onMainAddress() && isWebPort {
 			return ""
 		}
 		defaults = append(defaults, e.name)
@@ -103,14 +104,24 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 	// An installation that is configured for the object's class is preferred over one that has no class.
 	var withClass, fallbacks []*installation
 	for _, install := range t.installations {
-		switch installClass := install.get("providers." + provider + ".ingressclass").value; {
-		case class != "" &&
-			(installClass == class || installClass == "" && isIngress && (install.name == class || install.get("ingressclass.name").value == class)):
-			// The provider is limited to this class. Or it has no class, and the Ingress names the IngressClass that the chart creates.
-			withClass = append(withClass, install)
-		case installClass == "" && (class == "" || class == "traefik" || isIngress && specClass != "" && !install.assumed):
-			// A provider without a class takes the objects that have none or the class "traefik". It also takes any Ingress with
-			// spec.ingressClassName, unless the installation is only assumed because the input lacks it.
+		installClass := install.get("providers." + provider + ".ingressclass").value
+		if installClass != "" { // The provider is limited to one class.
+			if installClass == class {
+				withClass = append(withClass, install)
+			}
+			continue
+		}
+		// An Ingress may name the IngressClass that the installation's Helm chart creates.
+		if isIngress && class != "" {
+			if install.name == class || install.get("ingressclass.name").value == class {
+				withClass = append(withClass, install)
+				continue
+			}
+		}
+		// A provider without a class takes the objects that have none or the class "traefik". It also takes any Ingress with
+		// spec.ingressClassName, unless the installation is only assumed because the input lacks it.
+		takesByClassName := isIngress && specClass != "" && !install.assumed
+		if class == "" || class == "traefik" || takesByClassName {
 			fallbacks = append(fallbacks, install)
 		}
 	}
@@ -127,9 +138,12 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 	}
 	// No installation serves the object. Assume one with the chart's defaults, unless the input has an installation for its class, or the
 	// object has no class and the input has any installation.
-	if len(candidates) > 0 ||
-		class == "" && slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed }) {
-		return nil, len(candidates) > 0
+	if len(candidates) > 0 {
+		return nil, true
+	}
+	inputHasInstallation := slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed })
+	if class == "" && inputHasInstallation {
+		return nil, false
 	}
 	return t.addAssumedInstallation(class), false
 }
@@ -140,7 +154,11 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
 		// A middleware that cannot be converted makes its routes fail closed, unless the user has accepted it as harmless.
-		if middleware.restrictsAccess && (middleware.policy != nil || middleware.from.Closes()) || len(middleware.allowedHosts) > 0 {
+		isCheck := false
+		if middleware.restrictsAccess {
+			isCheck = middleware.policy != nil || middleware.from.Closes()
+		}
+		if isCheck || len(middleware.allowedHosts) > 0 {
 			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.port, e.containerPort}})
 		}
 	}

@@ -58,13 +58,18 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 		combined.session = cmp.Or(combined.session, member.session)
 		combined.h2c = append(combined.h2c, member.h2c...)
 		combined.internal = member.internal && len(items) == 1
-		if len(items) > 1 && (len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false) {
-			ref.Differs("its middlewares and its Host apply to all backends of the rule")
+		if len(items) > 1 {
+			hasOwnSettings := len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false
+			if hasOwnSettings {
+				ref.Differs("its middlewares and its Host apply to all backends of the rule")
+			}
 		}
 	}
 	// With several backends, express the shares in thousandths. Round up, so that a small share does not become 0.
-	for i := 0; i < len(combined.backends) && len(combined.backends) > 1; i++ {
-		combined.backends[i].Weight = new(int32(combined.shares[i]*1000 + 0.999))
+	if len(combined.backends) > 1 {
+		for i := range combined.backends {
+			combined.backends[i].Weight = new(int32(combined.shares[i]*1000 + 0.999))
+		}
 	}
 	return combined
 }
@@ -122,8 +127,11 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 		return result
 	}
 	s.namespace = o.Namespace
-	switch weighted, mirroring := o.Get("spec.weighted"), o.Get("spec.mirroring"); {
-	case depth > 4:
+	const maxNesting = 4
+	weighted := o.Get("spec.weighted")
+	mirroring := o.Get("spec.mirroring")
+	switch {
+	case depth > maxNesting:
 		o.Get("spec").Close("it is nested too deeply, or contains itself")
 	case weighted.Exists():
 		result = t.readServices(s, weighted.Get("services").Items(), depth+1)
@@ -188,7 +196,9 @@ const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask
 func (t *translation) convertTransport(
 	result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field,
 ) {
-	key, port, scheme, externalName := backend.Key, backend.port, schemeField.Text(), ""
+	key, port := backend.Key, backend.port
+	scheme := schemeField.Text()
+	externalName := ""
 	// Without an explicit scheme, Traefik uses HTTPS if the port's name starts with "https", or if its number is 443.
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
 		externalName = o.Get("spec.externalName").Text()
@@ -213,7 +223,8 @@ func (t *translation) convertTransport(
 	insecure := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
 		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
-			transport, insecure = o.Get("spec"), o.Get("spec.insecureSkipVerify").Bool()
+			transport = o.Get("spec")
+			insecure = o.Get("spec.insecureSkipVerify").Bool()
 			result.steps = append(result.steps, &step{from: o.Field, policy: t.timeoutPolicy(o)})
 		}
 	}
@@ -227,10 +238,13 @@ func (t *translation) convertTransport(
 	if clientCerts := transport.Get("certificatesSecrets"); len(clientCerts.Items()) > 0 {
 		clientCerts.Differs("the backend gets no client certificate; name one for all backends in tls.backend of the Gateway")
 	}
+	if scheme == "" && port == 443 {
+		scheme = "https"
+	}
 	switch {
 	case scheme == "h2c":
 		result.h2c = []servicePort{backend}
-	case scheme != "https" && (scheme != "" || port != 443): // plain HTTP/1
+	case scheme != "https": // plain HTTP/1
 		t.http1Ports[backend] = true
 	case insecure:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
@@ -260,7 +274,8 @@ func firstRootCA(transport framework.Field) gatewayv1.LocalObjectReference {
 		if name.Text() == "" {
 			return
 		}
-		if cas = append(cas, gatewayv1.LocalObjectReference{Kind: kind, Name: gatewayv1.ObjectName(name.Text())}); len(cas) > 1 {
+		cas = append(cas, gatewayv1.LocalObjectReference{Kind: kind, Name: gatewayv1.ObjectName(name.Text())})
+		if len(cas) > 1 {
 			name.Differs("only %s %s is trusted; put all authorities into it", cas[0].Kind, cas[0].Name)
 		}
 	}
@@ -271,5 +286,5 @@ func firstRootCA(transport framework.Field) gatewayv1.LocalObjectReference {
 		add("Secret", ref.Get("secret"))
 		add("ConfigMap", ref.Get("configMap"))
 	}
-	return cmp.Or(cas...)
+	return cmp.Or(cas...) // the first CA, or the zero value if there is none
 }

@@ -40,8 +40,10 @@ func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	}
 	f.Get("store").Use()   // Traefik has only the default store.
 	f.Get("domains").Use() // headgate orders a separate certificate for each host.
-	if name, namespace := f.Get("options.name").Text(), f.Get("options.namespace").Text(); name != "" && name != "default" {
-		tls.option = t.findTLSOption(s, name, namespace, f.Get("options"))
+	optionName := f.Get("options.name").Text()
+	optionNamespace := f.Get("options.namespace").Text()
+	if optionName != "" && optionName != "default" {
+		tls.option = t.findTLSOption(s, optionName, optionNamespace, f.Get("options"))
 	}
 	return tls
 }
@@ -73,7 +75,9 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	for _, values := range slices.Backward(t.Values()) {
 		releaseNamespace := values.Object().Namespace
 		for _, key := range values.Get("tlsOptions").Keys() {
-			if name == normalize(releaseNamespace+"-"+key)+"@kubernetescrd" || name == key && cmp.Or(namespace, s.namespace) == releaseNamespace {
+			byQualifiedName := name == normalize(releaseNamespace+"-"+key)+"@kubernetescrd"
+			byKey := name == key && cmp.Or(namespace, s.namespace) == releaseNamespace
+			if byQualifiedName || byKey {
 				return values.Get("tlsOptions").Key(key)
 			}
 		}
@@ -98,9 +102,12 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 			option = r.tls.option
 		}
 		// The defaults may apply if nothing names any options, or if the router has TLS settings of its own that name none.
-		usesDefault = usesDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists()
-		if option.Exists() &&
-			!slices.ContainsFunc(options, func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
+		ownTLSWithoutOptions := r.tls != nil && !r.tls.option.Exists()
+		if ownTLSWithoutOptions || !option.Exists() {
+			usesDefault = true
+		}
+		isSameOption := func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }
+		if option.Exists() && !slices.ContainsFunc(options, isSameOption) {
 			options = append(options, option)
 		}
 	}
@@ -159,9 +166,13 @@ func (t *translation) configureListenerTLS(
 ) (from []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
 	// Keep the routers for this host. A router without a hostname counts only for the catch-all listener.
-	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
-		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
-	})
+	isForHost := func(m rule.Match) bool {
+		if m.Host.Name == "" {
+			return host == ""
+		}
+		return m.Host.Includes(host)
+	}
+	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
 	for _, r := range routers {
 		if r.tls != nil {
 			resolver = cmp.Or(r.tls.resolver, resolver)
@@ -192,7 +203,8 @@ func (t *translation) configureListenerTLS(
 			}
 		}
 	}
-	if listener.Secret = t.secretFor(host); listener.Secret.Name != "" {
+	listener.Secret = t.secretFor(host)
+	if listener.Secret.Name != "" {
 		return from
 	}
 	// No Secret is known to cover the host. Use ACME if there is a resolver; otherwise the host gets the default certificate.
@@ -225,14 +237,16 @@ func (t *translation) defaultSpecs(in *installation, kind, valuesKey, fileKey st
 
 // recordMinTLSVersions records whether the TLS options of one host require TLS 1.3.
 func (t *translation) recordMinTLSVersions(options []framework.Field) {
-	before := len(t.tls13Fields)
+	if len(options) == 0 {
+		t.allowsOlderTLS = true
+	}
 	for _, f := range options {
 		if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
 			t.tls13Fields = append(t.tls13Fields, version)
+		} else {
+			t.allowsOlderTLS = true
 		}
 	}
-	// The host accepts an older version unless it has options and each of them was just added to tls13Fields.
-	t.allowsOlderTLS = t.allowsOlderTLS || len(options) == 0 || len(t.tls13Fields) < before+len(options)
 }
 
 // applyMinTLSVersion requires TLS 1.3 only if every host does, because headgate has one setting for all hosts.
@@ -266,7 +280,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	secrets := spec.Get("clientAuth.secretNames").Texts()
 	namespace := spec.Object().Namespace
 	switch authType := spec.Get("clientAuth.clientAuthType"); {
-	case authType.Text() == "NoClientCert" || !spec.Get("clientAuth").Exists():
+	case authType.Text() == "NoClientCert" || !spec.Get("clientAuth").Exists(): // There is nothing to convert.
 	case authType.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || listener.Protocol != gatewayv1.HTTPSProtocolType:
 		authType.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 	default:
@@ -297,7 +311,9 @@ func (t *translation) convertACMEResolver(in *installation, prefix string) {
 	if ca := in.get(prefix + "caserver"); ca.value != "" {
 		t.Set(ca.from, "acme.ca", ca.value)
 	}
-	switch dns, tls := in.get(prefix+"dnschallenge.provider"), in.get(prefix+"tlschallenge"); {
+	dns := in.get(prefix + "dnschallenge.provider")
+	tls := in.get(prefix + "tlschallenge")
+	switch {
 	case dns.value == "cloudflare":
 		t.Set(dns.from, "acme.challenge", "dns-01")
 		t.Set(dns.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")

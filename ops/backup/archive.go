@@ -184,14 +184,16 @@ func (a *Archive) validate() error {
 			allowedMode = folderModeBits
 		}
 		parent := kinds[filepath.Dir(e.Path)]
+		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent
+		isFile := e.Kind == File || e.Kind == SystemFile || e.Kind == Log
 		switch {
-		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || (isKernelPath(e.Path) && e.Kind != Parent):
+		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || writesKernelPath:
 			return fmt.Errorf("the path %q is not allowed", e.Path)
 		case kinds[e.Path] != "":
 			return fmt.Errorf("%q is listed twice", e.Path)
 		case parent != Folder && parent != Parent:
 			return fmt.Errorf("the folder of %q is not listed", e.Path)
-		case !e.isFolder() && e.Kind != File && e.Kind != SystemFile && e.Kind != Log:
+		case !e.isFolder() && !isFile:
 			return fmt.Errorf("%q has the unknown kind %q", e.Path, e.Kind)
 		case e.Mode&^allowedMode != 0:
 			return fmt.Errorf("%q has the mode %s, which is not allowed", e.Path, e.Mode)
@@ -218,7 +220,8 @@ func (a *Archive) readContents(in *tar.Reader) error {
 		if "/"+strings.TrimSuffix(header.Name, "/") != e.Path || header.Typeflag != wantedType || header.Size > MaxBytes {
 			return fmt.Errorf("the member %q is not the %s %q that the index lists", header.Name, e.Kind, e.Path)
 		}
-		if e.Content, err = io.ReadAll(in); err != nil {
+		e.Content, err = io.ReadAll(in)
+		if err != nil {
 			return fmt.Errorf("read %q: %w", e.Path, err)
 		}
 		if !e.isFolder() && checksum(e.Content) != e.SHA256 {

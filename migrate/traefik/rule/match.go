@@ -49,7 +49,10 @@ func (h Host) IsExact() bool { return h.Name != "" && h.Name[0] != '*' }
 
 // Includes reports whether h covers a hostname or wildcard under the rules of Gateway API.
 func (h Host) Includes(name string) bool {
-	return h.Name == name || !h.IsExact() && strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
+	if h.IsExact() {
+		return h.Name == name
+	}
+	return strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
 }
 
 // IsWider reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name with two
@@ -68,10 +71,11 @@ func (h Host) includesInTraefik(other Host) bool {
 
 // intersect returns the narrower of two hosts, or false if they do not overlap.
 func (h Host) intersect(other Host) (Host, bool) {
+	otherMayBeNarrower := other.IsExact() || !h.IsExact()
 	switch {
 	case h.Name == other.Name:
-		return Host{h.Name, cmp.Or(h.traefikPattern, other.traefikPattern)}, true
-	case h.includesInTraefik(other) && (other.IsExact() || !h.IsExact()):
+		return Host{Name: h.Name, traefikPattern: cmp.Or(h.traefikPattern, other.traefikPattern)}, true
+	case otherMayBeNarrower && h.includesInTraefik(other):
 		return other, true
 	}
 	return h, other.includesInTraefik(h)
@@ -112,14 +116,17 @@ func intersectConditions(own, others []Condition, sameName func(a, b string) boo
 	}
 	var merged []Condition
 	for _, c := range slices.Concat(own, others) {
-		switch i := slices.IndexFunc(merged, func(known Condition) bool { return sameName(known.Name, c.Name) }); {
+		i := slices.IndexFunc(merged, func(known Condition) bool { return sameName(known.Name, c.Name) })
+		switch {
 		case i < 0:
 			merged = append(merged, c)
 		case pattern(merged[i]) == pattern(c): // a duplicate
 		case !merged[i].Regex && !c.Regex: // two different exact values
 			return nil, false
 		default:
-			merged[i] = Condition{c.Name, "(?=(?:" + pattern(merged[i]) + ")$)(?:" + pattern(c) + ")", true}
+			// For example, "a.*" and ".*z" become "(?=(?:a.*)$)(?:.*z)".
+			combined := "(?=(?:" + pattern(merged[i]) + ")$)(?:" + pattern(c) + ")"
+			merged[i] = Condition{Name: c.Name, Value: combined, Regex: true}
 		}
 	}
 	return merged, true
@@ -134,8 +141,11 @@ func (m Match) coversIgnoringPath(other Match) bool {
 	isSubset := func(some, all []Condition) bool {
 		return !slices.ContainsFunc(some, func(c Condition) bool { return !slices.Contains(all, c) })
 	}
-	return m.Host.Includes(other.Host.Name) && m.Host.includesInTraefik(other.Host) && (m.Method == "" || m.Method == other.Method) &&
-		isSubset(m.Headers, other.Headers) && isSubset(m.Query, other.Query)
+	if !m.Host.Includes(other.Host.Name) || !m.Host.includesInTraefik(other.Host) {
+		return false
+	}
+	coversMethod := m.Method == "" || m.Method == other.Method
+	return coversMethod && isSubset(m.Headers, other.Headers) && isSubset(m.Query, other.Query)
 }
 
 // complement returns the alternatives that match all other requests. m must come from a single matcher.
@@ -162,9 +172,10 @@ func (m Match) complement() (all []Match) {
 // resolveHost applies the host conditions that Gateway API cannot express. An exact host can be checked now, and the result is false
 // if it is excluded. For any other host, the conditions are recorded in OmittedMatcher.
 func (m Match) resolveHost() (Match, bool) {
-	excluded := slices.ContainsFunc(m.notHosts, func(h Host) bool { return h.includesInTraefik(m.Host) })
+	excluded := false
 	switch {
 	case m.Host.IsExact():
+		excluded = slices.ContainsFunc(m.notHosts, func(h Host) bool { return h.includesInTraefik(m.Host) })
 	case m.complexHost:
 		m.OmittedMatcher = "a HostRegexp that is neither a list of names nor a wildcard"
 	case len(m.notHosts) > 0:
@@ -172,18 +183,22 @@ func (m Match) resolveHost() (Match, bool) {
 	}
 	m.complexHost = false
 	m.notHosts = nil
-	return m, !excluded || !m.Host.IsExact()
+	return m, !excluded
 }
 
 // splitStringPrefix splits a Traefik prefix such as /a into two matches: the Gateway API prefix, for /a and /a/b, and the remainder,
 // for paths such as /ab.
 func (m Match) splitStringPrefix() []Match {
-	p := m.Path
 	// Only a single string prefix that can end inside a segment needs to be split.
-	if len(p.required) != 1 || len(p.excluded) > 0 || p.required[0].kind != StringPrefix || strings.HasSuffix(p.required[0].text, "/") {
+	if len(m.Path.required) != 1 || len(m.Path.excluded) > 0 {
 		return []Match{m}
 	}
-	tail := m
-	m.Path, tail.Path = NewPath(SegmentPrefix, p.required[0].text), NewPath(PartialSegment, p.required[0].text)
-	return []Match{m, tail}
+	prefix := m.Path.required[0]
+	if prefix.kind != StringPrefix || strings.HasSuffix(prefix.text, "/") {
+		return []Match{m}
+	}
+	remainder := m
+	remainder.Path = NewPath(PartialSegment, prefix.text)
+	m.Path = NewPath(SegmentPrefix, prefix.text)
+	return []Match{m, remainder}
 }

@@ -54,9 +54,9 @@ func (m Match) rank() []int {
 		host = math.MaxInt
 	}
 	kind, text := m.Path.ToGatewayAPI()
-	return []int{
-		host, slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind), len(text), min(1, len(m.Method)), len(m.Headers), len(m.Query),
-	}
+	pathKind := slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind)
+	hasMethod := min(1, len(m.Method)) // 0 or 1
+	return []int{host, pathKind, len(text), hasMethod, len(m.Headers), len(m.Query)}
 }
 
 // steals reports whether c, with the given rank, would take requests from a claim of higher priority. It also returns their overlap.
@@ -65,9 +65,12 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 		return Match{}, false
 	}
 	common, found := higher.Intersect(c.Match)
+	if !found || !c.Host.Includes(common.Host.Name) {
+		return common, false
+	}
 	// c wins the overlap if it ranks at least as high. It also wins if, in Gateway API, only its own hostname covers the overlap.
-	return common, found && c.Host.Includes(common.Host.Name) &&
-		(!higher.Host.Includes(common.Host.Name) || slices.Compare(rank, higher.rank()) >= 0)
+	onlyOwnHostCovers := !higher.Host.Includes(common.Host.Name)
+	return common, onlyOwnHostCovers || slices.Compare(rank, higher.rank()) >= 0
 }
 
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
@@ -81,18 +84,27 @@ func (o *ordering[T]) add(c Claim[T]) {
 			continue
 		}
 		eitherTargetOK := o.interchangeable(existing.Target, c.Target)
-		// Drop c if the existing claim covers it, and one of these holds:
-		//   - Both come from the same input claim, and the existing one ranks at least as high.
-		//   - The existing one has a higher priority, and either must get the requests or has exactly the same ones.
-		if existing.Covers(c.Match) && (existing.position == c.position && slices.Compare(existing.rank(), c.rank()) >= 0 ||
-			existing.position < c.position && (!eitherTargetOK || c.Covers(existing.Match))) {
-			return
-		}
-		if _, stolen := steals(&c, c.rank(), existing); stolen && !eitherTargetOK {
-			if narrowed, ok := c.Path.subtract(existing.Path); ok && !narrowed.covers(c.Path) {
-				c.Path = narrowed
-				i = -1 // Restart the loop.
+		if existing.Covers(c.Match) {
+			var redundant bool
+			if existing.position == c.position {
+				// Both come from the same input claim, so c is needed only if it ranks higher.
+				redundant = slices.Compare(existing.rank(), c.rank()) >= 0
+			} else {
+				// The existing claim has a higher priority. It replaces c if it must get the requests, or has exactly the same ones.
+				redundant = !eitherTargetOK || c.Covers(existing.Match)
 			}
+			if redundant {
+				return
+			}
+		}
+		_, stolen := steals(&c, c.rank(), existing)
+		if !stolen || eitherTargetOK {
+			continue
+		}
+		narrowed, ok := c.Path.subtract(existing.Path)
+		if ok && !narrowed.covers(c.Path) {
+			c.Path = narrowed
+			i = -1 // Restart the loop.
 		}
 	}
 	o.addOverlapClaims(&c, c.rank(), o.interchangeable)
@@ -104,7 +116,10 @@ func (o *ordering[T]) add(c Claim[T]) {
 func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(first, second T) bool) {
 	for i := range len(o.claims) {
 		common, stolen := steals(c, rank, &o.claims[i])
-		if !stolen || interchangeable != nil && interchangeable(o.claims[i].Target, c.Target) {
+		if !stolen {
+			continue
+		}
+		if interchangeable != nil && interchangeable(o.claims[i].Target, c.Target) {
 			continue
 		}
 		higher := o.claims[i]

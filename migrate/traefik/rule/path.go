@@ -18,7 +18,8 @@ const (
 	Pattern                    // The text is a regular expression.
 )
 
-// plainPath matches the paths that Gateway API accepts in an exact or prefix match, except for percent-encoded paths.
+// plainPath matches the paths that Gateway API accepts in an exact or prefix match, except for percent-encoded paths. No segment may
+// be empty or end with a dot, so /v1.0/users/ is plain, and /a//b and /a/.. are not.
 var plainPath = regexp.MustCompile(`^(/[-\w~!$&'()*+,;=:@.]*[-\w~!$&'()*+,;=:@])*/?$`)
 
 // pathMatcher is a single condition on the path. Apart from patterns, the path sets of two matchers are either nested or disjoint.
@@ -32,13 +33,14 @@ type pathMatcher struct {
 
 func (a pathMatcher) matches(path string) bool {
 	rest, hasPrefix := strings.CutPrefix(path, a.text)
+	endsSegment := rest == "" || rest[0] == '/'
 	switch a.kind {
 	case StringPrefix:
 		return hasPrefix
 	case SegmentPrefix:
-		return hasPrefix && (rest == "" || rest[0] == '/')
+		return hasPrefix && endsSegment
 	case PartialSegment:
-		return hasPrefix && rest != "" && rest[0] != '/'
+		return hasPrefix && !endsSegment
 	case Exact:
 		return path == a.text
 	default:
@@ -57,7 +59,8 @@ func (a pathMatcher) contains(b pathMatcher) bool {
 		return false
 	}
 	// a is some kind of prefix. If it depends on the character after its text, b's literal prefix must include that character.
-	return a.matches(b.literalPrefix) && (a.kind == StringPrefix || len(b.literalPrefix) > len(a.text))
+	prefixDecides := a.kind == StringPrefix || len(b.literalPrefix) > len(a.text)
+	return prefixDecides && a.matches(b.literalPrefix)
 }
 
 // isDisjoint reports whether no path matches both a and b. In doubt it returns false.
@@ -66,7 +69,8 @@ func (a pathMatcher) isDisjoint(b pathMatcher) bool {
 		return false
 	}
 	// Neither contains the other, so they can only overlap partly. That needs a pattern, and is impossible with an exact path.
-	if a.kind == Exact || b.kind == Exact || a.kind != Pattern && b.kind != Pattern {
+	hasPattern := a.kind == Pattern || b.kind == Pattern
+	if a.kind == Exact || b.kind == Exact || !hasPattern {
 		return true
 	}
 	return !strings.HasPrefix(a.literalPrefix, b.literalPrefix) && !strings.HasPrefix(b.literalPrefix, a.literalPrefix)
@@ -77,7 +81,8 @@ func (a pathMatcher) pattern() string {
 	if a.kind == Pattern {
 		return a.text
 	}
-	return regexp.QuoteMeta(a.text) + [...]string{StringPrefix: ".*", SegmentPrefix: "(/.*)?", PartialSegment: "[^/].*", Exact: ""}[a.kind]
+	suffixByKind := [...]string{StringPrefix: ".*", SegmentPrefix: "(/.*)?", PartialSegment: "[^/].*", Exact: ""}
+	return regexp.QuoteMeta(a.text) + suffixByKind[a.kind]
 }
 
 // lookahead returns the matcher as a regular expression for use inside (?=...) or (?!...).
@@ -85,7 +90,8 @@ func (a pathMatcher) lookahead() string {
 	if a.kind == Pattern {
 		return "(?:" + a.text + ")$"
 	}
-	return regexp.QuoteMeta(a.text) + [...]string{StringPrefix: "", SegmentPrefix: "(/|$)", PartialSegment: "[^/]", Exact: "$"}[a.kind]
+	suffixByKind := [...]string{StringPrefix: "", SegmentPrefix: "(/|$)", PartialSegment: "[^/]", Exact: "$"}
+	return regexp.QuoteMeta(a.text) + suffixByKind[a.kind]
 }
 
 // Path is a set of request paths. A path is in the set if it satisfies all required matchers and no excluded matcher. The zero value
@@ -97,7 +103,8 @@ func NewPath(kind Kind, text string) Path {
 	if kind == SegmentPrefix {
 		text = strings.TrimRight(text, "/")
 	}
-	if kind == StringPrefix && text == "/" || text == "" {
+	isRootPrefix := kind == StringPrefix && text == "/"
+	if isRootPrefix || text == "" {
 		return Path{} // These match all paths.
 	}
 	return Path{required: []pathMatcher{{kind: kind, text: text, literalPrefix: text}}}
@@ -106,7 +113,8 @@ func NewPath(kind Kind, text string) Path {
 // ContainingLater returns the set of paths that contain text somewhere after their start, such as /v1/api for "/api".
 func ContainingLater(text string) Path {
 	pattern := "/.*" + regexp.QuoteMeta(text) + ".*"
-	return Path{required: []pathMatcher{{Pattern, pattern, "/", regexp.MustCompile("^" + pattern)}}}
+	matcher := pathMatcher{kind: Pattern, text: pattern, literalPrefix: "/", re: regexp.MustCompile("^" + pattern)}
+	return Path{required: []pathMatcher{matcher}}
 }
 
 // Has reports whether a path is in the set.
@@ -153,7 +161,8 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		}
 		// Of two nested matchers, keep only the narrower one.
 		if !slices.ContainsFunc(both.required, a.contains) {
-			both.required = append(slices.DeleteFunc(both.required, func(b pathMatcher) bool { return b.contains(a) }), a)
+			both.required = slices.DeleteFunc(both.required, func(b pathMatcher) bool { return b.contains(a) })
+			both.required = append(both.required, a)
 		}
 	}
 	for _, a := range slices.Concat(p.excluded, q.excluded) {
@@ -175,8 +184,17 @@ func (p Path) excludes(a pathMatcher) bool {
 // covers reports whether every path of q is also in p. In doubt it returns false.
 func (p Path) covers(q Path) bool {
 	// Each matcher that p requires must contain one that q requires, and q must exclude everything that p excludes.
-	return !slices.ContainsFunc(p.required, func(a pathMatcher) bool { return !slices.ContainsFunc(q.required, a.contains) }) &&
-		!slices.ContainsFunc(p.excluded, func(a pathMatcher) bool { return !q.excludes(a) })
+	for _, required := range p.required {
+		if !slices.ContainsFunc(q.required, required.contains) {
+			return false
+		}
+	}
+	for _, excluded := range p.excluded {
+		if !q.excludes(excluded) {
+			return false
+		}
+	}
+	return true
 }
 
 // subtract removes the paths of q from p. It supports two cases: a regular expression gets a negative lookahead, and the prefix /a

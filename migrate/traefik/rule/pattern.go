@@ -28,8 +28,10 @@ var (
 	errPattern = errors.New("the regular expression is invalid")
 	// templateVariable matches {name} or {name:pattern} in a Traefik 2 rule.
 	templateVariable = regexp.MustCompile(`\{[A-Za-z_]\w*(?::((?:[^{}]|\{[^{}]*\})*))?\}`)
-	hostName         = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
-	ipOrPort         = regexp.MustCompile(`^[0-9.]+$|:`)
+	// hostName matches a lower-case DNS name or wildcard, such as shop.example.com or *.example.com.
+	hostName = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
+	// ipOrPort matches an IPv4 address, or any text with a colon: an IPv6 address or a name with a port.
+	ipOrPort = regexp.MustCompile(`^[0-9.]+$|:`)
 	// bracketed matches an escape, a character class or an innermost group. A "|" inside them is not a top-level alternation.
 	bracketed = regexp.MustCompile(`\\.|\[(\\.|[^\]\\])*\]|\([^()\[\\]*\)`)
 )
@@ -45,7 +47,9 @@ func templateToRegex(text, defaultPattern string) (pattern string) {
 		if indexes[2] >= 0 { // The variable has a pattern of its own (group 1).
 			inner = text[indexes[2]:indexes[3]]
 		}
-		pattern, text = pattern+regexp.QuoteMeta(text[:indexes[0]])+"(?:"+inner+")", text[indexes[1]:]
+		before, after := text[:indexes[0]], text[indexes[1]:]
+		pattern += regexp.QuoteMeta(before) + "(?:" + inner + ")"
+		text = after
 	}
 }
 
@@ -96,7 +100,8 @@ func outlinesOfNode(re *syntax.Regexp) (all []string) {
 	case syntax.OpCharClass: // The parser turns a|b into the class [ab], so expand classes of up to four characters.
 		for span := range slices.Chunk(re.Rune, 2) { // Rune holds pairs of a first and a last character.
 			for r := span[0]; r <= span[1]; r++ {
-				if all = append(all, string(r)); len(all) > 4 {
+				all = append(all, string(r))
+				if len(all) > 4 {
 					return []string{markOther}
 				}
 			}
@@ -104,7 +109,10 @@ func outlinesOfNode(re *syntax.Regexp) (all []string) {
 		return all
 	case syntax.OpStar, syntax.OpPlus:
 		if op := re.Sub[0].Op; op == syntax.OpAnyChar || op == syntax.OpAnyCharNotNL {
-			return []string{map[syntax.Op]string{syntax.OpStar: markDotStar, syntax.OpPlus: markDotPlus}[re.Op]}
+			if re.Op == syntax.OpStar {
+				return []string{markDotStar}
+			}
+			return []string{markDotPlus}
 		}
 	case syntax.OpCapture, syntax.OpAlternate, syntax.OpQuest, syntax.OpConcat:
 		return combineOutlines(re)
@@ -141,13 +149,15 @@ func combineOutlines(re *syntax.Regexp) (all []string) {
 // parseHost converts the argument of a Host matcher. A Host value has a hostname for Gateway API and, where that is only an
 // approximation, a regular expression for the names that Traefik accepts. The empty Match takes all requests.
 func parseHost(name string) []Match {
-	switch name = strings.TrimSuffix(strings.ToLower(name), "."); {
+	name = strings.TrimSuffix(strings.ToLower(name), ".")
+	switch {
 	case name == "*":
 		return []Match{{}}
 	// A Gateway API hostname cannot be an IP address or have a port, so match the Host header instead.
 	case ipOrPort.MatchString(name):
 		pattern := regexp.QuoteMeta(name) + `(:\d+)?`
-		return []Match{{Host: Host{traefikPattern: regexp.MustCompile("^" + pattern + "$")}, Headers: []Condition{{"Host", pattern, true}}}}
+		host := Host{traefikPattern: regexp.MustCompile("^" + pattern + "$")}
+		return []Match{{Host: host, Headers: []Condition{{Name: "Host", Value: pattern, Regex: true}}}}
 	case strings.HasPrefix(name, "*."): // In Traefik, the wildcard stands for exactly one label.
 		return []Match{{Host: Host{name, regexp.MustCompile(`^[^.]+` + regexp.QuoteMeta(name[1:]) + "$")}}}
 	}
@@ -161,9 +171,10 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 		return nil, errPattern
 	}
 	var names []string
-	for _, text := range outlines(re) {
-		text, anchored := strings.CutPrefix(strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "").Replace(strings.ToLower(text)),
-			markBegin)
+	simplifyMarks := strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "")
+	for _, outline := range outlines(re) {
+		outline = simplifyMarks.Replace(strings.ToLower(outline))
+		text, anchored := strings.CutPrefix(outline, markBegin)
 		switch rest := strings.TrimLeft(text, wildcardMarks); {
 		case rest == "": // .* matches all hosts.
 			names = append(names, "")
@@ -226,7 +237,8 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 	if len(all) == len(alternatives) && len(all) > 0 && len(all) <= 8 {
 		return all, nil
 	}
-	return []Match{{Path: Path{required: []pathMatcher{{Pattern, toFullMatch(pattern), commonPrefix, re}}}}}, nil
+	matcher := pathMatcher{kind: Pattern, text: toFullMatch(pattern), literalPrefix: commonPrefix, re: re}
+	return []Match{{Path: Path{required: []pathMatcher{matcher}}}}, nil
 }
 
 // ExtractLiterals returns the literal hosts and paths in the pattern of a rewrite or redirect middleware. For example,
@@ -245,7 +257,10 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool
 		host := strings.TrimRight(text[:pathStart], wildcardMarks)
 		path := strings.TrimRight(text[pathStart:], markDotStar+markDotPlus)
 		// A name that is followed by a wildcard counts as complete only if it has a dot: example\.com.* does, and www.* does not.
-		if name, _, _ := strings.Cut(host, ":"); hostName.MatchString(name) && (host == text[:pathStart] || strings.Contains(name, ".")) {
+		name, _, _ := strings.Cut(host, ":")
+		followedByWildcard := host != text[:pathStart]
+		isComplete := !followedByWildcard || strings.Contains(name, ".")
+		if isComplete && hostName.MatchString(name) {
 			hosts = append(hosts, name)
 		} else if host != "" {
 			anyHost = false
