@@ -39,9 +39,11 @@ func (m *migration) deriveKeys() {
 		{"default-ssl-certificate", "defaultCertificate"},
 		{"default-backend-service", "errorBackend"},
 	} {
-		// setClass has already stored it
-		isInClass := m.class != nil && (strings.HasPrefix(mapping.key, "compat.") || mapping.key == "defaultCertificate")
-		if value := m.controller.flags[mapping.flag]; value != "" && !isInClass {
+		isPerClass := strings.HasPrefix(mapping.key, "compat.") || mapping.key == "defaultCertificate"
+		if m.class != nil && isPerClass {
+			continue // setClass has already stored it
+		}
+		if value := m.controller.flags[mapping.flag]; value != "" {
 			m.setKey(mapping.key, "--"+mapping.flag, value)
 		}
 	}
@@ -96,7 +98,8 @@ func (m *migration) setSharedConfigMaps() {
 		for _, r := range m.references(ing) {
 			// ingress-nginx always lets custom-headers name another namespace. Other annotations need allow-cross-namespace-resources.
 			allowed := r.annotation == "custom-headers" || m.allowsCrossNamespace()
-			if r.Kind == "ConfigMap" && r.Namespace != ing.Namespace && allowed && m.controllerServes(ing) {
+			isForeignConfigMap := r.Kind == "ConfigMap" && r.Namespace != ing.Namespace
+			if isForeignConfigMap && allowed && m.controllerServes(ing) {
 				names = append(names, r.Key.String())
 				origins = append(origins, "annotation "+r.annotation)
 			}
@@ -133,9 +136,8 @@ func (m *migration) setStatus() {
 	}
 	suffix := "-" + m.controller.Namespace
 	// If another controller is in the same namespace, the namespace alone is not unique.
-	if slices.ContainsFunc(m.input.controllers, func(c *controller) bool {
-		return c != m.controller && c.Namespace == m.controller.Namespace
-	}) {
+	sharesNamespace := func(c *controller) bool { return c != m.controller && c.Namespace == m.controller.Namespace }
+	if slices.ContainsFunc(m.input.controllers, sharesNamespace) {
 		suffix += "." + m.controller.Name
 	}
 	m.accountName += suffix

@@ -49,6 +49,8 @@ const (
 
 var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 
+// readInstance reads a block such as `vrrp_instance VI_1 { priority 150 … }`. In a statement, word(0) is the keyword, and word(1) is
+// its first argument.
 func (t *translator) readInstance(s *statement) {
 	inst := &instance{place: s.place, name: s.word(1), priority: defaultPriority, multicast: true}
 	for _, inner := range s.block {
@@ -214,7 +216,8 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 		first, _, _ = strings.Cut(text, "/")
 	}
 	a, err := netip.ParseAddr(first)
-	if err != nil || a.Zone() != "" || a.Is4In6() || !a.IsGlobalUnicast() {
+	isPlainUnicast := a.IsGlobalUnicast() && a.Zone() == "" && !a.Is4In6()
+	if err != nil || !isPlainUnicast {
 		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members",
 			inst, displayName(text), whyNoHost(first))
 		return
@@ -281,7 +284,8 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 		case known:
 			// An option without a counterpart. Skip its argument, and report it, unless the argument matches headgate's behaviour anyway.
 			n += option.argCount
-			if option.message != "" && (option.argCount == 0 || s.word(n) != option.neutralValue) {
+			isNeutral := option.argCount > 0 && s.word(n) == option.neutralValue
+			if option.message != "" && !isNeutral {
 				// The kind's label, such as "left out", is printed anyway, so do not repeat it.
 				t.findings.add(option.kind, s.place, "%s: %s", word, strings.TrimPrefix(option.message, option.kind.String()+": "))
 			}

@@ -142,7 +142,11 @@ func TestSyntaxErrors(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Import(Source{"k.conf", []byte(c.text)}, Options{})
 			var syntax *SyntaxError
-			if !errors.As(err, &syntax) || !strings.HasPrefix(err.Error(), c.want) && !strings.Contains(err.Error(), ": "+c.want) {
+			if !errors.As(err, &syntax) {
+				t.Fatalf("got %v, want a SyntaxError", err)
+			}
+			// want may include the position, such as "k.conf:1", or begin after it.
+			if !strings.HasPrefix(err.Error(), c.want) && !strings.Contains(err.Error(), ": "+c.want) {
 				t.Fatalf("got %v, want %s", err, c.want)
 			}
 			if strings.Contains(err.Error(), "secret") {
@@ -152,6 +156,7 @@ func TestSyntaxErrors(t *testing.T) {
 	}
 }
 
+// manyParameters returns a file that defines n parameters. Their names are made distinct by writing their number in base 26, with letters.
 func manyParameters(n int) string {
 	var b strings.Builder
 	for i := range n {
@@ -193,6 +198,8 @@ func TestIncludesAreLimited(t *testing.T) {
 	}
 }
 
+// The file has 300 unknown keywords, with varying lengths of up to about 1,000 bytes. Both the number and the length of the findings
+// must stay limited.
 func TestManyFindingsAreBounded(t *testing.T) {
 	var b strings.Builder
 	for range 300 {
@@ -274,11 +281,12 @@ auth_pass hunter2
 	if strings.Contains(all, "hunter2") {
 		t.Errorf("the password is shown:\n%s", all)
 	}
-	if strings.ContainsFunc(all, func(c rune) bool { return c < ' ' && c != '\n' || c > '~' }) {
+	isUnprintable := func(c rune) bool { return c < ' ' || c > '~' }
+	if strings.ContainsFunc(strings.ReplaceAll(all, "\n", ""), isUnprintable) {
 		t.Errorf("control characters:\n%q", all)
 	}
 	if got := result.Config.VIP.Groups; len(got) != 1 || len(got[0].Addresses) != 1 || got[0].Addresses[0] != "192.0.2.1" {
-		t.Errorf("groups: %+v", got)
+		t.Errorf("got the groups %+v, want only the valid address 192.0.2.1", got)
 	}
 }
 
@@ -324,7 +332,8 @@ func TestDeterministic(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := string(result.Text) + formatFindings(result, nil); first == "" {
+		got := string(result.Text) + formatFindings(result, nil)
+		if first == "" {
 			first = got
 		} else if got != first {
 			t.Fatalf("another result:\n%s\nthan\n%s", got, first)

@@ -88,7 +88,7 @@ func stripComments(s Source) ([]line, error) {
 	var lines []line
 	for i, b := range bytes.Split(s.Text, []byte("\n")) {
 		at := Place{s.Name, i + 1}
-		if j := bytes.IndexFunc(b, func(c rune) bool { return c < ' ' && c != '\t' && c != '\r' || c == 0x7f }); j >= 0 {
+		if j := bytes.IndexFunc(b, isForbiddenControlCharacter); j >= 0 {
 			return nil, &SyntaxError{at, fmt.Sprintf("it contains the byte 0x%02x: this is not a text file, and not a keepalived.conf", b[j])}
 		}
 		text, mistake := uncomment(strings.Trim(string(b), " \t\r"))
@@ -103,6 +103,13 @@ func stripComments(s Source) ([]line, error) {
 	return lines, nil
 }
 
+func isForbiddenControlCharacter(c rune) bool {
+	if c == '\t' || c == '\r' {
+		return false
+	}
+	return c < ' ' || c == 0x7f
+}
+
 // uncomment cuts a line at the first # or ! outside of double quotes. \# and \! are literal characters. It also returns an error
 // message or "".
 func uncomment(text string) (rest, mistake string) {
@@ -113,7 +120,8 @@ func uncomment(text string) (rest, mistake string) {
 		case c == '\\' && i+1 < len(text):
 			i++
 			// Keep the backslash, unless it only protects a comment character.
-			if quoted || text[i] != '#' && text[i] != '!' {
+			escapesComment := text[i] == '#' || text[i] == '!'
+			if quoted || !escapesComment {
 				b.WriteByte(c)
 			}
 			b.WriteByte(text[i])
@@ -124,7 +132,9 @@ func uncomment(text string) (rest, mistake string) {
 			}
 			return rest, ""
 		default:
-			quoted = quoted != (c == '"') // a double quote toggles the state
+			if c == '"' {
+				quoted = !quoted
+			}
 			b.WriteByte(c)
 		}
 	}
@@ -140,7 +150,8 @@ func (r *reader) joinDefinitions(raw []line) []line {
 	for i := 0; i < len(raw); i++ {
 		l := raw[i]
 		_, text := r.evalCondition(l) // a definition may follow an @id condition
-		if body, more := strings.CutSuffix(l.text, `\`); more && definition.MatchString(text) {
+		body, more := strings.CutSuffix(l.text, `\`)
+		if more && definition.MatchString(text) {
 			lines := []string{strings.TrimRight(body, " \t")}
 			for more && i+1 < len(raw) {
 				i++
@@ -179,13 +190,17 @@ func (r *reader) evalCondition(l line) (applies bool, text string) {
 	if end < 0 {
 		return false, ""
 	}
-	// "@id" applies if the ID is this host's, and "@^id" if it is not.
-	return (id[:end] == r.id && r.id != "") != negated, strings.TrimLeft(id[end:], " \t")
+	isThisHost := r.id != "" && id[:end] == r.id
+	text = strings.TrimLeft(id[end:], " \t")
+	if negated {
+		return !isThisHost, text
+	}
+	return isThisHost, text
 }
 
 // processLines processes lines in order. The lines of a multi-line parameter are processed in its place.
 func (r *reader) processLines(queue []line, file string, depth int) error {
-	slices.Reverse(queue) // used as a stack: the next line is the last element
+	slices.Reverse(queue) // the next line is now the last element
 	for len(queue) > 0 {
 		l := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]
@@ -202,7 +217,8 @@ func (r *reader) processLines(queue []line, file string, depth int) error {
 			if len(r.params) == maxParameters {
 				return &SyntaxError{l.place, fmt.Sprintf("more than %d parameters", maxParameters)}
 			}
-			r.params[d[1]] = strings.TrimLeft(d[2], "\n")
+			name, value := d[1], d[2]
+			r.params[name] = strings.TrimLeft(value, "\n")
 			continue
 		}
 		if found := includes.FindStringSubmatch(text); found != nil {
@@ -237,20 +253,23 @@ func (r *reader) processLines(queue []line, file string, depth int) error {
 // expand substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is no such parameter.
 func (r *reader) expand(at Place, text string) ([]line, error) {
 	for _, found := range parameter.FindAllStringSubmatchIndex(text, -1) {
+		// found holds three pairs of offsets: those of the whole match, of group 1 and of group 2.
 		start := found[0]
 		end := found[1]
 		name := ""
 		if found[2] >= 0 { // ${NAME}
 			name = text[found[2]:found[3]]
-		} else {
-			name, end = text[found[4]:found[5]], found[5] // $NAME; the white space after it stays
+		} else { // $NAME
+			name = text[found[4]:found[5]]
+			end = found[5] // the white space after the name stays
 		}
 		value, defined := r.params[name]
 		if !defined {
 			continue
 		}
 		whole := text[:start] + value + text[end:]
-		if r.budget.expanded -= len(whole) + stepCost; r.budget.expanded < 0 {
+		r.budget.expanded -= len(whole) + stepCost
+		if r.budget.expanded < 0 {
 			return nil, &SyntaxError{at, "parameters ($) stand for more text than a configuration has: is one defined by itself?"}
 		}
 		lines := []line{}

@@ -73,10 +73,11 @@ func shellWords(text string) ([]string, error) {
 			return words, nil
 		}
 		var word strings.Builder
-		quote := byte(0)
+		quote := byte(0) // the quote character that is open, or 0 outside of quotes
 		for text != "" {
 			c := text[0]
-			if quote == 0 && (c == ' ' || c == '\t' || c == '\r') {
+			isSpace := c == ' ' || c == '\t' || c == '\r'
+			if quote == 0 && isSpace {
 				break
 			}
 			text = text[1:]
@@ -106,7 +107,8 @@ func shellWords(text string) ([]string, error) {
 // decodeEscape decodes the escape sequence after a backslash: \xHH, \cX (a control character), octal digits, or a letter such as \n. It
 // returns the byte and the remaining text.
 func decodeEscape(text string) (c byte, rest string) {
-	switch c = text[0]; {
+	c = text[0]
+	switch {
 	case c == 'x' && len(text) > 1 && digitValue(text[1]) < hexadecimal:
 		return parseDigits(text[1:], hexadecimal, len(text))
 	case c == 'c' && len(text) > 1:
@@ -114,8 +116,9 @@ func decodeEscape(text string) (c byte, rest string) {
 	case digitValue(c) < octal:
 		return parseDigits(text, octal, 3)
 	}
-	if i := strings.IndexByte("abEfnrtv", c); i >= 0 {
-		c = "\a\b\x1b\f\n\r\t\v"[i]
+	const letters, meanings = "abEfnrtv", "\a\b\x1b\f\n\r\t\v" // in the same order
+	if i := strings.IndexByte(letters, c); i >= 0 {
+		c = meanings[i]
 	}
 	return c, text[1:]
 }

@@ -82,8 +82,8 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		return data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n") && data["ttl"] == ""
 	case basicAuth:
 		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
-		// Hidden keeps the value out of the report
-		user.logins = append(user.logins, framework.Value{Hidden: data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])})
+		htpasswdLine := data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])
+		user.logins = append(user.logins, framework.Value{Hidden: htpasswdLine}) // Hidden keeps the value out of the report
 		user.hasAlias = user.hasAlias || data["username"] != user.name
 		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
 	case jwt:
@@ -111,8 +111,11 @@ func (r *rule) aclAllows(user *consumer) bool {
 	member := func(group string) bool { return slices.Contains(user.groups, group) }
 	allow := config.Key("allow").Texts()
 	deny := config.Key("deny").Texts()
-	// The consumer must be in no denied group. It must also be in an allowed group, unless the plugin has only a deny list.
-	return !slices.ContainsFunc(deny, member) && (slices.ContainsFunc(allow, member) || allow == nil && deny != nil)
+	if slices.ContainsFunc(deny, member) {
+		return false
+	}
+	hasOnlyDenyList := allow == nil && deny != nil
+	return hasOnlyDenyList || slices.ContainsFunc(allow, member)
 }
 
 // convertACL only validates the acl plugin. The converters of the authentication plugins apply it.
@@ -128,7 +131,13 @@ func (r *rule) convertACL(config framework.Field) {
 
 // authPluginCount counts the rule's authentication plugins.
 func (r *rule) authPluginCount() int {
-	return len(slices.DeleteFunc([]string{keyAuth, basicAuth, jwt}, func(kind string) bool { return r.plugins[kind] == nil }))
+	count := 0
+	for _, kind := range []string{keyAuth, basicAuth, jwt} {
+		if r.plugins[kind] != nil {
+			count++
+		}
+	}
+	return count
 }
 
 // consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
@@ -183,7 +192,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	if field := config.Key("hide_credentials"); !field.Bool() {
 		field.Note("backends do not get the key")
 	}
-	config.Key("realm").AcceptText()
+	config.Key("realm").AcceptText() // marks the field as converted, whatever its text
 	r.readPreflight(config)
 	headers := config.Key("key_names").Texts()
 	if headers == nil {
@@ -201,7 +210,8 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 			config.Key("key_names").Differs("in Authorization, the key must follow the word Bearer")
 		}
 	}
-	r.spec["authenticate"], r.spec["forward"] = methods, framework.Map{usernameHeader: "sub"}
+	r.spec["authenticate"] = methods
+	r.spec["forward"] = framework.Map{usernameHeader: "sub"} // the claim sub holds the consumer's name
 	if r.plugins[acl] != nil {
 		r.spec["allow"] = []framework.Map{{"claims": framework.Map{"sub": admitted}}}
 	}
@@ -243,7 +253,7 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 func (r *rule) dropUsernameHeader(config framework.Field) {
 	config.Object().Key("plugin").Differs(
 		"some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
-	framework.SetHeader(r.RequestHeaders(), usernameHeader, "")
+	framework.SetHeader(r.RequestHeaders(), usernameHeader, "") // an empty value removes the header
 }
 
 // consumerClaim is the claim that has the name of the consumer.

@@ -72,8 +72,10 @@ func (r *rule) globalPlugins() []*framework.Object {
 // mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients.
 func mayRestrict(plugin *framework.Object) bool {
 	kind := peek(plugin.Key("plugin"))
-	return plugin.Key("disabled").Peek() != true && !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") &&
-		kind != "request-size-limiting"
+	if plugin.Key("disabled").Peek() == true {
+		return false
+	}
+	return !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") && kind != "request-size-limiting"
 }
 
 // choosePlugins selects one plugin of each type. As in Kong, the route's plugins override the Service's, which override the global ones.
@@ -86,12 +88,13 @@ func (r *rule) choosePlugins() {
 		}
 		field := o.Annotation(annotationPrefix + "plugins")
 		plugins := r.pluginsOf(o)
-		field.AcceptText()
+		field.AcceptText() // marks the annotation as converted
 		// At the level of the route, also add the plugins of the rule's ExtensionRef filters.
 		for _, e := range r.Extensions {
 			if o != r.service && e.Group == group && e.Kind == kindPlugin {
 				e.Field.Use()
-				field, plugins = r.reportField, append(plugins, r.findPlugin(o, e.Name))
+				field = r.reportField
+				plugins = append(plugins, r.findPlugin(o, e.Name))
 			}
 		}
 		r.overridePlugins(field, plugins)
@@ -122,8 +125,7 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 		case consumerScoped && isHarmless(kind): // Kong runs it only for that consumer
 		case consumerScoped:
 			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", o)
-		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || framework.ClassOf(o) == "" && r.plugins[kind] != nil):
-			// This cluster plugin is not in effect yet. It belongs to another class, or it has no class and would displace another plugin.
+		case r.kongMaySkipClusterPlugin(o, kind):
 			r.failClosed(field,
 				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
 		case chosen[kind] != nil && chosen[kind] != o:
@@ -133,6 +135,19 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 		}
 	}
 	maps.Copy(r.plugins, chosen)
+}
+
+// kongMaySkipClusterPlugin reports whether it is doubtful that Kong loads a KongClusterPlugin for this rule. That is so if the plugin
+// belongs to another class, or if it has no class and would displace another plugin of its type.
+func (r *rule) kongMaySkipClusterPlugin(plugin *framework.Object, pluginType string) bool {
+	inEffect := r.plugins[pluginType]
+	if plugin.Kind != kindClusterPlugin || plugin == inEffect {
+		return false
+	}
+	if r.isForeign(plugin) {
+		return true
+	}
+	return framework.ClassOf(plugin) == "" && inEffect != nil
 }
 
 // applyPlugins converts the plugins in r.plugins into filters, and into blocks of the rule's EdgePolicy.
@@ -173,8 +188,11 @@ func (r *rule) applyPlugins() {
 // Unread fields outside of config fail closed.
 func reportUnreadConfig(o *framework.Object) {
 	o.Key("instance_name").AcceptText()
-	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {
-		field.Close("a policy holds for both http and https; list both, or remove the field")
+	if field := o.Key("protocols"); field.Exists() {
+		protocols := field.Texts()
+		if !slices.Contains(protocols, "http") || !slices.Contains(protocols, "https") {
+			field.Close("a policy holds for both http and https; list both, or remove the field")
+		}
 	}
 	for _, field := range o.Key("config").Unread() {
 		switch items, isList := field.Peek().([]any); {

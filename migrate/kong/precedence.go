@@ -12,7 +12,12 @@ import (
 )
 
 // selector is one match of a rule, for one hostname on one listener. This file compares selectors to find requests that Kong and
-// Gateway API would route differently. rule.accessKey is equal for rules with the same access control, and "" for a rule without any.
+// Gateway API would route differently.
+//
+// For example, take a rule for "POST /" that needs an API key, and a public rule for "/orders". Kong gives POST /orders to the first
+// rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
+//
+// rule.accessKey is equal for rules with the same access control, and "" for a rule without any.
 type selector struct {
 	*rule
 	// gateway is nil for a converted Ingress. installation is the Gateway's class, or else the Ingress's.
@@ -41,10 +46,12 @@ func keepPrecedence(rules []*rule) {
 	}
 	for _, guarded := range all {
 		for _, s := range all {
-			// A pair only matters if `guarded` restricts access, s has different checks and a backend, both can match one request, and Kong
-			// prefers `guarded`. Skip all other pairs.
-			if guarded.accessKey == "" || guarded.accessKey == s.accessKey || len(s.BackendRefs) == 0 || !guarded.overlaps(s) ||
-				slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) <= 0 {
+			wouldBypassChecks := guarded.accessKey != "" && guarded.accessKey != s.accessKey && len(s.BackendRefs) > 0
+			if !wouldBypassChecks || !guarded.overlaps(s) {
+				continue
+			}
+			kongPrefersGuarded := slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) > 0
+			if !kongPrefersGuarded {
 				continue
 			}
 			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.keepsRequestsOf(guarded, s) }) {
@@ -58,12 +65,17 @@ func keepPrecedence(rules []*rule) {
 // blockBarePath handles a prefix such as /a/, which in Gateway API also matches /a. If Kong sends /a to a rule with different access
 // checks, an extra rule responds to /a with 404.
 func (s selector) blockBarePath(all []selector) {
-	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a). Act only if another rule, with other
-	// checks and another prefix, matches /a.
-	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" || !slices.ContainsFunc(all, func(other selector) bool {
-		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.literalPrefix != s.literalPrefix &&
-			other.mayMatch(s.literalPrefix)
-	}) {
+	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a).
+	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
+		return
+	}
+	guardsBarePath := func(other selector) bool {
+		if other.accessKey == "" || other.accessKey == s.accessKey {
+			return false
+		}
+		return other.overlaps(s) && other.literalPrefix != s.literalPrefix && other.mayMatch(s.literalPrefix)
+	}
+	if !slices.ContainsFunc(all, guardsBarePath) {
 		return
 	}
 	match := s.Matches[0]
@@ -88,10 +100,14 @@ func (r *rule) selectors() (all []selector) {
 		unconverted += len(o.Annotations(annotationPrefix+"methods")) + min(1, len(o.Annotations(annotationPrefix+"headers.")))
 	}
 	for _, s := range r.hostsAndListeners() {
-		s.rule, s.unconverted, s.regexPriority = r, unconverted, r.annotation("regex-priority").Int()
+		s.rule = r
+		s.unconverted = unconverted
+		s.regexPriority = r.annotation("regex-priority").Int()
 		for _, m := range matches {
 			s.kind, s.literalPrefix = framework.PathOf(m)
-			s.pathLength, s.headerCount, s.method = len(s.literalPrefix), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
+			s.pathLength = len(s.literalPrefix)
+			s.headerCount = len(m.Headers)
+			s.method = textOrEmpty(m.Method)
 			if s.kind == gatewayv1.PathMatchRegularExpression {
 				s.literalPrefix = framework.LiteralPrefix(strings.Replace(s.literalPrefix, "(?:^", "(?:", 1)) // drop a leading ^ first
 			}
@@ -100,6 +116,9 @@ func (r *rule) selectors() (all []selector) {
 	}
 	return all
 }
+
+// textOrEmpty returns the value of an optional field, or "" if it is not set.
+func textOrEmpty[T ~string](optional *T) string { return string(*cmp.Or(optional, new(T))) }
 
 // hostsAndListeners returns a selector for each host and listener.
 func (r *rule) hostsAndListeners() (all []selector) {
@@ -116,14 +135,15 @@ func (r *rule) hostsAndListeners() (all []selector) {
 			g := r.route.Gateways[i]
 			s := selector{gateway: g, installation: string(g.Spec.GatewayClassName), host: host}
 			if ref.Kind != nil && *ref.Kind != "Gateway" { // a ListenerSet
-				s.listener = string(ref.Name) + "/" + string(*cmp.Or(ref.SectionName, new(gatewayv1.SectionName)))
+				s.listener = string(ref.Name) + "/" + textOrEmpty(ref.SectionName)
 				all = append(all, s)
 				continue
 			}
 			for _, l := range g.Spec.Listeners {
-				listenerHost := string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname)))
+				listenerHost := textOrEmpty(l.Hostname)
+				s.listener = string(l.Name)
 				// The selector gets the narrower of the route's and the listener's hostname.
-				s.listener, s.host = string(l.Name), host
+				s.host = host
 				if covers(host, listenerHost) {
 					s.host = listenerHost
 				}
@@ -138,7 +158,11 @@ func (r *rule) hostsAndListeners() (all []selector) {
 
 // covers reports whether wider (a hostname, a wildcard or "") matches every name that host matches.
 func covers(wider, host string) bool {
-	return wider == "" || wider == host || wider[0] == '*' && strings.HasSuffix(host, wider[1:])
+	if wider == "" || wider == host {
+		return true
+	}
+	suffix, isWildcard := strings.CutPrefix(wider, "*")
+	return isWildcard && strings.HasSuffix(host, suffix)
 }
 
 // sharesHost reports whether the other route covers a hostname of r, so that r's requests could fall through to it.
@@ -151,10 +175,14 @@ func sharesHost(r, other *framework.Route) bool {
 // overlaps reports whether a request in Kong may match both selectors. It is unknown which installation serves a Gateway's routes, so
 // they may overlap with any Ingress.
 func (s selector) overlaps(other selector) bool {
-	sameInstallation := s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)
+	onlyOneIsIngress := (s.gateway == nil) != (other.gateway == nil)
+	sameInstallation := s.installation == other.installation || onlyOneIsIngress
 	hostsOverlap := covers(s.host, other.host) || covers(other.host, s.host)
 	methodsOverlap := s.method == other.method || s.method == "" || other.method == ""
-	return sameInstallation && hostsOverlap && methodsOverlap && (s.mayMatch(other.literalPrefix) || other.mayMatch(s.literalPrefix))
+	if !sameInstallation || !hostsOverlap || !methodsOverlap {
+		return false
+	}
+	return s.mayMatch(other.literalPrefix) || other.mayMatch(s.literalPrefix)
 }
 
 // mayMatch reports whether the selector may match a path.
@@ -181,7 +209,8 @@ func (s selector) rankInKong(rival selector) []int {
 		length = 0
 	}
 	// Rank it as a regex if it is an exact or regex path. A prefix with a regex-priority also competes as a regex against such a path.
-	if s.kind != gatewayv1.PathMatchPathPrefix || s.regexPriority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix {
+	competesAsRegex := s.regexPriority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix
+	if s.kind != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
 		priority = s.regexPriority
 		length = 0
@@ -206,7 +235,14 @@ func (s selector) rank() []int {
 // keepsRequestsOf reports whether s is the same match as guarded, is on the same listener as rival, and outranks rival in headgate.
 // The protected requests then still go to the right rule.
 func (s selector) keepsRequestsOf(guarded, rival selector) bool {
-	return s.rule == guarded.rule && s.kind == guarded.kind && s.literalPrefix == guarded.literalPrefix && s.method == guarded.method &&
-		s.gateway == rival.gateway && s.listener == rival.listener && (covers(s.host, guarded.host) || covers(s.host, rival.host)) &&
-		slices.Compare(s.rank(), rival.rank()) > 0
+	if s.rule != guarded.rule {
+		return false
+	}
+	sameMatch := s.kind == guarded.kind && s.literalPrefix == guarded.literalPrefix && s.method == guarded.method
+	sameListener := s.gateway == rival.gateway && s.listener == rival.listener
+	coversHost := covers(s.host, guarded.host) || covers(s.host, rival.host)
+	if !sameMatch || !sameListener || !coversHost {
+		return false
+	}
+	return slices.Compare(s.rank(), rival.rank()) > 0
 }
