@@ -67,24 +67,27 @@ local function last_try(get)
     local status = tonumber(statuses[index] or "") or 0
     local failed_alike = {}
     for i = 1, index do
-        if statuses[i] == statuses[index]
-            and (connect_times[i] == "-") == (connect_times[index] == "-") then
+        local same_connect_result = (connect_times[i] == "-") == (connect_times[index] == "-")
+        if statuses[i] == statuses[index] and same_connect_result then
             failed_alike[#failed_alike + 1] = addresses[i]
         end
+    end
+    local responded = number_for_try("upstream_header_time") ~= nil
+    -- nginx records no header time if the response's status has triggered a retry. Received bytes then indicate the response.
+    if not responded and received > 0 then
+        local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504 -- nginx uses these two for a failed try
+        responded = retry_denied or status_is_from_endpoint
     end
     return {
         -- The endpoints of this try and of earlier tries that failed in the same way, in order.
         endpoints = table.concat(failed_alike, " "),
-        -- Without an endpoint, nginx uses a Unix socket or the name of the pool.
+        -- Only "IP:port" counts. Without an endpoint, nginx uses a Unix socket or the name of the pool.
         address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
         status = status,
         seconds = number_for_try("upstream_response_time") or 0,
         connected = tonumber(connect_times[index] or "") ~= nil,
         received = received,
-        -- A header time proves that there was a response, but nginx records none if the response's status has triggered a retry.
-        -- So also accept received bytes, if a retry was denied or the status is not one of nginx's own for a failed try (502 and 504).
-        responded = number_for_try("upstream_header_time") ~= nil
-            or received > 0 and (retry_denied or status > 0 and status ~= 502 and status ~= 504),
+        responded = responded,
     }
 end
 
@@ -167,7 +170,8 @@ function _M.new(deps)
         if status == 400 and outcome.request_buffer_is_full() then
             return "request-header-too-large"
         end
-        return BY_STATUS[status] or status >= 500 and "internal-error" or "bad-request"
+        local fallback = status >= 500 and "internal-error" or "bad-request"
+        return BY_STATUS[status] or fallback
     end
 
     --- @treturn string|nil nil if the request has not failed after all
@@ -199,7 +203,8 @@ function _M.new(deps)
         local reason = infer_reason(status, try)
         if reason then
             reasons.set(ngx, reason)
-            ngx.var.headgate_failed_at = try and try.address and try.endpoints or ""
+            local has_endpoint = try and try.address
+            ngx.var.headgate_failed_at = has_endpoint and try.endpoints or ""
         end
         return reason
     end
@@ -209,7 +214,8 @@ function _M.new(deps)
     -- @treturn string|nil the reason; nil if the request has succeeded
     function self.finish(status, has_reason)
         -- Most requests end here: they have a successful status, no recorded reason, and a complete response.
-        if status < 400 and status > NOT_HTTP and not has_reason and not is_incomplete() then
+        local status_ok = status < 400 and status > NOT_HTTP
+        if status_ok and not has_reason and not is_incomplete() then
             return nil
         end
         local reason = self.settle(status)

@@ -10,7 +10,8 @@ local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
 
 local LABELS = {}
 for _, family in ipairs(families) do
-    LABELS[family[1]] = family[3]
+    local name, label_names = family[1], family[3]
+    LABELS[name] = label_names
 end
 
 --- Escape a label value for the Prometheus text format.
@@ -24,11 +25,18 @@ end
 -- @tparam string ... the label values
 -- @treturn function function(amount), which adds amount (1 by default)
 function _M.new(dict, name, ...)
-    local family, values, labels = "headgate_proxy_" .. name, { ... }, {}
-    for label in assert(LABELS[family], "no such metric"):gmatch("[%w_]+") do
-        labels[#labels + 1] = label .. '="' .. _M.escape(values[#labels + 1]) .. '"'
+    local family = "headgate_proxy_" .. name
+    local label_names = assert(LABELS[family], "no such metric")
+    local values = { ... }
+    local labels = {}
+    for label in label_names:gmatch("[%w_]+") do
+        local i = #labels + 1
+        labels[i] = label .. '="' .. _M.escape(values[i]) .. '"'
     end
-    local series = #labels == 0 and family or family .. "{" .. table.concat(labels, ",") .. "}"
+    local series = family
+    if #labels > 0 then
+        series = family .. "{" .. table.concat(labels, ",") .. "}"
+    end
     return function(amount)
         -- Add 1 first. The worker that sees the result 1 has created the series, and lists it under its family.
         local counted = increment(dict, series)

@@ -39,8 +39,11 @@ local UPSTREAM = DURATION + BUCKETS + 1
 local SLOTS = UPSTREAM + BUCKETS
 -- The number of named fields in an entry: label, changed, codes and failures.
 local ENTRY_FIELDS = 4
-_M.RECEIVED, _M.SENT, _M.DURATION, _M.UPSTREAM, _M.BUCKETS = RECEIVED, SENT, DURATION, UPSTREAM,
-    BUCKETS
+_M.RECEIVED = RECEIVED
+_M.SENT = SENT
+_M.DURATION = DURATION
+_M.UPSTREAM = UPSTREAM
+_M.BUCKETS = BUCKETS
 --- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses. `refused` counts denied retries, and
 -- `returns` counts ejected endpoints that are used again. `broken` and `overflowed` count the requests that the upstream's
 -- concurrency limit and its queue have rejected.
@@ -116,14 +119,17 @@ function _M.label(host, source)
     if not source then
         return plain(host) .. "\n\n\n"
     end
-    local name = source[3] and source[3] ~= "" and source[2] .. "/" .. source[3] or ""
-    local label = format("%s\n%s\n%s\n%s", plain(host), plain(name), plain(source[4]),
-        plain(source[5]))
+    local kind, namespace, object_name, service, port = source[1], source[2], source[3], source[4], source[5]
+    local name = ""
+    if object_name and object_name ~= "" then
+        name = namespace .. "/" .. object_name
+    end
+    local label = format("%s\n%s\n%s\n%s", plain(host), plain(name), plain(service), plain(port))
     -- Omit the kind for Ingresses, so that the counters of older releases, which had no kind, continue after an upgrade.
-    if name == "" or source[1] == "Ingress" then
+    if name == "" or kind == "Ingress" then
         return label
     end
-    return label .. "\n" .. plain(source[1])
+    return label .. "\n" .. plain(kind)
 end
 
 --- Create a worker's collector. The worker sets the field pid when it starts.
@@ -167,7 +173,9 @@ end
 
 local function new_entry(slots)
     local entry = new_table(slots, ENTRY_FIELDS)
-    entry.label, entry.changed, entry.codes = "", false, {}
+    entry.codes = {}
+    entry.changed = false
+    entry.label = ""
     for i = 1, slots do
         entry[i] = 0
     end
@@ -211,21 +219,27 @@ end
 local function last_upstream_time(self)
     -- Try the cheapest source first: nginx's struct, then the variable as a single number, and finally the list.
     local seconds = self.response_time() or self.get_seconds("upstream_response_time")
-    local all = not seconds and self.get("upstream_response_time")
-    return seconds or all and tonumber(match(all, "([%d.]+)%s*$") or "")
+    if seconds then
+        return seconds
+    end
+    local all = self.get("upstream_response_time")
+    return all and tonumber(match(all, "([%d.]+)%s*$") or "")
 end
 
 --- Call this when a request is first sent to a backend. It counts open protocol upgrades, such as WebSockets.
 function _M:opened()
     if self.is_set("headgate_upgrade") then
-        self.open_upgrades, self.upgraded[self.handover.place()] = self.open_upgrades + 1, true
+        local request_key = self.handover.place()
+        self.upgraded[request_key] = true
+        self.open_upgrades = self.open_upgrades + 1
     end
 end
 
 local function untrack_upgrade(self)
     local request_key = self.handover.place()
     if self.upgraded[request_key] then
-        self.open_upgrades, self.upgraded[request_key] = self.open_upgrades - 1, nil
+        self.upgraded[request_key] = nil
+        self.open_upgrades = self.open_upgrades - 1
     end
 end
 
@@ -251,11 +265,13 @@ function _M:count(status, reason)
         -- The wall clock may be set back, but a counter must not decrease.
         local seconds = math.max(0, self.age())
         local bucket_slot = DURATION + bucket(seconds)
-        entry[DURATION], entry[bucket_slot] = entry[DURATION] + seconds, entry[bucket_slot] + 1
+        entry[DURATION] = entry[DURATION] + seconds
+        entry[bucket_slot] = entry[bucket_slot] + 1
         seconds = last_upstream_time(self)
         if seconds then
             bucket_slot = UPSTREAM + bucket(seconds)
-            entry[UPSTREAM], entry[bucket_slot] = entry[UPSTREAM] + seconds, entry[bucket_slot] + 1
+            entry[UPSTREAM] = entry[UPSTREAM] + seconds
+            entry[bucket_slot] = entry[bucket_slot] + 1
         end
     end
     if self.open_upgrades > 0 then
@@ -345,8 +361,11 @@ local function add_entry(self, entry)
             add_code(scratch, code, n)
         end
     end
-    return dict_bytes.safe_set(dict, "v/" .. id, scratch, SERIES_BYTES)
-        and (not entry.failures or add_failures(dict, id, entry.failures))
+    local stored = dict_bytes.safe_set(dict, "v/" .. id, scratch, SERIES_BYTES)
+    if stored and entry.failures then
+        stored = add_failures(dict, id, entry.failures)
+    end
+    return stored
 end
 
 --- Reset an entry to zero, after passing its counts to `traffic` if that is not nil.
@@ -404,7 +423,8 @@ local function collect_upstream_counters(self)
     self.peers:take_counts(function(id, counts)
         local label = _M.UPSTREAM_LABEL .. id
         local entry = self.entries[label] or new_entry(0)
-        entry.label, self.entries[label] = label, entry
+        entry.label = label
+        self.entries[label] = entry
         for name, slot in pairs(_M.OF_UPSTREAM) do
             entry[slot] = (entry[slot] or 0) + (counts[name] or 0)
         end
@@ -434,7 +454,9 @@ function _M:flush(yield)
     end
     -- Swap the lists, because requests that end while this function yields must go into a new list.
     local list, entry_count = self.changed, self.count_changed
-    self.changed, self.spare_list, self.count_changed = self.spare_list, list, 0
+    self.changed = self.spare_list
+    self.spare_list = list
+    self.count_changed = 0
     local next_index = 1
     while next_index <= entry_count do
         if not lock(self, yield) then
@@ -443,7 +465,9 @@ function _M:flush(yield)
         if self.traffic then
             self.traffic.begin()
         end
-        next_index = next_index + add_entries(self, list, next_index, math.min(next_index + ENTRIES_PER_YIELD - 1, entry_count))
+        local last_index = math.min(next_index + ENTRIES_PER_YIELD - 1, entry_count)
+        local added = add_entries(self, list, next_index, last_index)
+        next_index = next_index + added
         unlock(self)
         if self.traffic then
             self.traffic.send()
@@ -509,8 +533,11 @@ function _M:sweep()
             local since = dict:get("gone/" .. id)
             if since and now - since >= _M.GONE_SECONDS then
                 delete(dict, id, label)
-            elseif not since and not dict:safe_set("gone/" .. id, now) then
-                delete(dict, id, label) -- the dict is full, so free the space at once
+            elseif not since then
+                local marked = dict:safe_set("gone/" .. id, now)
+                if not marked then
+                    delete(dict, id, label) -- the dict is full, so free the space at once
+                end
             end
         elseif label then
             dict:delete("gone/" .. id)
@@ -580,7 +607,9 @@ function _M.workers(dict, alive)
     for i = first, last do
         local pid, n = match(dict:get("w/" .. i) or "", "^(%d+) (%d+)$")
         if pid and alive(tonumber(pid)) then
-            count, open, all_dead_so_far = count + 1, open + tonumber(n), false
+            count = count + 1
+            open = open + tonumber(n)
+            all_dead_so_far = false
         elseif pid then
             dict:delete("w/" .. i)
         end

@@ -7,7 +7,8 @@ local _M = {}
 local ITEMS_KEY, DROPPED_KEY = "items/1", "dropped" -- change the "/1" whenever the format of the items changes
 -- A response of this size blocks a worker for about one millisecond.
 local MAX_RESPONSE_BYTES = 512 * 1024
-local BATCH_BYTES, BATCH_SECONDS = 16 * 1024, 0.25
+local BATCH_BYTES = 16 * 1024
+local BATCH_SECONDS = 0.25
 
 --- Count an item that is lost.
 function _M.drop(dict)
@@ -31,18 +32,28 @@ end
 -- @treturn string.buffer the buffer to write items into
 -- @treturn function call it after writing each item
 function _M.batch(dict, later)
-    local out, item_count = buffer.new(), 0
+    local out = buffer.new()
+    local item_count = 0
+
     local function flush()
-        if item_count > 0 and not dict:rpush(ITEMS_KEY, out:get()) then
+        if item_count == 0 then
+            return
+        end
+        local queued = dict:rpush(ITEMS_KEY, out:get())
+        if not queued then
             dict:incr(DROPPED_KEY, item_count)
         end
         item_count = 0
     end
     return out, function()
         item_count = item_count + 1
-        -- The first item of a batch starts the timer. Flush now if that fails, or if the batch is full.
-        if #out >= BATCH_BYTES or item_count == 1 and not later(BATCH_SECONDS, flush) then
+        if #out >= BATCH_BYTES then
             flush()
+        elseif item_count == 1 then
+            local timer_started = later(BATCH_SECONDS, flush)
+            if not timer_started then
+                flush()
+            end
         end
     end
 end
@@ -52,11 +63,15 @@ end
 -- @tparam table|nil dict nil if the feature is off
 function _M.handler(ngx, dict)
     return function()
-        local parts, bytes = { "0 0\n" }, 0
+        local parts = { "0 0\n" }
+        local bytes = 0
         if dict then
             repeat
                 local item = dict:lpop(ITEMS_KEY)
-                parts[#parts + 1], bytes = item, bytes + #(item or "")
+                if item then
+                    parts[#parts + 1] = item
+                    bytes = bytes + #item
+                end
             until not item or bytes >= MAX_RESPONSE_BYTES
             local dropped = dict:get(DROPPED_KEY) or 0
             dict:incr(DROPPED_KEY, -dropped)

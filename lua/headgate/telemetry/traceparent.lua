@@ -14,15 +14,26 @@ local _M = {}
 pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
 
 -- The length of a version 00 header, and the zero-based offsets of its fields.
-local HEADER_BYTES, TRACE_AT, SPAN_AT, FLAGS_AT = 55, 3, 36, 53
-local HEX, DASH, ZERO, F = "0123456789abcdef", byte("-0f", 1, 3)
+local HEADER_BYTES = 55
+local TRACE_AT = 3
+local SPAN_AT = 36
+local FLAGS_AT = 53
+
+local FLAG_SAMPLED = 1
+local FLAG_RANDOM_TRACE_ID = 2
+
+local HEX = "0123456789abcdef"
+local DASH, ZERO, F = byte("-"), byte("0"), byte("f")
 local TEXT = ffi.typeof("const char *")
 local STEP = 0x9e3779b97f4a7c15ULL -- the increment of the SplitMix64 generator
 
 -- Report whether a dash precedes the pointer, and an ID of `length` hex digits follows that is not all zeros.
 local function is_id(pointer, length)
-    return pointer[-1] == DASH and C.strspn(pointer, HEX) == length
-        and (pointer[0] ~= ZERO or C.strspn(pointer, "0") ~= length)
+    if pointer[-1] ~= DASH or C.strspn(pointer, HEX) ~= length then
+        return false
+    end
+    local all_zeros = pointer[0] == ZERO and C.strspn(pointer, "0") == length
+    return not all_zeros
 end
 
 --- Report whether a header is valid. Version ff is forbidden, and versions after 00 may have additional fields.
@@ -35,23 +46,29 @@ function _M.valid(header)
     if pointer[0] == ZERO and pointer[1] == ZERO then
         version_ok = #header == HEADER_BYTES
     else
-        version_ok = C.strspn(pointer, HEX) == 2 and (pointer[0] ~= F or pointer[1] ~= F)
-            and (#header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH)
+        local is_ff = pointer[0] == F and pointer[1] == F
+        local flags_are_terminated = #header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH
+        version_ok = C.strspn(pointer, HEX) == 2 and not is_ff and flags_are_terminated
     end
-    return version_ok and is_id(pointer + TRACE_AT, 32) and is_id(pointer + SPAN_AT, 16)
-        and pointer[FLAGS_AT - 1] == DASH and C.strspn(pointer + FLAGS_AT, HEX) == 2
+    if not version_ok or not is_id(pointer + TRACE_AT, 32) or not is_id(pointer + SPAN_AT, 16) then
+        return false
+    end
+    return pointer[FLAGS_AT - 1] == DASH and C.strspn(pointer + FLAGS_AT, HEX) == 2
 end
 
---- Return the two defined flags of a valid header: 1 means "sampled", and 2 means "random trace ID".
+--- Return the flags of a valid header, without the bits that the standard does not define.
 local function flags(header)
     local digit = byte(header, HEADER_BYTES)
     -- The low four bits of "0" to "9" are their values. For "a" to "f", that is true after adding 9.
-    local known = band(digit > ZERO + 9 and digit + 9 or digit, 3)
+    if digit > ZERO + 9 then
+        digit = digit + 9
+    end
+    local known = band(digit, FLAG_SAMPLED + FLAG_RANDOM_TRACE_ID)
     return known
 end
 
 function _M.sampled(header)
-    return band(flags(header), 1) == 1
+    return band(flags(header), FLAG_SAMPLED) == FLAG_SAMPLED
 end
 
 --- Convert the low four bits of each of the eight bytes in n to an ASCII hex digit, all at once.
@@ -68,7 +85,7 @@ end
 --   make(parent, sampled): returns a header with a new span ID. It continues the parent header's trace, or starts one if parent is nil.
 function _M.generator()
     -- The states of three random generators: two for the trace ID and one for the span ID.
-    local counts = ffi.new("uint64_t[3]")
+    local states = ffi.new("uint64_t[3]")
     -- A reusable header, whose IDs are overwritten in place.
     local text = new_array("unsigned char[?]", HEADER_BYTES + 1)
     ffi.copy(text, "00-" .. ("0"):rep(32) .. "-" .. ("0"):rep(16) .. "-00")
@@ -77,13 +94,13 @@ function _M.generator()
 
     -- Write 16 hex digits from random generator i into two 64-bit words, starting at words[at].
     local function write_random_hex(words, at, i)
-        counts[i] = counts[i] + STEP
-        local n = mix(counts[i])
+        states[i] = states[i] + STEP
+        local n = mix(states[i])
         words[at], words[at + 1] = to_hex_digits(n), to_hex_digits(rshift(n, 4))
     end
 
     function self.seed(bytes)
-        ffi.copy(counts, bytes, 24)
+        ffi.copy(states, bytes, 24)
     end
 
     function self.make(parent, sampled)
@@ -96,8 +113,8 @@ function _M.generator()
             return new .. (sampled and "1" or "0")
         end
         -- Combine the parent's trace ID with the new span ID. Keep the parent's flag "random trace ID".
-        return "00" .. sub(parent, TRACE_AT, SPAN_AT) .. sub(new, SPAN_AT + 1)
-            .. (band(flags(parent), 2) + (sampled and 1 or 0))
+        local new_flags = band(flags(parent), FLAG_RANDOM_TRACE_ID) + (sampled and FLAG_SAMPLED or 0)
+        return "00" .. sub(parent, TRACE_AT, SPAN_AT) .. sub(new, SPAN_AT + 1) .. new_flags
     end
 
     return self

@@ -14,7 +14,9 @@ local _M = {}
 local NO_ROUTE = { label = "" }
 local SWITCHING_PROTOCOLS = 101
 -- Length limits for values that clients control.
-local PATH_BYTES, VARIABLE_BYTES, CONTEXT_BYTES = 512, 1024, 55
+local PATH_BYTES = 512
+local VARIABLE_BYTES = 1024
+local CONTEXT_BYTES = 55 -- the standard fields of a traceparent header
 
 pcall(ffi.cdef, [[
 typedef struct { long seconds, micros; } headgate_timeval;
@@ -42,7 +44,8 @@ local function new_rate_limiter(deps)
     return function(route, reason)
         local now = floor(deps.now())
         if now ~= second then
-            second, counts = now, {}
+            second = now
+            counts = {}
         end
         -- The route's metrics label looks like "shop.example.com\nshop/web\n...", where "shop" is the namespace.
         local key = reason .. "/" .. (match(route.label, "\n([^/\n]*)") or "")
@@ -90,7 +93,8 @@ local function new_recorder(deps, out, item_written)
     end
 
     return function(trace, route, status)
-        local start, target = deps.started(), get("request_uri") or ""
+        local start = deps.started()
+        local target = get("request_uri") or ""
         local query_start = find(target, "?", 1, true) or #target + 1
         out:put(sub(trace.context, 1, CONTEXT_BYTES), "\r", sub(trace.parent or "", 1, CONTEXT_BYTES), "\r",
             trace.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
@@ -123,7 +127,9 @@ end
 --   started, age: return the start time and the age of the current request, in seconds
 -- @treturn table begin(route or nil) for the router, timed(balance) to wrap the balancer, and finish(status) for the log phase
 function _M.new(deps)
-    local settings, get, get_request_key, random, age = deps.settings, deps.get, deps.handover.place, deps.random, deps.age
+    local settings = deps.settings
+    local get, random, age = deps.get, deps.random, deps.age
+    local get_request_key = deps.handover.place
     local sample_ratio = settings.per_million / 1e6
     local export_errors = settings.errors -- also export unsampled requests that get a 5xx
     local trust_clients = settings.trust -- continue the traces that clients send
@@ -145,8 +151,11 @@ function _M.new(deps)
     local function sampling_reason(route, parent)
         if parent and settings.parent_based then
             -- Follow the parent's decision. Beyond the normal ratio, a rate limit keeps clients from having everything sampled.
-            return is_sampled(parent) and (random() < sample_ratio or within_rate_limit(route, "parent"))
-                and "parent" or nil
+            if not is_sampled(parent) then
+                return nil
+            end
+            local allowed = random() < sample_ratio or within_rate_limit(route, "parent")
+            return allowed and "parent" or nil
         end
         return random() < sample_ratio and "share" or nil
     end
@@ -172,17 +181,26 @@ function _M.new(deps)
             return
         end
         open_requests[request_key] = route
-        local header, filters = may_have("traceparent") and get("http_traceparent"), route.steps
-        -- A route can trust clients on its own (traceTrust). The filter new_trace always starts a new trace.
-        local trusted = (trust_clients or route.traceTrust) and not (filters and filters.new_trace)
-        local parent = header and trusted and valid(header) and header or nil
+        local header = may_have("traceparent") and get("http_traceparent")
+        local filters = route.steps
+        local forces_new_trace = filters and filters.new_trace
+        local trusts_clients = trust_clients or route.traceTrust -- globally, or on this route
+        local trusted = trusts_clients and not forces_new_trace
+        local parent
+        if header and trusted and valid(header) then
+            parent = header
+        end
         local reason = sampling_reason(route, parent)
         if parent and not reason then
             return -- keep the header, because the backend's span must not refer to a parent span that we do not export
         end
         -- Write our own header if the request is sampled, if the client's header is invalid or untrusted, if every request must have
         -- a header, or if an untrusted tracestate must be removed.
-        if reason or header or propagate_unsampled or not trusted and get("http_tracestate") then
+        local must_replace = reason or header or propagate_unsampled
+        if not must_replace and not trusted then
+            must_replace = get("http_tracestate")
+        end
+        if must_replace then
             replace_traceparent(request_key, route, parent, reason)
         end
     end
@@ -194,9 +212,11 @@ function _M.new(deps)
                 return balance()
             end
             local n = trace.n
-            trace.n, trace[n + 1] = n + 1, deps.clock()
+            trace[n + 1] = deps.clock()
+            trace.n = n + 1
             balance()
-            trace.n, trace[n + 2] = n + 2, deps.clock()
+            trace[n + 2] = deps.clock()
+            trace.n = n + 2
         end
     end
 
@@ -209,20 +229,27 @@ function _M.new(deps)
 
     function self.finish(status)
         local request_key = get_request_key()
-        local route, trace = open_requests[request_key], nil
-        if not route then
+        local entry = open_requests[request_key]
+        if not entry then
             return
         end
         open_requests[request_key] = nil
-        if route.context then -- the entry is a trace record, not a route
-            route, trace = route.route, route
+        local route = entry
+        local trace
+        if entry.context then -- the entry is a trace record, not a route
+            trace = entry
+            route = trace.route
             if trace.reason then
                 return queue_record(trace, route, status)
             end
         end
         -- Export an unsampled request too if it has failed or was slow. A WebSocket is not slow just because it lasts long.
-        local reason = export_errors and status >= 500 and "error"
-            or slow_seconds and status ~= SWITCHING_PROTOCOLS and age() >= slow_seconds and "slow"
+        local reason
+        if export_errors and status >= 500 then
+            reason = "error"
+        elseif slow_seconds and status ~= SWITCHING_PROTOCOLS and age() >= slow_seconds then
+            reason = "slow"
+        end
         if reason and within_rate_limit(route, reason) then
             trace = trace or late_record()
             trace.reason = reason

@@ -100,8 +100,12 @@ local function take_turn(self)
     local free = limit - total_in_flight(self)
     -- Tell the queue for which request the free capacity is left. If that request does not take it soon, the queue skips its worker.
     self.queue:yield_to(free > 0 and oldest_ticket or nil)
-    return ahead < free and self:try_enter(),
-        min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * max(1, ahead / limit))
+    local admitted = false
+    if ahead < free then
+        admitted = self:try_enter()
+    end
+    local rounds_to_wait = max(1, ahead / limit) -- in each round, `limit` requests finish
+    return admitted, min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * rounds_to_wait)
 end
 
 --- @treturn string "admitted", "timeout" or "client closed"
@@ -148,7 +152,9 @@ function _M:enter()
     if not at_limit then
         -- A new request never takes capacity that a waiting one needs.
         local waiting = self:waiting()
-        if (waiting == 0 or total_in_flight(self) + waiting < capacity(self)) and self:try_enter() then
+        local has_spare_capacity = waiting == 0 or total_in_flight(self) + waiting < capacity(self)
+        local admitted = has_spare_capacity and self:try_enter()
+        if admitted then
             return true
         end
     end

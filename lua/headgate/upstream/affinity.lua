@@ -21,15 +21,17 @@ end
 
 --- Build the options for the constructor of an affinity module. See new() for the parameters.
 function _M.options(config, upstream, previous, deps)
-    local kind, get = kind_of(config), deps.get
+    local kind = kind_of(config)
+    local get = deps.get
+    -- The new affinity can reuse the state of its predecessor only if both are of the same kind.
+    local same_kind = previous and previous.kind == kind
     -- With sameEndpoints, hashes and cookies select the same peers as in ingress-nginx, so that both proxies can serve side by side.
     local same_endpoints = config.sameEndpoints
     return {
         -- Ready peers accept new clients. Draining peers normally serve only the clients that are already bound to them.
         kind = kind, id = upstream.id, ready = upstream.runtime.ready,
         draining = upstream.runtime.draining,
-        -- The new affinity can reuse the state of its predecessor only if both are of the same kind.
-        previous = previous and previous.kind == kind and previous or nil,
+        previous = same_kind and previous or nil,
         -- `key` computes the text that is hashed for a request.
         key = config.hash and hash_key.new(config.hash, get, same_endpoints) or nil,
         -- The value of config.clientIP is the lifetime of a client IP's binding.
@@ -58,7 +60,8 @@ end
 -- @treturn table with the method pick(upstream, ctx, fallback), which returns a peer or nil. ctx is the same as for balancer.pick().
 --   fallback picks a peer by the load-balancing algorithm, for clients without a usable binding.
 function _M.new(config, upstream, deps)
-    return kind_of(config).new(_M.options(config, upstream, deps.previous, deps))
+    local options = _M.options(config, upstream, deps.previous, deps)
+    return options.kind.new(options)
 end
 
 return _M

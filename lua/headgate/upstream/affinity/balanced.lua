@@ -39,7 +39,7 @@ function _M.new(options)
     }, mt)
 end
 
---- Return the ring for cookies in the format of ingress-nginx. Like ingress-nginx, it has no separate draining peers.
+--- Return the hash ring for cookies in the format of ingress-nginx, which uses the Ketama algorithm and has no separate draining peers.
 -- It has twenty times as many points as the normal ring, so it is only built on first use.
 local function ketama_ring(self)
     if not self.ketama then
@@ -59,7 +59,8 @@ end
 -- Find a random key that hashes to an available peer, set it as the cookie, and return that peer. Returns nil if no key is found.
 local function new_session(self, ctx)
     -- jar.compatible is true if new cookies must also work with ingress-nginx.
-    local random, session_ring = self.random, self.jar.compatible and ketama_ring(self) or self.ring
+    local session_ring = self.jar.compatible and ketama_ring(self) or self.ring
+    local random = self.random
     for _ = 1, MAX_KEY_ATTEMPTS do
         local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE)
         local peer = session_ring:available_owner(key, ctx)
@@ -76,7 +77,8 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     local key, is_ingress_nginx_format = self.jar:read()
     local session_ring = is_ingress_nginx_format and ketama_ring(self) or self.ring
     local peer
-    if key and not (self.change_on_failure and owner_has_failed(session_ring, key, ctx)) then
+    local must_move = key and self.change_on_failure and owner_has_failed(session_ring, key, ctx)
+    if key and not must_move then
         peer = session_ring:pick_for_session(key, ctx) -- the key's owner, or a substitute while the owner is unavailable
     else
         peer = new_session(self, ctx)

@@ -76,7 +76,8 @@ end
 --- Pick the client's peer. While that peer is unavailable, another peer serves the client, but the binding stays.
 function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- do not pick blocked peers
-    local client_ip, now = unmap_ipv4(self.get("binary_remote_addr") or ""), floor(self.now())
+    local client_ip = unmap_ipv4(self.get("binary_remote_addr") or "")
+    local now = floor(self.now())
     local key = self.prefix .. client_ip
     local bound_peer, written_at = find_binding(self, key, now)
     if bound_peer then

@@ -76,7 +76,8 @@ end
 function _M:read()
     local value = self.get(self.variable, without_copy)
     if value and #value > 0 and #value <= MAX_VALUE_BYTES then
-        local mark, separator = self.cookie.mark, value:find("|", 1, true)
+        local mark = self.cookie.mark
+        local separator = value:find("|", 1, true)
         if separator then
             return value:sub(1, separator - 1), true
         end
@@ -97,7 +98,8 @@ local function mishandles_same_site_none(user_agent)
     end
     local function version(product, pattern)
         local _, last = user_agent:find(product, 1, true)
-        return match(last and user_agent:sub(last + 1, last + MAX_VERSION_BYTES) or "", pattern)
+        local after_product = last and user_agent:sub(last + 1, last + MAX_VERSION_BYTES)
+        return match(after_product or "", pattern)
     end
     local chrome = tonumber(version("Chrome/", "^%d+") or version("Chromium/", "^%d+"))
     if chrome and chrome >= 51 and chrome <= 66 then
@@ -139,14 +141,19 @@ end
 -- @tparam string value must contain only characters that are valid in a cookie
 function _M:send(value)
     local cookie, ngx = self.cookie, self.ngx
-    local parts, n = { self.name }, 1
+    local parts = { self.name }
+    local n = 1
     local function add(name, attribute)
-        parts[n + 1], parts[n + 2], n = name, attribute, n + 2
+        parts[n + 1] = name
+        parts[n + 2] = attribute
+        n = n + 2
     end
     if self.compatible then
         add("=", value .. ingress_nginx_suffix(self))
+    elseif cookie.mark then
+        add("=~" .. cookie.mark, value)
     else
-        add(cookie.mark and "=~" .. cookie.mark or "=", value)
+        add("=", value)
     end
     if cookie.expires then
         add("; Expires=", ngx.http_time(ngx.time() + cookie.expires))
@@ -161,8 +168,9 @@ function _M:send(value)
     add(is_secure(self) and "; Secure" or "", "; HttpOnly")
     -- Leave out SameSite=None for a browser that mishandles it, if the settings ask for that.
     local same_site = cookie.sameSite
-    if same_site and not (same_site == "None" and cookie.conditionalNone
-        and mishandles_same_site_none(self.get("http_user_agent", without_copy))) then
+    local omit_same_site = same_site == "None" and cookie.conditionalNone
+        and mishandles_same_site_none(self.get("http_user_agent", without_copy))
+    if same_site and not omit_same_site then
         add("; SameSite=", same_site)
     end
     ngx.var.headgate_cookie = concat(parts, "", 1, n) -- nginx.conf sends this variable as Set-Cookie
