@@ -9,6 +9,7 @@ local span = require "headgate.ffi.span"
 
 local _M = { decode = cjson.decode, encode = cjson.encode }
 
+-- The methods of a fake shared dict.
 local dict = {}
 
 --- Create a fake shared dict that ignores TTLs. The optional limit caps the total length of its keys and values.
@@ -119,7 +120,11 @@ function dict:rpush(key, value)
 end
 
 function dict:rpop(key)
-    return self.lists and self.lists[key] and table.remove(self.lists[key])
+    local list = self.lists and self.lists[key]
+    if not list then
+        return nil
+    end
+    return table.remove(list)
 end
 
 function dict.capacity() return 4096 end
@@ -142,17 +147,16 @@ function dict.flush_expired() end
 --- Create a fake worker status report. It stores errors by object key, such as "host/a", and counts its writes.
 function _M.report()
     local report = { errors = {}, written = 0 }
-    function report:failed(pointer, err) self.errors[pointer] = err end
+    function report:failed(key, err) self.errors[key] = err end
     report.request_failed = report.failed
-    function report:fine(pointer) self.errors[pointer] = nil end
+    function report:fine(key) self.errors[key] = nil end
     function report:write() self.written = self.written + 1 end
     return report
 end
 
 -- Encode a big-endian 32-bit number.
 function _M.u32(n)
-    return string.char(math.floor(n / 16777216) % 256, math.floor(n / 65536) % 256,
-        math.floor(n / 256) % 256, n % 256)
+    return string.char(math.floor(n / 2 ^ 24) % 256, math.floor(n / 2 ^ 16) % 256, math.floor(n / 2 ^ 8) % 256, n % 256)
 end
 
 -- Encode one record of a configuration update: op:u8 keyLength:u16 valueLength:u32 key value.
@@ -167,11 +171,14 @@ function _M.crc32(s)
         crc = bit.bxor(crc, s:byte(i))
         for _ = 1, 8 do
             local low = bit.band(crc, 1)
-            crc = bit.bxor(bit.rshift(crc, 1), low == 1 and 0xEDB88320 or 0)
+            crc = bit.bxor(bit.rshift(crc, 1), low == 1 and 0xEDB88320 or 0) -- the CRC's polynomial
         end
     end
     crc = bit.bnot(crc)
-    return crc < 0 and crc + 4294967296 or crc
+    if crc < 0 then -- the bit module returns signed numbers
+        return crc + 2 ^ 32
+    end
+    return crc
 end
 
 --- Return a fake content hash: n as 32 hex digits.

@@ -16,7 +16,8 @@ end
 
 --- Create a fake shared dict. As in nginx, TTLs follow the wall clock. Set its field `full` to simulate a lack of memory.
 function _M.dict(clock)
-    local dict, expires_at, flags = fixture.dict(), {}, {}
+    local dict = fixture.dict()
+    local expires_at, flags = {}, {} -- by key
     local function wall_time()
         return clock.at + clock.jumped
     end
@@ -28,13 +29,18 @@ function _M.dict(clock)
     local fake = { values = dict.values }
     function fake.get(_, key)
         drop_if_expired(key)
-        return dict.values[key], dict.values[key] ~= nil and flags[key] or nil
+        if dict.values[key] == nil then
+            return nil, nil
+        end
+        return dict.values[key], flags[key]
     end
     function fake.safe_set(_, key, value, seconds, flag)
         if fake.full then
             return nil, "no memory"
         end
-        dict.values[key], expires_at[key], flags[key] = value, seconds and wall_time() + seconds, flag
+        dict.values[key] = value
+        expires_at[key] = seconds and wall_time() + seconds
+        flags[key] = flag
         return true
     end
     function fake.safe_add(_, key, value, seconds, flag)
@@ -52,7 +58,8 @@ function _M.dict(clock)
             if fake.full then
                 return nil, "no memory"
             end
-            dict.values[key], expires_at[key] = init + amount, seconds and wall_time() + seconds
+            dict.values[key] = init + amount
+            expires_at[key] = seconds and wall_time() + seconds
             flags[key] = nil
             return init + amount
         end
@@ -70,7 +77,9 @@ function _M.dict(clock)
         local keys = {}
         for key in pairs(dict.values) do
             drop_if_expired(key)
-            keys[#keys + 1] = dict.values[key] ~= nil and key or nil
+            if dict.values[key] ~= nil then
+                keys[#keys + 1] = key
+            end
         end
         return keys
     end
@@ -132,11 +141,13 @@ function _M.reader(variables)
     return function(name) return variables[name] end
 end
 
---- Return the addresses of the ready endpoints that are not blocked.
+--- Return the addresses of an upstream's ready endpoints, without those that are blocked (for example, ejected after failures).
 function _M.open(runtime)
     local list = {}
     for _, peer in ipairs(runtime.ready) do
-        list[#list + 1] = not peer.blocked and peer.address or nil
+        if not peer.blocked then
+            list[#list + 1] = peer.address
+        end
     end
     return list
 end

@@ -13,7 +13,10 @@ function _M.dict(now, max_entries)
 
     local function unexpired(key)
         local entry = entries[key]
-        return entry and (not entry.ends or entry.ends > now()) and entry or nil
+        if entry and entry.expires_at and entry.expires_at <= now() then
+            return nil
+        end
+        return entry
     end
 
     function dict.get(_, key)
@@ -49,19 +52,33 @@ function _M.dict(now, max_entries)
     end
 
     function dict.delete(_, key)
-        size = size - (entries[key] and 1 or 0)
+        if entries[key] then
+            size = size - 1
+        end
         entries[key] = nil
     end
 
     function dict.expire(_, key, seconds)
-        if entries[key] then
-            entries[key].ends = seconds > 0 and now() + seconds
+        local entry = entries[key]
+        if not entry then
+            return
+        end
+        if seconds > 0 then
+            entry.expires_at = now() + seconds
+        else
+            entry.expires_at = nil -- a TTL of 0 means that the entry never expires
         end
     end
 
     function dict.ttl(_, key)
         local entry = entries[key]
-        return entry and (entry.ends and entry.ends - now() or 0)
+        if not entry then
+            return nil
+        end
+        if not entry.expires_at then
+            return 0
+        end
+        return entry.expires_at - now()
     end
 
     function dict:flush_expired()
@@ -77,7 +94,9 @@ function _M.dict(now, max_entries)
     function dict.get_keys()
         local keys = {}
         for key in pairs(entries) do
-            keys[#keys + 1] = unexpired(key) and key
+            if unexpired(key) then
+                keys[#keys + 1] = key
+            end
         end
         return keys
     end
@@ -111,7 +130,7 @@ function _M.new(options)
     options = options or {}
     local now = options.now or function() return 0 end
     local overflows = {}
-    return store.new({
+    local instance = store.new({
         entries = options.entries or _M.dict(now), index = options.index or _M.dict(now),
         previous = options.previous, kinds = options.kinds, wall_clock = now,
         hash = function(text) return "#" .. text end,
@@ -120,7 +139,8 @@ function _M.new(options)
             local name = kind .. "/" .. namespace
             return function() overflows[name] = (overflows[name] or 0) + 1 end
         end,
-    }), overflows
+    })
+    return instance, overflows
 end
 
 return _M

@@ -5,6 +5,7 @@ local fixture = require "spec.support.fixture"
 
 local random = crowd.random()
 
+-- A fake MD5, with the right length of 32 hex digits.
 local function md5(text)
     return ("%08x"):format(fixture.crc32(text)):rep(4)
 end
@@ -66,7 +67,8 @@ local function new_gateway(config)
             for _ = 1, #peers do
                 gateway.turn = gateway.turn + 1
                 local p = peers[gateway.turn % #peers + 1]
-                if not p.blocked and not (ctx.tried and ctx.tried[p.address]) then
+                local was_tried = ctx.tried and ctx.tried[p.address]
+                if not p.blocked and not was_tried then
                     return p
                 end
             end
@@ -76,7 +78,8 @@ local function new_gateway(config)
     --- Send one request, and retry while the picked peer is in the set `failing`. Returns the peer's address.
     -- It also updates client.peer, client.cookie, and client.set, which is the response's Set-Cookie header.
     function gateway.request(client, failing)
-        gateway.var.cookie_s, gateway.var.headgate_cookie = client.cookie, nil
+        gateway.var.cookie_s = client.cookie
+        gateway.var.headgate_cookie = nil -- the affinity module writes the Set-Cookie header here
         gateway.var.binary_remote_addr = client.address
         local ctx = {}
         local peer
@@ -123,7 +126,9 @@ local function request_from_each(gateway, clients, failing)
         local before = client.peer
         local peer = gateway.request(client, failing)
         count[peer or "none"] = (count[peer or "none"] or 0) + 1
-        moved = moved + (before and before ~= peer and 1 or 0)
+        if before and before ~= peer then
+            moved = moved + 1
+        end
     end
     return count, moved
 end
@@ -132,7 +137,8 @@ end
 local function gateway_with_sessions(config, pod_count, client_count)
     local gateway, clients = new_gateway(config), new_clients(client_count)
     gateway.push(pods(pod_count))
-    return gateway, clients, (request_from_each(gateway, clients))
+    local sessions_by_peer = request_from_each(gateway, clients)
+    return gateway, clients, sessions_by_peer
 end
 
 --- List the current peer of each client.
@@ -144,6 +150,7 @@ local function peers_of(clients)
     return out
 end
 
+-- Send one request from each client, and check that all keep their peers. Returns the number of requests by peer.
 local function assert_nobody_moves(gateway, clients)
     local count, moved = request_from_each(gateway, clients)
     assert.equal(0, moved)
@@ -152,21 +159,27 @@ end
 
 --- Check changeOnFailure: a session moves when its peer fails, and stays with the new peer afterwards.
 local function assert_rebinds_on_failure(cookie)
-    cookie.name, cookie.changeOnFailure = "s", true
+    cookie.name = "s"
+    cookie.changeOnFailure = true
     local gateway, clients = gateway_with_sessions({ cookie = cookie }, 3, 90)
     request_from_each(gateway, clients, { ["10.0.0.2:80"] = true })
     assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.2:80"])
     -- Sessions leave an ejected peer for good, but return to a peer that was only at its concurrency limit.
     local peer = gateway.known["10.0.0.1:80"]
     for _, full in ipairs({ true, false }) do
-        peer.blocked, peer.full = true, full
+        peer.blocked = true
+        peer.full = full
         request_from_each(gateway, clients)
         peer.blocked = false
-        assert.equal(full, request_from_each(gateway, clients)["10.0.0.1:80"] ~= nil)
+        local count = request_from_each(gateway, clients)
+        local sessions_returned = count["10.0.0.1:80"] ~= nil
+        assert.equal(full, sessions_returned)
     end
     return gateway
 end
 
+-- With a balanced cookie, a new peer takes over its share of the sessions. With a persistent cookie, sessions stay where they are. The
+-- mode "address" binds each client IP to a peer, until the client has been idle for 600 seconds.
 local MODES = {
     balanced = { cookie = { name = "s" } },
     persistent = { cookie = { name = "s", persistent = true, key = "secret" } },
@@ -178,7 +191,7 @@ for name, config in pairs(MODES) do
         it("keeps every client with its peer", function()
             local gateway, clients, count = gateway_with_sessions(config, 5, 500)
             for _, address in ipairs(pods(5)) do
-                assert.is_true(count[address] > 60 and count[address] < 140, count[address])
+                assert.is_true(count[address] > 60 and count[address] < 140, count[address]) -- about 500 / 5
             end
             for _ = 1, 3 do
                 assert_nobody_moves(gateway, clients)
@@ -211,7 +224,7 @@ for name, config in pairs(MODES) do
             gateway.push({ "10.0.0.1:80", "10.0.0.2:80" }, { "10.0.0.3:80", "10.0.0.4:80" })
             assert_nobody_moves(gateway, clients)
             local fresh = new_clients(700)
-            for i = 301, 700 do
+            for i = 301, 700 do -- the first 300 addresses already have sessions
                 gateway.request(fresh[i])
                 assert.is_true(fresh[i].peer == "10.0.0.1:80" or fresh[i].peer == "10.0.0.2:80")
             end
@@ -292,7 +305,7 @@ describe("affinity balanced", function()
         gateway.push(pods(5))
         local count, moved = request_from_each(gateway, clients)
         assert.equal(count["10.0.0.5:80"], moved)
-        assert.is_true(moved > 130 and moved < 270, moved)
+        assert.is_true(moved > 130 and moved < 270, moved) -- about 1000 / 5
     end)
 
     it("starts a new session after a failure with changeOnFailure", function()
@@ -402,7 +415,7 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 1
             gateway.request(client)
         end
-        assert.is_true(gateway.sets <= 10, gateway.sets)
+        assert.is_true(gateway.sets <= 10, gateway.sets) -- one write every 600 / 16 seconds
     end)
 
     it("supports IPv6, and treats an IPv4-mapped address as IPv4", function()
@@ -410,6 +423,7 @@ describe("affinity by address", function()
         gateway.push(pods(5))
         local seen = {}
         for i = 1, 200 do
+            -- Each address has 16 bytes, and begins with 2001:db8.
             local client = { address = ("\32\1\13\184"):rep(3) .. string.char(0, 0, 0, i) }
             assert.equal(gateway.request(client), gateway.request(client))
             seen[client.peer] = true
@@ -456,7 +470,7 @@ describe("affinity by hash", function()
 end)
 
 describe("affinity", function()
-    it("may change its kind by a push", function()
+    it("raises no error when an update changes its mode", function()
         for _, from in pairs(MODES) do
             for _, to in pairs(MODES) do
                 local config = {}

@@ -18,7 +18,9 @@ describe("every algorithm", function()
 
         it("picks only eligible peers: " .. name, function()
             local random = crowd.random()
-            local ctx, balancer = {}, nil
+            -- The request's state: `tried` is the set of failed addresses, `any` also allows blocked peers, and `key` is the hash key.
+            local ctx = {}
+            local balancer
             for _ = 1, 400 do
                 local list, allowed_count = {}, 0
                 for i = 1, random(6) do
@@ -30,15 +32,22 @@ describe("every algorithm", function()
                 end
                 balancer = algorithm.new(list, balancer, crowd.options({ random = random, subset = random(3) }))
                 assert.equal(list, balancer.peers)
-                ctx.tried, ctx.any = nil, random(2) == 1
-                ctx.key = random(2) == 1 and "k" .. random(99) or nil
+                ctx.any = random(2) == 1
+                ctx.key = nil
+                if random(2) == 1 then
+                    ctx.key = "k" .. random(99)
+                end
+                ctx.tried = nil
                 if random(2) == 1 then
                     ctx.tried = { [list[1].address] = true }
                 end
                 local allowed = {}
                 for _, peer in ipairs(list) do
-                    if (ctx.any or not peer.blocked) and not (ctx.tried and ctx.tried[peer.address]) then
-                        allowed[peer], allowed_count = true, allowed_count + 1
+                    local is_available = ctx.any or not peer.blocked
+                    local was_tried = ctx.tried and ctx.tried[peer.address]
+                    if is_available and not was_tried then
+                        allowed[peer] = true
+                        allowed_count = allowed_count + 1
                     end
                 end
                 for _ = 1, 5 do
@@ -57,6 +66,7 @@ describe("every algorithm", function()
             local balancer = algorithm.new(crowd.pods(n), nil, crowd.options())
             local pick_counts = counts(balancer, 20000)
             for _, peer in ipairs(balancer.peers) do
+                -- Each peer must get 20000 / 10 picks, give or take 10 %.
                 assert.is_true(math.abs(pick_counts[peer.address] / 2000 - 1) < 0.1, pick_counts[peer.address])
             end
         end)
@@ -69,11 +79,13 @@ describe("every algorithm", function()
             --- Count the instructions that the algorithm needs for n peers. `picked` is per pick. The others are per peer:
             -- the first build, a rebuild, and a pick that finds all peers blocked.
             local function measure_costs(n)
-                local many, balancer = crowd.pods(n), nil
+                local many = crowd.pods(n)
+                local balancer
                 local function renew()
                     balancer = algorithm.new(many, balancer, options)
                 end
-                local built, renewed = work.count(renew) / n, work.count(renew) / n
+                local built = work.count(renew) / n
+                local renewed = work.count(renew) / n
                 local picked = work.count(function()
                     for i = 1, 50 do
                         assert(balancer:pick({ key = "k" .. i }))
@@ -83,7 +95,7 @@ describe("every algorithm", function()
                     peer.blocked = true
                 end
                 local searched = work.count(function() assert(not balancer:pick({ key = "x" })) end) / n
-                many[n - 7].blocked = false
+                many[n - 7].blocked = false -- an arbitrary peer near the end
                 assert.equal(many[n - 7], balancer:pick({ key = "x" }))
                 return { built = built, renewed = renewed, picked = picked, searched = searched }
             end
@@ -102,8 +114,8 @@ describe("every algorithm", function()
             local balancer = algorithm.new(peers({ { "a", 1 }, { "b", 2 }, { "c", 5 } }), nil,
                 crowd.options())
             local pick_counts = counts(balancer, 16000)
-            for address, share in pairs({ a = 2000, b = 4000, c = 10000 }) do
-                assert.is_true(math.abs(pick_counts[address] / share - 1) < 0.1, address .. pick_counts[address])
+            for address, expected in pairs({ a = 2000, b = 4000, c = 10000 }) do
+                assert.is_true(math.abs(pick_counts[address] / expected - 1) < 0.1, address .. pick_counts[address])
             end
         end)
     end
@@ -115,6 +127,7 @@ describe("random", function()
         list[1].share = 0.1
         local balancer = random_balancer.new(list, nil, crowd.options())
         local pick_counts = counts(balancer, 20000)
+        -- The effective weight of a is 2 * 0.1, and the weight of b is 1.
         assert.is_true(math.abs(pick_counts.a / pick_counts.b - 0.2) < 0.05, pick_counts.a / pick_counts.b)
         list = crowd.pods(100)
         for i = 3, 100 do
@@ -123,6 +136,7 @@ describe("random", function()
         list[1].share = 0.5
         balancer = random_balancer.new(list, nil, crowd.options())
         pick_counts = counts(balancer, 9000)
+        -- The first peer must get 0.5 / 1.5 of the 9000 picks.
         assert.is_true(math.abs(pick_counts[list[1].address] / 3000 - 1) < 0.1, pick_counts[list[1].address])
     end)
 end)
@@ -163,11 +177,12 @@ describe("least_conn", function()
             local peer = balancer:pick({})
             peer.load = peer.load + 1
             in_flight[#in_flight + 1] = peer
-            if i > 40 then
+            if i > 40 then -- keep 40 requests in flight, ideally as 10, 20 and 10
                 local done = table.remove(in_flight, random(#in_flight))
                 done.load = done.load - 1
-                local a, c = list[1].load, list[3].load
-                assert.is_true(math.abs(a - c) <= 6 and math.abs(list[2].load - 2 * a) <= 12)
+                local a, b, c = list[1].load, list[2].load, list[3].load
+                assert.is_true(math.abs(a - c) <= 6, "a and c must have similar loads")
+                assert.is_true(math.abs(b - 2 * a) <= 12, "b must have about twice the load of a")
             end
         end
     end)
@@ -199,6 +214,7 @@ describe("least_conn", function()
     end)
 end)
 
+-- "Power of two choices" picks two random peers, and takes the less loaded one.
 describe("p2c", function()
     it("avoids busy peers", function()
         local list = crowd.pods(10)
@@ -227,6 +243,7 @@ describe("p2c", function()
     end)
 end)
 
+-- EWMA prefers peers with a low moving average of their response times. observe(peer, seconds, failed) records one response.
 describe("ewma", function()
     local clock
     local function options()
@@ -299,7 +316,8 @@ describe("ewma", function()
 
     it("keeps averages through random changes of the peers", function()
         local random = crowd.random()
-        local balancer, model = nil, {}
+        local balancer
+        local model = {} -- by address: the average after the previous round, and its time
         for _ = 1, 300 do
             clock = clock + random()
             local list, present = {}, {}
@@ -312,8 +330,10 @@ describe("ewma", function()
             balancer = ewma.new(list, balancer, options())
             for address, value in pairs(model) do
                 if present[address] then
-                    assert.is_true(math.abs(balancer:average({ address = address })
-                        - value.average * math.exp((value.at - clock) / 10)) < 1e-9)
+                    local elapsed = clock - value.at
+                    local expected = value.average * math.exp(-elapsed / 10)
+                    local actual = balancer:average({ address = address })
+                    assert.is_true(math.abs(actual - expected) < 1e-9)
                 end
             end
             model = {}

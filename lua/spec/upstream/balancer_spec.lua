@@ -1,4 +1,7 @@
 -- Tests how the balancer picks peers (endpoints) and decides on retries, against a fake nginx.
+--
+-- nginx calls the balancer before each try. The balancer picks a peer, and grants ("promises") in advance that another try may follow.
+-- Most retries must be paid from the upstream's retry budget. build(settings, id, previous) creates an upstream.
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
@@ -26,7 +29,8 @@ describe("balancer", function()
     --- Run the balancer phase once. `request` describes the request so far, and all of its fields are optional:
     --   failed, status  how the last try ended: "failed", or "next" for a status that asks for a retry. nil means the first try.
     --   addr, sent, received, header_time, connect_time, times, statuses
-    --                   nginx's $upstream_… variables, with one value per try
+    --                   nginx's $upstream_… variables, with one value per try. For example, addr = "a:1, b:1 : " lists two
+    --                   failed tries; the final " : " stands for the try that is about to begin.
     --   policy          "connect,send,read,tries,total", with timeouts in milliseconds
     --   mark            $headgate_peer: "+" if admitted under a concurrency limit, followed by the address of the current peer.
     --                   The balancer appends "-" when it gives up, or "t-" after a timeout.
@@ -42,8 +46,14 @@ describe("balancer", function()
                 calls.peer = p
                 return not request.refused, "refused"
             end,
-            set_more_tries = function(n) calls.more = n return true end,
-            set_timeouts = function(...) calls.timeouts = { ... } return true end,
+            set_more_tries = function(n)
+                calls.more = n
+                return true
+            end,
+            set_timeouts = function(...)
+                calls.timeouts = { ... }
+                return true
+            end,
         }
         calls.var = {
             headgate_policy = request.policy or "", upstream_addr = request.addr,
@@ -57,8 +67,8 @@ describe("balancer", function()
             upstream.runtime.policies = true
         end
         local handover = fixture.handover()
-        handover.give("u")
-        balancer.new({
+        handover.give("u") -- as if the router had chosen the upstream "u"
+        local phase = balancer.new({
             get = function(name) return calls.var[name] end, handover = handover,
             ngx = {
                 var = calls.var, ctx = request.ctx or {},
@@ -68,7 +78,8 @@ describe("balancer", function()
             api = api, state = { stamp = function() return 1 end },
             upstreams = { get = function() return upstream end, last = function() end },
             spare = { given = not request.no_spare }, used_keepalive = function() return request.kept end,
-        })()
+        })
+        phase()
         return calls
     end
 
@@ -91,7 +102,7 @@ describe("balancer", function()
     it("builds upstreams", function()
         local upstream = build({ peers = { "a:1", "b:1" }, draining = { "c:1" } }, "abc")
         assert.equal(3, upstream.count)
-        assert.equal("00_http", upstream.pool)
+        assert.equal("00_http", upstream.pool) -- the name of its keepalive pool
         assert.equal("round_robin", upstream.kind)
         assert.is_nil(upstream.affinity)
         assert.equal(0, build({}, "x").count)
@@ -187,18 +198,23 @@ describe("balancer", function()
         -- A try that has sent data or timed out needs the retry budget, which is empty.
         assert.equal(BUSY, run_phase(five_peers, refused("a:1", "120")).exit)
         assert.equal(BUSY, run_phase(five_peers, refused("a:1", "0", 504)).exit)
+        -- The results are the number of tries that have sent no bytes, and whether the last try is one of them.
         assert.same({ 2, true }, { balancer.count_unsent_tries("0, 120, 0 : ") })
         assert.same({ 1, false }, { balancer.count_unsent_tries("0, 120 : ") })
         assert.same({ 0, false }, { balancer.count_unsent_tries(nil) })
     end)
 
     it("uses the short connect timeout only if another try can follow", function()
+        -- reconnectMs is a short connect timeout, after which the balancer opens a new connection, up to eight times.
         local one_peer = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
         local call = run_phase(one_peer, {})
         assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
         for policy, connect in pairs({
-            ["2000,1,1,3,0"] = 0.5, ["2000,1,1,1,0"] = 2, ["2000,1,1,3,0,1"] = 2,
-            ["2000,1,1,3,400"] = 2, ["100,1,1,3,0"] = 0.1,
+            ["2000,1,1,3,0"] = 0.5,
+            ["2000,1,1,1,0"] = 2, -- only one try is allowed
+            ["2000,1,1,3,0,1"] = 2, -- the final ",1" forbids shortening the timeout
+            ["2000,1,1,3,400"] = 2, -- the total timeout leaves no time for another try
+            ["100,1,1,3,0"] = 0.1, -- the route's own timeout is shorter
         }) do
             assert.equal(connect, run_phase(one_peer, { policy = policy }).timeouts[1], policy)
         end
@@ -295,7 +311,9 @@ describe("balancer", function()
         assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, {})))
         assert.same({ "a:1", 1 }, outcome(run_phase(one_peer, { no_spare = true })))
         local function retry(request)
-            request.failed, request.no_spare, request.addr = request.failed or "failed", true, request.addr or "a:1 : "
+            request.failed = request.failed or "failed"
+            request.addr = request.addr or "a:1 : "
+            request.no_spare = true
             return outcome(run_phase(one_peer, request))
         end
         -- It looks as if the peer had closed a keepalive connection, so the try is repeated.
@@ -334,17 +352,21 @@ describe("balancer", function()
         it("repeats tries over dropped connections, no_spare " .. tostring(no_spare), function()
             local one_peer, ctx = build({ peers = { "a:1" } }, "one"), {}
             local function fail(n, request)
-                request.failed, request.no_spare, request.ctx = "failed", no_spare, ctx
-                request.addr, request.sent = ("a:1, "):rep(n), ("120, "):rep(n)
+                request.failed = "failed"
+                request.no_spare = no_spare
+                request.ctx = ctx
+                request.addr = ("a:1, "):rep(n)
+                request.sent = ("120, "):rep(n)
                 return outcome(run_phase(one_peer, request))
             end
             one_peer.runtime.retry = function() return false end -- the budget is used up
-            for n = 1, 32 do
+            for n = 1, 32 do -- the balancer's limit for dropped keepalive connections
                 assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true }))
             end
             assert.is_nil(one_peer.ready.peers[1].ejected_until) -- not ejected
             assert.same({ nil, 0, BUSY }, fail(33, { kept = true }))
             ctx = {}
+            -- A partial response, a timeout, and a failure of a new connection are not repeated.
             assert.same({ nil, 0, BUSY }, fail(1, { kept = true, received = "9 : " }))
             assert.same({ nil, 0, BUSY }, fail(1, { kept = true, status = 504 }))
             assert.same({ nil, 0, BUSY }, fail(1, { kept = false }))
@@ -352,8 +374,8 @@ describe("balancer", function()
     end
 
     it("marks a refused retry after a time-out", function()
-        local one_peer = build({ peers = { "a:1", "b:1" } }, "u")
-        local refused = run_phase(one_peer, {
+        local two_peers = build({ peers = { "a:1", "b:1" } }, "u")
+        local refused = run_phase(two_peers, {
             failed = "failed", addr = "a:1 : ", status = 504, times = "2.0 : ",
             policy = "1,1,1,3,1000",
         })
@@ -374,7 +396,7 @@ describe("balancer", function()
     end)
 
     it("sets no peer where there is none", function()
-        for _, upstream in ipairs({ build({}, "x"), false }) do
+        for _, upstream in ipairs({ build({}, "x"), false }) do -- an empty upstream, and a missing one
             assert.same({ nil, 0 }, outcome(run_phase(upstream or nil, {})))
             assert.same({ nil, 0 }, outcome(run_phase(upstream or nil, { failed = "failed", addr = "a:1" })))
         end

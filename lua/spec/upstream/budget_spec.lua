@@ -1,5 +1,6 @@
 -- Tests the retry budget. By default it allows retries for 20 % of the requests, plus 3 per second.
--- began() counts a request, began() and promise() say whether a retry may follow, and spend() pays for the retry.
+-- began() counts a new request, and says whether a first retry may follow ("is promised"). promise() says the same for a further retry.
+-- spend() pays for a retry when it happens, and returns false if the budget is empty.
 local budget = require "headgate.upstream.budget"
 local peers_fixture = require "spec.support.peers_fixture"
 
@@ -29,7 +30,8 @@ describe("retry budget", function()
                 if not promised then
                     break
                 end
-                if not retry_budget:spend() then
+                local paid = retry_budget:spend()
+                if not paid then
                     denied = denied + 1
                     break
                 end
@@ -44,8 +46,10 @@ describe("retry budget", function()
         for _, rate in ipairs({ 1, 10, 100, 5000 }) do
             local n = rate * 10
             local attempts = send_failing_requests(new_budget(), n, rate)
+            -- Each request may add 0.2 retries. The 10 seconds touch up to 11 whole seconds, each of which adds 3 more.
             assert.is_true(attempts <= n * 1.2 + 3 * 11, rate .. ": " .. attempts)
-            assert.is_true(attempts >= math.min(n * 3, n * 1.1), rate .. ": " .. attempts)
+            -- At least half of the 20 % must be used.
+            assert.is_true(attempts >= n * 1.1, rate .. ": " .. attempts)
         end
     end)
 
@@ -56,7 +60,7 @@ describe("retry budget", function()
             retry_budget:began()
         end
         local attempts = send_failing_requests(retry_budget, 1000, 1000)
-        -- The budget may have saved one second of credit, which is 200 retries.
+        -- The budget may have saved one second of credit, which is 200 retries. The test touches two seconds, each of which adds 3.
         assert.is_true(attempts <= 1000 * 1.2 + 200 + 6, attempts)
     end)
 
@@ -76,6 +80,7 @@ describe("retry budget", function()
     it("applies the configured settings", function()
         local retry_budget = new_budget({ percent = 100, min = 1 })
         retry_budget:began()
+        -- One retry is earned by the request, and one comes from the minimum.
         assert.same({ true, true, false }, { retry_budget:spend(), retry_budget:spend(), retry_budget:spend() })
         retry_budget = new_budget({ unlimited = true })
         for _ = 1, 100 do
@@ -86,22 +91,31 @@ describe("retry budget", function()
 
     it("promises no retries that it will not pay for", function()
         -- 100 requests a second that time out 5 s later.
-        local retry_budget, waiting, denied, paid = new_budget(), {}, 0, 0
-        for i = 1, 6000 do
+        local total_requests = 6000
+        local requests_until_timeout = 500
+        local warm_up_requests = 1500 -- these are not counted, because the budget must first learn the failure rate
+        local retry_budget = new_budget()
+        local retry_due_at = {}
+        local denied, paid = 0, 0
+        for i = 1, total_requests do
             clock.at = clock.at + 0.01
-            if retry_budget:began() then
-                waiting[i + 500] = true
+            local promised = retry_budget:began()
+            if promised then
+                retry_due_at[i + requests_until_timeout] = true
             end
-            if waiting[i] then
-                if retry_budget:spend() then
-                    paid = paid + (i > 1500 and 1 or 0)
-                else
-                    denied = denied + (i > 1500 and 1 or 0)
+            if retry_due_at[i] then
+                local granted = retry_budget:spend()
+                if i > warm_up_requests then
+                    if granted then
+                        paid = paid + 1
+                    else
+                        denied = denied + 1
+                    end
                 end
             end
         end
-        -- The first 15 s are not counted, because the budget must first learn the failure rate. After that, promises hold.
-        assert.is_true(paid >= 4500 * 0.15, paid)
+        -- Most of the 20 % must be used, and few promises may be broken.
+        assert.is_true(paid >= (total_requests - warm_up_requests) * 0.15, paid)
         assert.is_true(denied <= paid * 0.1, denied .. " denied, " .. paid .. " paid")
     end)
 

@@ -4,8 +4,11 @@ local fixture = require "spec.support.fixture"
 local head = require "headgate.upstream.call_head"
 
 describe("the head of a request", function()
+    -- The client's headers that must not be passed on: the standard set, and X-Own.
     local DROPPED = head.names(head.NOT_PASSED, { ["x-own"] = true })
 
+    -- Return the head as one string. The writer must produce short pieces: LuaJIT hashes only parts of a long string, so similar long
+    -- strings would collide.
     local function finish()
         local pieces = head.finish()
         for _, piece in ipairs(pieces) do
@@ -39,14 +42,20 @@ describe("the head of a request", function()
             local text = ""
             for _ = 1, random(0, 4) do
                 local kind = random(5)
-                text = text .. (kind == 1 and SPECIAL_STRINGS[random(#SPECIAL_STRINGS)]
-                    or kind == 2 and string.char(random(0, 255)) or ("a"):rep(random(90)))
+                if kind == 1 then
+                    text = text .. SPECIAL_STRINGS[random(#SPECIAL_STRINGS)]
+                elseif kind == 2 then
+                    text = text .. string.char(random(0, 255))
+                else
+                    text = text .. ("a"):rep(random(90))
+                end
             end
             return text
         end
         local function string_or_buffer(text)
             return random(2) == 1 and text or buffer.new():put(text)
         end
+        -- Percent-encode the characters that match the pattern `class`. In a Lua pattern, %z is the NUL byte.
         local function encoded(text, class)
             return (text:gsub(class, function(c) return ("%%%02X"):format(c:byte()) end))
         end
@@ -55,8 +64,10 @@ describe("the head of a request", function()
         end
         for _ = 1, tonumber(os.getenv("LUA_ROUNDS") or 3000) do
             local method, target, host, name, value = random_text(), random_text(), random_text(), random_text(), random_text()
-            local want = encoded(method, "[%z\1-\32\127#]") .. " "
-                .. encoded(target:gsub("^/?", "/", 1), "[%z\1-\32\127#]") .. " HTTP/1.1\r\n"
+            local unsafe_in_request_line = "[%z\1-\32\127#]" -- control characters, the space and "#"
+            local target_with_slash = target:gsub("^/?", "/", 1)
+            local want = encoded(method, unsafe_in_request_line) .. " "
+                .. encoded(target_with_slash, unsafe_in_request_line) .. " HTTP/1.1\r\n"
                 .. line("Host", host)
             local sent = {}
             for i = 1, random(0, 4) do
