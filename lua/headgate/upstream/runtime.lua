@@ -76,7 +76,10 @@ runtime.budget = false
 local LEAST_SHARE = 0.1
 local SHARE_UPDATE_SECONDS = 0.05
 
-_M.NONE, _M.UNLIMITED_ADMISSION, _M.OWN_STATUS, _M.LEAST_SHARE = EMPTY_LIST, UNLIMITED_ADMISSION, OWN_STATUS, LEAST_SHARE
+_M.NONE = EMPTY_LIST
+_M.UNLIMITED_ADMISSION = UNLIMITED_ADMISSION
+_M.OWN_STATUS = OWN_STATUS
+_M.LEAST_SHARE = LEAST_SHARE
 
 --- Set a field only if its value changes, so that a default is not copied into each table.
 function _M.set(holder, field, value)
@@ -136,24 +139,31 @@ end
 -- @treturn number how many peers accept new requests
 local function update_blocked_in_list(peers, has_backup, available)
     -- Count the ejections among the peers that are up. If all peers are down, count them among all peers.
-    local up, ejected = count_up(peers), 0
+    local up = count_up(peers)
+    local ejected = 0
     for i = 1, #peers do
         local peer = peers[i]
-        if peer.ejected_until and (up == 0 or not peer.down) then
+        local is_considered = up == 0 or not peer.down
+        if is_considered and peer.ejected_until then
             ejected = ejected + 1
         end
     end
-    local panic = not has_backup and ejected * 2 > (up > 0 and up or #peers)
+    local considered = up > 0 and up or #peers
+    local panic = not has_backup and ejected * 2 > considered
+    local others_can_take_over = up > 0 or has_backup
     local available_count = 0
     for i = 1, #peers do
         local peer = peers[i]
-        -- An ejected peer is unavailable, except in panic mode. A peer that is down is unavailable only if another peer or the backup
-        -- can take over. A full peer is blocked for now, but still counts as available.
-        local unavailable = peer.ejected_until ~= nil and not panic or peer.down and (up > 0 or has_backup)
+        local ejection_applies = peer.ejected_until ~= nil and not panic
+        local down_and_replaceable = peer.down and others_can_take_over
+        local unavailable = ejection_applies or down_and_replaceable
+        -- A full peer is blocked for now, but still counts as available.
         set(peer, "blocked", unavailable or peer.full)
-        available_count = available_count + (unavailable and 0 or 1)
-        if available and not unavailable then
-            available[peer] = true
+        if not unavailable then
+            available_count = available_count + 1
+            if available then
+                available[peer] = true
+            end
         end
     end
     return panic and ejected > 0, available_count
@@ -165,7 +175,8 @@ function runtime:update_blocked()
     local available = self.admission ~= UNLIMITED_ADMISSION and {} -- only admission.lua needs it
     local panic, available_count = update_blocked_in_list(self.ready, self.reserve, available)
     -- The draining peers take over if there are no ready peers, or if they are a backup and no ready peer is available.
-    if #self.ready == 0 or self.reserve and available_count == 0 then
+    local needs_backup = self.reserve and available_count == 0
+    if #self.ready == 0 or needs_backup then
         panic, available_count = update_blocked_in_list(self.draining, false, available)
     else
         update_blocked_in_list(self.draining, false, false)
@@ -204,9 +215,15 @@ function runtime:rebuild_temporary_lists()
     local ejected, slow, full = {}, {}, {}
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, peer in ipairs(peers) do
-            ejected[#ejected + 1] = peer.ejected_until and peer or nil
-            slow[#slow + 1] = peer.slow_start_at and peer or nil
-            full[#full + 1] = peer.full and peer or nil
+            if peer.ejected_until then
+                ejected[#ejected + 1] = peer
+            end
+            if peer.slow_start_at then
+                slow[#slow + 1] = peer
+            end
+            if peer.full then
+                full[#full + 1] = peer
+            end
         end
     end
     local busy = #ejected + #slow + #full > 0
@@ -221,16 +238,18 @@ end
 --- Recompute whether the log phase must also process successful requests. It must if it has counts of requests in flight to decrement,
 -- successes of watched peers to report, or response times to pass to the algorithm (the observer).
 function runtime:update_log_phase_needs()
-    set(self, "examines_all_requests", self.tracked or self.counted > 0 or self.admission.running > 0
-        or self.watched > 0 or self.observer ~= nil)
+    local has_counts = self.tracked or self.counted > 0 or self.admission.running > 0
+    set(self, "examines_all_requests", has_counts or self.watched > 0 or self.observer ~= nil)
 end
 
 local function end_ejection(self, peer)
-    local registry, ended_at = self.registry, peer.ejected_until
+    local registry = self.registry
+    local ended_at = peer.ejected_until
     peer.ejected_until = nil
     set(peer, "silence", nil)
     if self.slow_start then
-        peer.slow_start_at, peer.share = ended_at, LEAST_SHARE
+        peer.slow_start_at = ended_at
+        peer.share = LEAST_SHARE
     end
     -- Every worker ends the ejection, but returned() is true only for the first one, which counts and logs it.
     if registry.ejections:returned(key_of(self, peer), ended_at) then
@@ -255,9 +274,14 @@ local function advance_slow_start(self, now)
     for i = 1, #self.slow_start_peers do
         local peer = self.slow_start_peers[i]
         -- The fraction of the slow start that has passed. If a push has switched slow start off, the slow start is complete.
-        local progress = self.slow_start and (now - (peer.slow_start_at or 0)) / self.slow_start or 1
+        local progress = 1
+        if self.slow_start then
+            progress = (now - (peer.slow_start_at or 0)) / self.slow_start
+        end
         if progress >= 1 then
-            peer.share, peer.slow_start_at, changed = nil, nil, true
+            peer.share = nil
+            peer.slow_start_at = nil
+            changed = true
         else
             peer.share = max(LEAST_SHARE, progress)
         end
@@ -266,11 +290,13 @@ local function advance_slow_start(self, now)
 end
 
 local function unblock_full_peers(self)
-    local changed, load = false, self.registry.load
+    local load = self.registry.load
+    local changed = false
     for i = 1, #self.full do
         local peer = self.full[i]
         if not self.peer_limit or load(peer) < self.peer_limit then
-            peer.full, changed = false, true
+            peer.full = false
+            changed = true
         end
     end
     return changed
@@ -360,7 +386,8 @@ end
 
 --- Register the algorithm to receive response times, if it has a method `observe`.
 function runtime:set_observer(algorithm)
-    set(self, "observer", algorithm and algorithm.observe and algorithm or nil)
+    local observes = algorithm and algorithm.observe
+    set(self, "observer", observes and algorithm or nil)
     self:update_log_phase_needs()
 end
 

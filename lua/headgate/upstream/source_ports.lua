@@ -26,10 +26,14 @@ local REMEMBER_SECONDS = 1
 --- Begin to connect, and close the socket at once.
 -- @treturn number|nil errno
 local function connect_error(address, socket_type)
-    local ip, port = address:match("^%[?(.-)%]?:(%d+)$")
-    local version = ip and ip:find(":", 1, true) and IPV6 or IPV4
+    local ip, port = address:match("^%[?(.-)%]?:(%d+)$") -- "10.0.0.1:80" or "[fd00::1]:80"
+    if not ip then
+        return nil
+    end
+    local version = ip:find(":", 1, true) and IPV6 or IPV4
     local sockaddr = new_array("uint8_t[?]", version.size)
-    if not ip or C.headgate_ports_parse(version.family, ip, sockaddr + version.offset) ~= 1 then
+    local parsed = C.headgate_ports_parse(version.family, ip, sockaddr + version.offset) == 1
+    if not parsed then
         return nil
     end
     -- A sockaddr begins with the address family, followed by the port in network byte order.
@@ -40,7 +44,8 @@ local function connect_error(address, socket_type)
     if fd < 0 then
         return nil
     end
-    local errno = C.headgate_ports_connect(fd, sockaddr, version.size) ~= 0 and ffi.errno() or nil
+    local result = C.headgate_ports_connect(fd, sockaddr, version.size)
+    local errno = result ~= 0 and ffi.errno() or nil
     C.headgate_ports_close(fd)
     return errno
 end

@@ -18,7 +18,8 @@ function _M.new(list, visit, sleep)
     local function scan()
         local batch, from
         for number = 1, MAX_BATCHES do
-            batch, from = list(from, number < MAX_BATCHES and TIMERS_PER_BATCH or nil)
+            local limit = number < MAX_BATCHES and TIMERS_PER_BATCH or nil
+            batch, from = list(from, limit)
             visit(batch)
             if not from then
                 return

@@ -34,9 +34,13 @@ local function choose_serving(clusters)
     local any_weighted_healthy, any_standby_healthy = false, false
     for _, cluster in ipairs(clusters) do
         cluster.healthy = any_healthy(cluster.ready)
-            or cluster.reserve and any_healthy(cluster.draining)
-        any_weighted_healthy = any_weighted_healthy or cluster.healthy and cluster.weight > 0
-        any_standby_healthy = any_standby_healthy or cluster.healthy and cluster.standby
+        if not cluster.healthy and cluster.reserve then
+            cluster.healthy = any_healthy(cluster.draining)
+        end
+        if cluster.healthy then
+            any_weighted_healthy = any_weighted_healthy or cluster.weight > 0
+            any_standby_healthy = any_standby_healthy or cluster.standby
+        end
     end
     for _, cluster in ipairs(clusters) do
         if any_weighted_healthy then
@@ -77,8 +81,11 @@ end
 --- Report whether a peer is gone. That includes the peers of an unreachable cluster, which are only marked as down.
 function methods:has_left(address)
     local peer = base.peers_by_address(self)[address or ""]
-    -- peer.gone means that a push has removed the peer. A peer that is down but not blocked is still used, for lack of others.
-    return not peer or peer.gone or peer.down and peer.blocked
+    if not peer or peer.gone then -- a push has removed the peer
+        return true
+    end
+    -- A peer that is down but not blocked is still used, for lack of others.
+    return peer.down and peer.blocked
 end
 
 --- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget.
@@ -93,7 +100,8 @@ end
 local function group_peers(runtime, pushed_clusters)
     local clusters, by_address = {}, {}
     for i, pushed in ipairs(pushed_clusters) do
-        local weight, standby = pushed.weight or 0, pushed.standby == true
+        local weight = pushed.weight or 0
+        local standby = pushed.standby == true
         clusters[i] = {
             name = pushed.name, weight = weight, standby = standby, in_use = weight > 0 or standby,
             ready = {}, draining = {},

@@ -19,13 +19,16 @@ function runtime:describe_peer(peer, draining)
     local registry = self.registry
     local ejections, failures = registry.ejections:history(key_of(self, peer)) -- recent ejections and consecutive failures
     local seconds_left = peer.ejected_until and max(0, peer.ejected_until - registry.now()) or 0
+    local average_ms
+    if self.observer and self.observer.average then
+        average_ms = self.observer:average(peer) * 1000
+    end
     return {
         address = peer.address, weight = peer.weight, draining = draining, down = peer.down,
         cluster = peer.cluster and peer.cluster.name,
         ejectedMs = ceil(seconds_left * 1000), ejections = ejections, failures = failures,
         inFlight = self.tracked and registry.load(peer) or nil, share = peer.share or 1,
-        ewmaMs = self.observer and self.observer.average
-            and self.observer:average(peer) * 1000 or nil,
+        ewmaMs = average_ms,
     }
 end
 
@@ -36,7 +39,10 @@ function runtime:describe_clusters()
     end
     local function effective_weight(cluster)
         -- A cluster is `serving` if it currently gets first tries. A standby that has taken over may have weight 0, which counts as 1.
-        return cluster.serving and cluster.size > 0 and max(cluster.weight, 1) or 0
+        if cluster.serving and cluster.size > 0 then
+            return max(cluster.weight, 1)
+        end
+        return 0
     end
     local list, total = {}, 0
     for _, cluster in ipairs(self.clusters) do
@@ -54,7 +60,8 @@ end
 --- Summarize the upstream. `panic` means that ejections are being ignored, because too many peers are ejected.
 function runtime:describe()
     self:sync_health() -- apply the latest ejections of other workers
-    local down, ejected, in_flight = 0, 0, nil
+    local down, ejected = 0, 0
+    local in_flight -- stays nil if the requests are not counted
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, peer in ipairs(peers) do
             down = down + (peer.down and 1 or 0)

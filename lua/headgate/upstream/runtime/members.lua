@@ -34,17 +34,18 @@ local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 
 -- Fill in the defaults of the ejection settings. Also return the lowest status that the log phase must examine.
 local function read_ejection(pushed)
-    local statuses, lowest_status
+    local statuses -- the set of statuses that count as failures, or nil
+    local lowest_status = CLIENT_CLOSED
     for _, status in ipairs(pushed.statuses or {}) do
         statuses = statuses or {}
         statuses[status] = true
-        lowest_status = min(lowest_status or CLIENT_CLOSED, status)
+        lowest_status = min(lowest_status, status)
     end
     return {
         off = pushed.off == true, failures = pushed.failures or DEFAULT_FAILURES,
         base = (pushed.baseMs or DEFAULT_BASE_MS) / 1000,
         max = (pushed.maxMs or DEFAULT_MAX_MS) / 1000, statuses = statuses,
-    }, lowest_status or CLIENT_CLOSED
+    }, lowest_status
 end
 
 -- The default settings, which all upstreams without their own settings share.
@@ -123,7 +124,10 @@ local function drop_removed_peers(self, known, current)
     for address, peer in pairs(known) do
         if not current[address] then
             -- Forget the peer's ejection, its slow start and the results of its probes, and stop reporting its successes to other workers.
-            peer.gone, peer.ejected_until, peer.share, peer.slow_start_at = true, nil, nil, nil
+            peer.gone = true
+            peer.ejected_until = nil
+            peer.share = nil
+            peer.slow_start_at = nil
             set(peer, "silence", nil)
             self:set_watched(peer, false)
             if self.registry.load(peer) <= 0 then
@@ -171,14 +175,16 @@ function _M.find_counters(self)
     -- If a push has switched counting off, the peers still have counters, which the nil key releases.
     if self.tracked or self.has_peer_counters then
         for _, peer in pairs(peers_by_address(self)) do
-            assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.own_in_flight)
+            local key = self.tracked and key_of(self, peer) or nil
+            assign_counter(counters, peer, key, peer.own_in_flight)
         end
         self.has_peer_counters = self.tracked
     end
     if admission_control ~= NO_LIMITS then
         -- While any limit is configured (`bounded`), share the number of admitted requests. With a queue, also share its length and
         -- its oldest ticket.
-        assign_counter(counters, admission_control, admission_control.bounded and self.id or nil, admission_control.running)
+        local admitted_key = admission_control.bounded and self.id or nil
+        assign_counter(counters, admission_control, admitted_key, admission_control.running)
         for name, field in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
             local key = admission_control.queue_size > 0 and ejections.key(self.id, name) or nil
             assign_counter(counters, field, key, field.value)
@@ -221,7 +227,8 @@ local function apply_limits(self, limits)
         self.admission = admission.new(self, self.registry)
     end
     self.admission:configure(limits)
-    self.peer_limit, self.limited = limits.peer, limits.peer ~= nil
+    self.peer_limit = limits.peer
+    self.limited = limits.peer ~= nil
     self.keepalive_share = limits.peer and keepalive_share(limits.peer, self.registry.workers())
     self.bounded = self.admission.bounded
 end
@@ -233,7 +240,8 @@ end
 
 -- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
 function runtime:update(config)
-    local known, current = self.known or by_address(self), {}
+    local known = self.known or by_address(self)
+    local current = {} -- the peers that this push lists, by address
     -- Apply the settings.
     set(self, "pushed_budget", config.budget)
     if self.budget then
@@ -270,7 +278,8 @@ function runtime:update(config)
         self.known = known
     end
     _M.find_counters(self)
-    set(self, "known", (self.tracked or any_in_flight) and known or nil)
+    local keeps_index = self.tracked or any_in_flight
+    set(self, "known", keeps_index and known or nil)
     if config.clusters or self.clusters then
         clusters.update(self, config.clusters)
     end

@@ -37,7 +37,7 @@ local RECENT_SECONDS = 1
 
 -- nginx treats anything that is not HTTP as an HTTP/0.9 response, and logs it with this status.
 local NO_HTTP = 9
-local PLUS, REFUSED = byte("+"), byte("-")
+local PLUS, MINUS = byte("+"), byte("-")
 --- The mark of a request that was admitted and has no peer yet.
 _M.ADMITTED = "+"
 --- Appended to the mark when a retry was refused. The failure is already counted.
@@ -57,7 +57,8 @@ function runtime:enter(peer)
     end
     local counters, counter = self.registry.counters, peer.counter
     -- Count first and check afterwards, so that two workers cannot both take the last place.
-    peer.own_in_flight, self.counted = peer.own_in_flight + 1, self.counted + 1
+    peer.own_in_flight = peer.own_in_flight + 1
+    self.counted = self.counted + 1
     if not counter then -- only this worker's requests are known
         if not self.peer_limit or peer.own_in_flight <= self.peer_limit then
             return true
@@ -81,7 +82,8 @@ end
 
 --- Undo enter() when the request to the peer has ended.
 function runtime:leave(peer)
-    peer.own_in_flight, self.counted = peer.own_in_flight - 1, self.counted - 1
+    peer.own_in_flight = peer.own_in_flight - 1
+    self.counted = self.counted - 1
     if peer.counter then
         self.registry.counters:set(peer.counter, peer.own_in_flight)
     end
@@ -99,7 +101,8 @@ function runtime:exceeds_keepalive_share()
         return false
     end
     local without_peer = self.admission.running - self.counted -- admitted requests that have no peer yet
-    for _, peer in ipairs(self.ready[1] and self.ready or self.draining) do
+    local peers = #self.ready > 0 and self.ready or self.draining
+    for _, peer in ipairs(peers) do
         if peer.own_in_flight + without_peer > share then
             return true
         end
@@ -155,14 +158,17 @@ end
 local function last_try_value(list)
     local last
     for element in gmatch(list or "", "[^%s,]+") do
-        last = element ~= ":" and element or last
+        if element ~= ":" then
+            last = element
+        end
     end
     return last
 end
 
 --- The peer of the current request's last try, if it had one.
 function runtime:last_peer(get)
-    return peers_by_address(self)[last_try_value(get("upstream_addr")) or ""]
+    local address = last_try_value(get("upstream_addr")) or ""
+    return peers_by_address(self)[address]
 end
 
 --- Did the last try fail because this host had no source port for it?
@@ -177,7 +183,11 @@ end
 -- response headers, because the connection failed or timed out.
 local function is_failure(self, status, header_time)
     local statuses = self.ejection.statuses
-    return statuses and statuses[status] or not tonumber(last_try_value(header_time) or "")
+    if statuses and statuses[status] then
+        return true
+    end
+    local seconds_to_headers = tonumber(last_try_value(header_time) or "")
+    return seconds_to_headers == nil
 end
 
 --- Eject a peer in all workers.
@@ -200,7 +210,8 @@ local function count_failure(self, peer)
         return
     end
     self:set_watched(peer, true)
-    if self.registry.ejections:failure(key_of(self, peer)) >= self.ejection.failures then
+    local failures = self.registry.ejections:failure(key_of(self, peer))
+    if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
@@ -208,8 +219,12 @@ end
 --- A PAUSED peer does not respond to probes, but keeps its sticky sessions. It loses them early if connections to it keep failing.
 local function count_failure_of_paused(self, peer)
     local registry = self.registry
-    if last_try_value(registry.get("upstream_connect_time")) == "-"
-        and registry.ejections:failure(key_of(self, peer)) >= self.ejection.failures then
+    local connected = last_try_value(registry.get("upstream_connect_time")) ~= "-"
+    if connected then
+        return
+    end
+    local failures = registry.ejections:failure(key_of(self, peer))
+    if failures >= self.ejection.failures then
         self:set_silence(peer, peer.ejected_until, ejections.HUNG)
     end
 end
@@ -308,22 +323,26 @@ end
 local function record_outcome(self, peer, status, get)
     local header_time = tonumber(last_try_value(get("upstream_header_time")) or "")
     -- Without a response, 500 means that nginx itself lacked something, such as a socket.
-    if not header_time and (status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status)) then
-        return
+    if not header_time then
+        if status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status) then
+            return
+        end
     end
     local statuses = self.ejection.statuses
-    -- The try has failed if its status is configured as a failure, if nginx generated a 5xx without a response, or if the response was
-    -- not HTTP.
-    local failed = statuses and statuses[status] or not header_time and status >= INTERNAL_SERVER_ERROR
-        or status == NO_HTTP
+    local is_configured_failure = statuses and statuses[status]
+    local is_error_without_response = not header_time and status >= INTERNAL_SERVER_ERROR
+    local failed = is_configured_failure or is_error_without_response or status == NO_HTTP
     local observer = self.observer
     -- Read the response time only if something needs it.
-    local seconds = (observer or peer.watched)
-        and tonumber(last_try_value(get("upstream_response_time")) or "")
+    local seconds
+    if observer or peer.watched then
+        seconds = tonumber(last_try_value(get("upstream_response_time")) or "")
+    end
     if failed then
         count_failed_try(self, peer)
     elseif header_time then
-        count_success(self, peer, (seconds or header_time) - header_time)
+        local seconds_since_headers = seconds and seconds - header_time or 0
+        count_success(self, peer, seconds_since_headers)
     elseif status == CLIENT_CLOSED then
         self.registry.on_abandoned(self, peer, get) -- the peer may hang, so the hang detector checks it
     end
@@ -336,7 +355,7 @@ end
 --- Release a request's counts and record its outcome. The log phase calls this.
 function _M.finish(self, status, get)
     local mark = get("headgate_peer") or ""
-    local refused = byte(mark, -1) == REFUSED
+    local refused = byte(mark, -1) == MINUS
     local admitted, counted_address = read_mark(mark)
     local known = peers_by_address(self)
     if known[counted_address] then
