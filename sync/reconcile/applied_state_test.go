@@ -23,8 +23,11 @@ func TestMoment(t *testing.T) {
 		if d := cmp.Diff(env.nginx.dict.pointers, state.Applied.Pointers); d != "" {
 			t.Errorf("pointers (-proxy +returned):\n%s", d)
 		}
-		if !state.Applied.Known || state.Applied.Revision != 1 || state.Applied.Config.Text != nil || state.Applied.Config.Generation == "" {
-			t.Errorf("applied %+v", state.Applied)
+		if !state.Applied.Known || state.Applied.Revision != 1 {
+			t.Errorf("want a known state at revision 1, got %+v", state.Applied)
+		}
+		if conf := state.Applied.Config; conf.Generation == "" || conf.Text != nil {
+			t.Errorf("want the ID of nginx.conf without its text, got %+v", conf)
 		}
 		desiredHashes := map[string]string{}
 		for _, o := range state.State.Objects() {
@@ -42,7 +45,7 @@ func TestMoment(t *testing.T) {
 func TestMomentOfALoopThatDoesNotRun(t *testing.T) {
 	withStoppedLoop(t, func(ctx context.Context, env *loopTestEnv) {
 		if _, err := env.loop.CurrentState(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v", err)
+			t.Errorf("want ErrBusy and the context's timeout, got %v", err)
 		}
 	})
 }

@@ -61,7 +61,7 @@ type fakeNginx struct {
 	testDuration     time.Duration     // how long Test takes
 	conflictingTexts []string          // nginx -t accepts each of these texts, but not all of them together
 
-	reloads, tests, listings int
+	reloads, tests, listings int      // counts of reloads, runs of nginx -t, and calls of Keys
 	events                   []string // "reload", "failed reload" or "push"
 	pushes                   []time.Time
 }
@@ -110,14 +110,16 @@ func (n *fakeNginx) Resume(context.Context) (bool, error) {
 }
 
 func (n *fakeNginx) boot(generation string) {
-	n.running, n.generation = true, generation
+	n.running = true
+	n.generation = generation
 	n.recreateDict()
 }
 
 // recreateDict makes a new dict and loads the state log into it.
 func (n *fakeNginx) recreateDict() {
 	n.boots++
-	n.dict, n.pusher = newDict(), ""
+	n.dict = newDict()
+	n.pusher = ""
 	if _, err := os.Stat(n.logPath); err != nil {
 		return
 	}
@@ -173,7 +175,8 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 		n.events = append(n.events, "failed reload")
 		return &nginxproc.ReloadError{Operation: "reload", Cause: context.DeadlineExceeded}
 	}
-	n.onDisk, n.files = c.Generation, c.Files
+	n.onDisk = c.Generation
+	n.files = c.Files
 	if n.socketDeleted {
 		return fmt.Errorf("the control socket is gone: %w", nginxproc.ErrSocketGone)
 	}
@@ -194,7 +197,7 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	case !n.running:
 		n.capacity = size
 		n.boot(c.Generation)
-	case n.capacity != size:
+	case n.capacity != size: // a dict of another size starts afresh
 		n.capacity = size
 		n.recreateDict()
 	}
@@ -203,6 +206,7 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	return nil
 }
 
+// luaBuildOf returns the version of the Lua code that an nginx.conf refers to.
 func (n *fakeNginx) luaBuildOf(text []byte) string {
 	for _, b := range []string{"build1", "build2"} {
 		if strings.Contains(string(text), b) {
@@ -237,6 +241,7 @@ func (s fakeControlClient) checkReachable() error {
 	return nil
 }
 
+// State reports nginx's state. The master has the PID 1, the current worker 2, and the worker from before the last reload 3.
 func (s fakeControlClient) State(context.Context) (luapush.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -307,7 +312,8 @@ func (s fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, erro
 			}
 			s.dict.pointers[r.Key] = string(r.Value)
 		case luastate.OpRevision:
-			s.dict.revision, s.pusher = p.Revision, s.name
+			s.dict.revision = p.Revision
+			s.pusher = s.name
 		case luastate.OpDeletePointer:
 			delete(s.dict.pointers, r.Key)
 		case luastate.OpDeleteBody:
@@ -346,9 +352,9 @@ type fakeBuilder struct {
 	listeners []model.Listener
 	verdicts  map[string]string // regular expression → compile error
 	mu        *sync.Mutex       // guards rejected, upstreams and profiles; shared by copies of the builder
-	rejected  map[string]string
+	rejected  map[string]string // profile name → why nginx has rejected it
 	builds    int
-	names     []string                 // ExternalNames
+	names     []string                 // the DNS names of ExternalName Services
 	upstreams map[string]string        // host → name of its Service, which has one endpoint
 	profiles  map[string]model.Profile // host → profile; overrides the name's prefix
 	edit      func(*model.Host)        // changes each host at the end; may be nil
@@ -380,8 +386,9 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	b.builds++
 	result := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.names}
 	for _, ingress := range s.Ingresses {
+		path := "/" + strings.Repeat("x", int(ingress.Generation)) // Generation is the N of "name*N"; see setIngresses
 		route := &model.Route{
-			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/" + strings.Repeat("x", int(ingress.Generation))}},
+			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}},
 			Timeouts: model.Timeouts{Connect: time.Second, Send: time.Second, Read: time.Second}, Retry: model.Retry{Tries: 1},
 		}
 		host := &model.Host{Name: model.HostName(ingress.Name), Routes: []*model.Route{route}}
@@ -425,7 +432,8 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 			result.Model.Upstreams = result.Model.Upstreams.With(u)
 		}
 		if reason, isRejected := b.rejectedProfiles()[nginxconf.ProfileName(route.Profile)]; isRejected {
-			route.Profile, route.Unavailable = model.Profile{}, reason
+			route.Profile = model.Profile{}
+			route.Unavailable = reason
 		}
 		if b.edit != nil {
 			b.edit(host)
@@ -485,7 +493,8 @@ func (s *fakeSource) setIngresses(names ...string) {
 		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}, Generation: bytes}})
 	}
 	s.mu.Lock()
-	s.snap, s.complete = snap, true
+	s.snap = snap
+	s.complete = true
 	s.mu.Unlock()
 	select {
 	case s.changed <- struct{}{}:

@@ -65,26 +65,34 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 		env.settle()
 		env.expectHostsAndEvents("") // nginx must not start before all objects have been read
 		if status := env.loop.Status(); status.Synced || status.Ready {
-			t.Errorf("status %+v", status)
+			t.Errorf("want neither synced nor ready, got %+v", status)
 		}
 		env.updateAndExpect("a", "reload", "push")
 		env.updateAndExpect("a b c*9", "push")
 		env.updateAndExpect("c*9", "push")
 		env.updateAndExpect("c*9") // an identical snapshot causes no push
+		env.expectHealthy()
 		status := env.loop.Status()
-		if !status.Ready || status.Applied != 3 || status.Desired != 3 || status.Pushes != 3 || status.ReloadCount != 1 ||
-			status.Passes != 4 || status.Err != nil {
-			t.Errorf("status %+v", status)
+		if status.Applied != 3 || status.Desired != 3 {
+			t.Errorf("applied revision %d, desired revision %d, want 3 for both", status.Applied, status.Desired)
+		}
+		if status.Passes != 4 || status.Pushes != 3 || status.ReloadCount != 1 {
+			t.Errorf("want 4 passes, 3 pushes and 1 reload, got %+v", status)
 		}
 		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1}, status.Reloads); d != "" {
 			t.Error(d)
 		}
 		last := env.passes[len(env.passes)-1]
-		if len(env.passes) != 4 || last.Changed || last.Revision != 3 || last.Result == nil {
-			t.Errorf("%d passes, last %+v", len(env.passes), last)
+		if len(env.passes) != 4 {
+			t.Errorf("%d passes were reported, want 4", len(env.passes))
 		}
+		if last.Changed || last.Revision != 3 || last.Result == nil {
+			t.Errorf("want a last pass with a result, unchanged at revision 3, got %+v", last)
+		}
+		// The dict maps each object's name to a hash (pointers), and each hash to the object's JSON (bodies).
+		hashesInUse := slices.Collect(maps.Values(env.nginx.dict.pointers))
 		for hash := range env.nginx.dict.bodies {
-			if !slices.Contains(slices.Collect(maps.Values(env.nginx.dict.pointers)), hash) {
+			if !slices.Contains(hashesInUse, hash) {
 				t.Errorf("body %s is left over", hash)
 			}
 		}
@@ -98,8 +106,14 @@ func TestObjectsArePublishedWithTheResult(t *testing.T) {
 		env.cfg.Applied = func(Pass) { seen = append(seen, env.loop.Status().Objects) }
 		env.startAndServe("a")
 		env.updateAndExpect("a b", "push")
-		if len(seen) != 2 || seen[0] == nil || seen[0] == seen[1] || seen[1] != env.loop.Status().Objects {
-			t.Errorf("objects after each pass: %v", seen)
+		if len(seen) != 2 {
+			t.Fatalf("%d passes, want 2", len(seen))
+		}
+		if seen[0] == nil || seen[0] == seen[1] {
+			t.Errorf("want a snapshot of its own for each pass, got %v", seen)
+		}
+		if seen[1] != env.loop.Status().Objects {
+			t.Error("the status lacks the snapshot of the last pass")
 		}
 	})
 }
@@ -132,24 +146,28 @@ func TestDaemonRestarts(t *testing.T) {
 		env.settle()
 		env.expectHostsAndEvents("a big-16m")
 		if status := env.loop.Status(); status.Synced || status.Ready || !status.LastKnownGood {
-			t.Errorf("status %+v", status)
+			t.Errorf("want the last known state served while the loop is not synced, got %+v", status)
 		}
 		env.updateAndExpect("a big-16m")
 		if status := env.loop.Status(); !status.Ready || status.LastKnownGood || status.Applied != 1 {
-			t.Errorf("status %+v", status)
+			t.Errorf("want ready with live objects, and still at revision 1, got %+v", status)
 		}
 		env.updateAndExpect("a b big-16m", "push")
 		if got := env.loop.Status().Applied; got != 2 {
-			t.Errorf("revision %d", got)
+			t.Errorf("revision %d, want 2", got)
 		}
 	})
 }
 
 func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		// restart lets tamper change the dict, and restarts the daemon. It returns how often the new daemon has listed the dict's keys.
 		restart := func(name string, tamper func(dict), events ...string) (listings int) {
 			env.stop()
-			env.changeNginx(func(n *fakeNginx) { n.listings = 0; tamper(n.dict) })
+			env.changeNginx(func(n *fakeNginx) {
+				n.listings = 0
+				tamper(n.dict)
+			})
 			env.newDaemon(name)
 			env.start()
 			env.settle()
@@ -161,8 +179,9 @@ func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
 		if got := restart("second", func(dict) {}); got != 0 {
 			t.Errorf("the keys were listed %d times, although the state log has them", got)
 		}
-		if restart("third", func(d dict) { clear(d.pointers) }, "push") == 0 {
-			t.Error("the keys were not listed")
+		listings := restart("third", func(d dict) { clear(d.pointers) }, "push")
+		if listings == 0 {
+			t.Error("the keys were not listed, although the dict differs from the state log")
 		}
 	})
 }
@@ -172,14 +191,17 @@ func TestBootFromTheStateLog(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a big-16m")
 		env.stop()
-		env.changeNginx(func(n *fakeNginx) { n.running, n.onDisk = false, "" }) // /run is empty after a boot
+		env.changeNginx(func(n *fakeNginx) {
+			n.running = false
+			n.onDisk = "" // nginx.conf is in /run, which is empty after a boot
+		})
 
 		env.newDaemon("next")
 		env.start()
 		env.settle()
 		env.expectHostsAndEvents("a big-16m", "reload")
 		if status := env.loop.Status(); !status.LastKnownGood || status.Ready {
-			t.Errorf("status %+v", status)
+			t.Errorf("want the last known state served, and not ready, got %+v", status)
 		}
 		env.updateAndExpect("a big-16m") // nginx already has everything, so there are no events
 	})
@@ -192,7 +214,7 @@ func TestProxyDies(t *testing.T) {
 		env.settle()
 		env.expectHostsAndEvents("a") // nginx restarts and loads the state log, so no push is needed
 		if status := env.loop.Status(); !status.Ready || status.Err != nil || status.Failures != 0 {
-			t.Errorf("status %+v", status)
+			t.Errorf("want ready without any failure, got %+v", status)
 		}
 
 		// If nginx cannot read the log, it restarts empty and needs a push.
@@ -268,7 +290,7 @@ func TestRegexes(t *testing.T) {
 			}
 		}
 		if validRoute.Unavailable != "" || invalidRoute.Unavailable != "missing )" {
-			t.Errorf("%q, %q", validRoute.Unavailable, invalidRoute.Unavailable)
+			t.Errorf("want an error only for the invalid route, got %q and %q", validRoute.Unavailable, invalidRoute.Unavailable)
 		}
 	})
 }
@@ -276,7 +298,9 @@ func TestRegexes(t *testing.T) {
 // nginx -t rejects two profiles. The loop must find them, report the reasons to the builder, and serve everything else.
 func TestRejectedProfiles(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		bad16, badBuffered := nginxconf.ProfileName(newProfile(model.Body16M, false)), nginxconf.ProfileName(newProfile("", true))
+		// In nginx.conf, each profile is a location named "@" plus the profile's name.
+		bad16 := nginxconf.ProfileName(newProfile(model.Body16M, false))
+		badBuffered := nginxconf.ProfileName(newProfile("", true))
 		env.changeNginx(func(n *fakeNginx) {
 			n.invalidTexts = map[string]string{"@" + bad16: "invalid size", "@" + badBuffered: "no buffering today"}
 		})
@@ -299,7 +323,7 @@ func TestNothingAccepted(t *testing.T) {
 		}
 		var refused *nginxproc.ConfError
 		if status := env.loop.Status(); !errors.As(status.Err, &refused) || status.Ready || status.LastReload.Err == nil {
-			t.Errorf("status %+v", status)
+			t.Errorf("want a failed reload with a ConfError, and not ready, got %+v", status)
 		}
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = nil })
 		env.wait(time.Minute)
@@ -327,12 +351,16 @@ func TestReloadDoesNotComeUp(t *testing.T) {
 		if got > 1 {
 			t.Errorf("%d tries within a second", got)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.events, n.failsToLoad = nil, "" })
+		env.changeNginx(func(n *fakeNginx) {
+			n.events = nil
+			n.failsToLoad = ""
+		})
 		env.wait(10 * time.Second)
 		env.expectHostsAndEvents("a big-16m n19", "reload")
 	})
 }
 
+// The dict starts with 1 MiB, and doubles when it is too small.
 func TestDictGrowsWhenNeeded(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
@@ -343,24 +371,27 @@ func TestDictGrowsWhenNeeded(t *testing.T) {
 			t.Error(d)
 		}
 		if env.nginx.capacity != 2<<20 {
-			t.Errorf("%d bytes", env.nginx.capacity)
+			t.Errorf("the dict has %d bytes, want 2 MiB", env.nginx.capacity)
 		}
 		// nginx unexpectedly reports that the dict is full. The loop enlarges it, and nginx loads the failed push from the state log.
 		env.changeNginx(func(n *fakeNginx) { n.noMemory = true })
 		env.updateAndExpect("a*1 b*900000", "reload")
 		if status := env.loop.Status(); env.nginx.capacity != 4<<20 || status.Err != nil || status.Applied != 3 {
-			t.Errorf("%d bytes, status %+v", env.nginx.capacity, status)
+			t.Errorf("want 4 MiB and revision 3 without an error, got %d bytes, status %+v", env.nginx.capacity, status)
 		}
 		// If pushes keep failing, the dict must stop growing once its size clearly is not the cause.
 		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" })
 		env.source.setIngresses("a*2", "b*900000")
 		env.wait(10 * time.Minute)
 		status = env.loop.Status()
-		if status.Reloads[plan.Resize] > 6 || env.nginx.capacity > 32<<20 || !errors.Is(status.Err, luapush.ErrMemory) {
-			t.Errorf("%d bytes, status %+v", env.nginx.capacity, status)
+		if status.Reloads[plan.Resize] > 6 || env.nginx.capacity > 32<<20 {
+			t.Errorf("the dict keeps growing: %d bytes after %d resizes", env.nginx.capacity, status.Reloads[plan.Resize])
+		}
+		if !errors.Is(status.Err, luapush.ErrMemory) {
+			t.Errorf("got %v, want ErrMemory", status.Err)
 		}
 		env.changeNginx(func(n *fakeNginx) { n.noMemory = false })
-		env.wait(11 * time.Second)
+		env.wait(11 * time.Second) // longer than the longest delay between retries
 		env.expectHealthy()
 	})
 }
@@ -398,14 +429,21 @@ func TestStaleResponsesAfterReload(t *testing.T) {
 		env.newDaemon("next")
 		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
 		env.start()
-		env.changeNginx(func(n *fakeNginx) { n.beforeReload, n.staleResponses = luapush.State{}, 10 })
+		env.changeNginx(func(n *fakeNginx) {
+			n.beforeReload = luapush.State{} // the stale responses begin only with the next reload
+			n.staleResponses = 10
+		})
 		env.source.setIngresses("a", "b", "regex-a")
 		env.wait(time.Second)
 		env.expectHostsAndEvents("a b regex-a", "reload", "push")
 		status := env.loop.Status()
-		if status.ReloadCount != 1 || status.Reloads[plan.LuaVersion] != 1 || status.Failures != 0 || status.Err != nil || !status.Ready {
-			t.Errorf("status %+v", status)
+		if status.ReloadCount != 1 || status.Reloads[plan.LuaVersion] != 1 {
+			t.Errorf("want one reload, for the new Lua code, got %v", status.Reloads)
 		}
+		if status.Failures != 0 {
+			t.Errorf("%d failures, want none", status.Failures)
+		}
+		env.expectHealthy()
 	})
 }
 
@@ -419,8 +457,8 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 	}{
 		{"a big-16m", 20, 200 * time.Millisecond},
 		{"a tls-1", 20, 200 * time.Millisecond},
-		{"a big-16m", 1000000, oldWorkersTimeout},
-		{"a cert-x*2000000", 1000000, 0}, // needs no new profile
+		{"a big-16m", 1000000, oldWorkersTimeout}, // the old worker never stops
+		{"a cert-x*2000000", 1000000, 0},          // reloads only to enlarge the dict, and needs no new profile
 	} {
 		runScenario(t, func(t *testing.T, env *loopTestEnv) {
 			env.startAndServe("a")
@@ -447,6 +485,7 @@ func TestSocketGone(t *testing.T) {
 		env.start()
 		env.source.setIngresses("a")
 		env.settle()
+		// systemd starts nginx.
 		env.changeNginx(func(n *fakeNginx) {
 			n.capacity = 1 << 20
 			n.boot(n.onDisk)
@@ -456,9 +495,14 @@ func TestSocketGone(t *testing.T) {
 		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.socketDeleted = true, true })
 		env.wait(1100 * time.Millisecond)
 		status := env.loop.Status()
-		if status.Ready || !errors.Is(status.Err, nginxproc.ErrSocketGone) || !errors.Is(status.ProxyErr, nginxproc.ErrSocketGone) ||
-			strings.Contains(status.Err.Error(), "does not answer") {
-			t.Errorf("status %+v", status)
+		if !errors.Is(status.Err, nginxproc.ErrSocketGone) || !errors.Is(status.ProxyErr, nginxproc.ErrSocketGone) {
+			t.Fatalf("want ErrSocketGone twice, got %v and %v", status.Err, status.ProxyErr)
+		}
+		if strings.Contains(status.Err.Error(), "does not answer") {
+			t.Errorf("the error must name only the deleted socket: %v", status.Err)
+		}
+		if status.Ready {
+			t.Error("the loop is ready without a control socket")
 		}
 		env.source.setIngresses("a", "b")
 		env.wait(time.Minute)
@@ -477,12 +521,18 @@ func TestSocketGone(t *testing.T) {
 func TestNotReadyWhileUnreachable(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
-		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.failsToLoad = true, "http" })
+		env.changeNginx(func(n *fakeNginx) {
+			n.unreachable = true
+			n.failsToLoad = "http" // every nginx.conf has this word, so all reloads fail
+		})
 		env.wait(1100 * time.Millisecond)
 		if status := env.loop.Status(); status.Ready || status.ProxyErr == nil {
-			t.Errorf("status %+v", status)
+			t.Errorf("want an error of the proxy, and not ready, got %+v", status)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.failsToLoad = false, "" })
+		env.changeNginx(func(n *fakeNginx) {
+			n.unreachable = false
+			n.failsToLoad = ""
+		})
 		env.wait(11 * time.Second)
 		env.expectHealthy()
 	})
@@ -524,8 +574,12 @@ func TestLostAcknowledgement(t *testing.T) {
 		env.source.setIngresses("a", "b")
 		env.wait(time.Second)
 		env.expectHostsAndEvents("a b", "push") // the loop sees that the push was applied, and does not repeat it
-		if status := env.loop.Status(); status.Applied != 2 || status.Err != nil || status.Failures != 1 || status.OtherDaemon != "" {
-			t.Errorf("status %+v", status)
+		status := env.loop.Status()
+		if status.Applied != 2 || status.Err != nil || status.Failures != 1 {
+			t.Errorf("want revision 2 after one temporary failure, got %+v", status)
+		}
+		if status.OtherDaemon != "" {
+			t.Errorf("the loop mistakes its own push for a push of the daemon %q", status.OtherDaemon)
 		}
 	})
 }
@@ -538,7 +592,7 @@ func TestExternalProxyComesLater(t *testing.T) {
 		env.settle()
 		env.expectHostsAndEvents("")
 		if status := env.loop.Status(); !errors.Is(status.Err, nginxproc.ErrNotRunning) || status.ProxyErr == nil {
-			t.Errorf("status %+v", status)
+			t.Errorf("want ErrNotRunning, got %+v", status)
 		}
 		env.changeNginx(func(n *fakeNginx) {
 			n.capacity = 1 << 20
@@ -561,8 +615,8 @@ func TestTwoDaemons(t *testing.T) {
 				t.Fatal(err)
 			}
 			d := plan.Delta{Delete: []string{"host/a"}}
-			if _, err := other.Push(t.Context(),
-				luapush.Push{Base: s.Revision, Revision: s.Revision + 1, Records: d.Records(s.Revision + 1)}); err != nil {
+			push := luapush.Push{Base: s.Revision, Revision: s.Revision + 1, Records: d.Records(s.Revision + 1)}
+			if _, err := other.Push(t.Context(), push); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -602,7 +656,7 @@ func TestPushLockHeldByAnotherDaemon(t *testing.T) {
 		env.source.setIngresses("b")
 		env.settle()
 		if status := env.loop.Status(); status.OtherDaemon != "other" || !errors.Is(status.Err, luapush.ErrBusy) {
-			t.Errorf("status %+v", status)
+			t.Errorf("want ErrBusy and the name of the other daemon, got %+v", status)
 		}
 		// The backoff does not grow, so the loop notices within a second that the lock is free.
 		env.wait(10 * time.Second)
@@ -627,7 +681,7 @@ func TestDebounce(t *testing.T) {
 		for _, p := range env.nginx.pushes {
 			pushTimes = append(pushTimes, p.Sub(start).String())
 		}
-		// At 0 the first change; the second comes 7 ms later and waits its 100 ms; and so on.
+		// The first change is pushed at once. Each later batch begins with the next change (at 7 ms, 112 ms, …), and is pushed 100 ms later.
 		want := []string{"0s", "107ms", "212ms", "317ms", "422ms"}
 		if d := cmp.Diff(want, pushTimes); d != "" {
 			t.Error(d)
@@ -639,7 +693,7 @@ func TestDebounce(t *testing.T) {
 		env.source.setIngresses("a", "y")
 		env.settle()
 		if len(env.nginx.pushes) != 2 || env.nginx.pushes[0] != start || env.nginx.pushes[1].Sub(start) != 21*time.Millisecond {
-			t.Errorf("pushes %v after %v", env.nginx.pushes, start)
+			t.Errorf("want a push at once, and another 20 ms after the second change, got %v after %v", env.nginx.pushes, start)
 		}
 	})
 }
@@ -687,7 +741,8 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runScenario(t, func(t *testing.T, env *loopTestEnv) {
 				r := &fakeResolver{changed: make(chan struct{}, 1)}
-				env.cfg.Resolver, env.builder.names = r, []string{"db.example"}
+				env.cfg.Resolver = r
+				env.builder.names = []string{"db.example"}
 				env.start()
 				env.source.setIngresses("a")
 				env.wait(time.Second)
@@ -723,10 +778,10 @@ func TestAppliedFileHoldsNoSecret(t *testing.T) {
 			t.Fatal(err)
 		}
 		if strings.Contains(string(b), "chain") || strings.Contains(string(b), "cert-1") {
-			t.Errorf("%s", b)
+			t.Errorf("the file reveals the certificate: %s", b)
 		}
 		if m, err := readStoredConfig(env.cfg.AppliedFile); err != nil || m.Generation != env.nginx.generation || len(m.ProfileList) != 1 {
-			t.Errorf("%+v, %v", m, err)
+			t.Errorf("want the ID of the running nginx.conf and its one profile, got %+v, %v", m, err)
 		}
 		if err := os.WriteFile(env.cfg.AppliedFile, []byte("{"), 0o600); err != nil {
 			t.Fatal(err)

@@ -89,6 +89,7 @@ func newRealProxyEnv(t *testing.T) *realProxyEnv {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+	// Find a free port.
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -235,7 +236,7 @@ func TestRealProxy(t *testing.T) {
 	// The proxy's PCRE says which patterns compile.
 	env.applyIngresses("b.test", "big-16m.test", "regex-a.test", "regex(.test")
 	if v := env.builder.verdicts; v["regex-a.test"] != "" || !strings.Contains(v["regex(.test"], "missing") {
-		t.Errorf("verdicts %v", v)
+		t.Errorf("want an error only for the regex with the open parenthesis, got %v", v)
 	}
 
 	// This push is so large that it needs many requests, and a reload that enlarges the dict.
@@ -250,11 +251,16 @@ func TestRealProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := keys.Pointers["host/h39.test"]; !ok || len(keys.Bodies) < 41 {
-		t.Errorf("%d pointers, %d bodies", len(keys.Pointers), len(keys.Bodies))
+	// Pointers has the names of the objects in the dict, and Bodies the hashes of their contents.
+	if _, ok := keys.Pointers["host/h39.test"]; !ok {
+		t.Error("the last host is missing from the dict")
+	}
+	if len(keys.Bodies) < len(names) {
+		t.Errorf("%d bodies, want at least one for each of the %d hosts", len(keys.Bodies), len(names))
 	}
 	state, err := env.control.State(t.Context())
-	if want := luastate.Checksum(env.loop.cfg.StateLog.Held()); err != nil || state.Checksum == nil || *state.Checksum != want {
+	want := luastate.Checksum(env.loop.cfg.StateLog.Held())
+	if err != nil || state.Checksum == nil || *state.Checksum != want {
 		t.Errorf("the proxy's checksum is not that of the state log, %d: %+v, %v", want, state, err)
 	}
 
@@ -269,10 +275,11 @@ func TestRealProxy(t *testing.T) {
 		return pid != 0 && pid != old
 	})
 	env.expectStatusCodes(map[string]int{"b.test": 503, "a.test": 404})
-	boot := env.loop.Status().Proxy.Boot
+	boot := env.loop.Status().Proxy.Boot // an ID that changes with each start of nginx
 	env.eventually("the loop to see it", func() bool {
 		status := env.loop.Status()
-		return status.ProxyErr == nil && status.Ready && (status.Proxy.Boot != boot || status.Proxy.Loaded.From == "log")
+		seesNewMaster := status.Proxy.Boot != boot || status.Proxy.Loaded.From == "log"
+		return seesNewMaster && status.ProxyErr == nil && status.Ready
 	})
 	if got := env.loop.Status(); got.Pushes != pushes {
 		t.Errorf("%d pushes after the restart from the log", got.Pushes-pushes)
@@ -344,13 +351,16 @@ func TestRealProxyTwoPushers(t *testing.T) {
 	if _, err := other.Push(t.Context(), push); !errors.Is(err, luapush.ErrStale) {
 		t.Errorf("the same revision twice: %v", err)
 	}
-	push.Revision += 9
+	push.Revision += 9 // any newer revision, while the base stays outdated
 	push.Records = d.Records(push.Revision)
 	if _, err := other.Push(t.Context(), push); !errors.Is(err, luapush.ErrBaseMismatch) {
 		t.Errorf("another base: %v", err)
 	}
 	env.eventually("the other daemon to be named", func() bool { return env.loop.Status().OtherDaemon == "other" })
-	env.eventually("the backoff to end", func() bool { status := env.loop.Status(); return status.OtherDaemon == "" && status.Ready })
+	env.eventually("the backoff to end", func() bool {
+		status := env.loop.Status()
+		return status.OtherDaemon == "" && status.Ready
+	})
 	env.expectStatusCodes(map[string]int{"a.test": 503})
 }
 
@@ -367,7 +377,7 @@ func TestRealProxyLuaUpgrade(t *testing.T) {
 		if err := os.CopyFS(env.layout.LuaDir, os.DirFS(originalLuaDir)); err != nil {
 			t.Fatal(err)
 		}
-		if i == 3 {
+		if i == 3 { // the last daemon also stops nginx
 			env.startDaemon(nginxproc.StopWithDaemon)
 		} else {
 			env.startDaemon(nginxproc.KeepRunning)
@@ -376,7 +386,7 @@ func TestRealProxyLuaUpgrade(t *testing.T) {
 		env.expectStatusCodes(map[string]int{"a.test": 503, fmt.Sprint("b", i, ".test"): 503})
 		env.expectReloads(plan.LuaVersion)
 		if status := env.loop.Status(); status.Failures != 0 || status.Proxy.LuaBuild != env.layout.LuaBuild {
-			t.Errorf("status %+v", status)
+			t.Errorf("want the new Lua code without a failure, got %+v", status)
 		}
 	}
 	if text := env.log.String(); strings.Contains(text, "level=ERROR") {
@@ -411,7 +421,7 @@ func TestRealProxySocketsRemoved(t *testing.T) {
 	env.expectStatusCodes(map[string]int{"a.test": 503, "b.test": 404})
 	env.expectReloads(plan.FirstStart)
 	if status := env.loop.Status(); status.Pushes != before.Pushes || status.Proxy.MasterPID == before.Proxy.MasterPID {
-		t.Errorf("status %+v", status)
+		t.Errorf("want a new master and no new push, got %+v", status)
 	}
 	for _, socket := range sockets {
 		if _, err := os.Stat(socket); err != nil {
@@ -479,9 +489,9 @@ func TestRealProxyRefusesManyProfiles(t *testing.T) {
 	env.applyIngresses("a.test")
 	names := []string{"a.test"}
 	for i := range 20 {
-		names = append(names, "tls-cipher"+strings.Repeat("4", i))
+		names = append(names, "tls-cipher"+strings.Repeat("4", i)) // each length of name gives another profile
 	}
-	names = append(names, "tls-4")
+	names = append(names, "tls-4") // has the invalid certificate
 	begun := time.Now()
 	env.source.setIngresses(names...)
 	env.eventually("the search", func() bool { return strings.Contains(env.log.String(), "hosts that need new profiles wait") })

@@ -57,7 +57,8 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 	}
 	for _, master := range all {
 		// Spare the current master's parent or child, which is the other master of a binary upgrade (see HandOver).
-		if !p.isOwnMaster(master) || master.same(p.master) || master.pid == p.master.parent || master.parent == p.master.pid {
+		isUpgradePartner := master.pid == p.master.parent || master.parent == p.master.pid
+		if !p.isOwnMaster(master) || master.same(p.master) || isUpgradePartner {
 			continue
 		}
 		p.cfg.Log.Warn("ending a second master of the proxy", "pid", master.pid, "keptPid", p.master.pid)
@@ -79,10 +80,12 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 // findOrphans lists the workers whose master is gone. They go on serving and hold the ports, but cannot be reloaded.
 func (p *Proxy) findOrphans() ([]process, error) {
 	all, err := socketHolders(p.cfg.Sockets[0])
-	return slices.DeleteFunc(all, func(h process) bool {
-		parent, ok := inspect(h.parent)
-		return h.isMaster() || ok && parent.isMaster()
-	}), err
+	orphans := slices.DeleteFunc(all, func(holder process) bool {
+		parent, ok := inspect(holder.parent)
+		hasMaster := ok && parent.isMaster()
+		return holder.isMaster() || hasMaster
+	})
+	return orphans, err
 }
 
 // stopOrphans stops all orphans.
@@ -139,7 +142,9 @@ func (p *Proxy) stopOrphanedCacheManagers() {
 		}
 		manager, _ := inspect(candidate.PID)
 		parent, _ := inspect(manager.parent)
-		if dir, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", candidate.PID)); err == nil && os.SameFile(dir, prefixDir) && !parent.isMaster() {
+		workDir, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", candidate.PID))
+		belongsToProxy := err == nil && os.SameFile(workDir, prefixDir)
+		if belongsToProxy && !parent.isMaster() {
 			_ = manager.signal(unix.SIGTERM) // it may have ended by itself
 		}
 	}

@@ -29,19 +29,23 @@ func TestEnsureOwnedFolders(t *testing.T) {
 	}
 	repaired, err := EnsureOwnedFolders(dir)
 	if err != nil || !slices.Equal(repaired, []string{"foreign", "full"}) {
-		t.Fatalf("repaired %v, %v", repaired, err)
+		t.Fatalf("want the two folders of the other user repaired, got %v, %v", repaired, err)
 	}
 	for _, name := range []string{"mine", "foreign", "full"} {
 		var stat unix.Stat_t
 		if err := unix.Stat(filepath.Join(dir, name), &stat); err != nil || stat.Uid != 0 || stat.Mode&0o777 != 0o700 {
-			t.Errorf("%s belongs to %d, mode %o, %v", name, stat.Uid, stat.Mode, err)
+			t.Errorf("%s: want owner root and mode 700, got %d and %o, %v", name, stat.Uid, stat.Mode, err)
 		}
 	}
 	entries, err := os.ReadDir(dir)
-	if err != nil || len(entries) != 3 || isMissing(filepath.Join(dir, "mine", "kept")) {
-		t.Errorf("left: %v, %v", entries, err)
+	if err != nil || len(entries) != 3 {
+		t.Errorf("want only the three folders, got %v, %v", entries, err)
 	}
-	if repaired, err = EnsureOwnedFolders(dir); err != nil || len(repaired) > 0 {
-		t.Errorf("the second time: %v, %v", repaired, err)
+	if isMissing(filepath.Join(dir, "mine", "kept")) {
+		t.Error("the current user's folder has lost its contents")
+	}
+	repaired, err = EnsureOwnedFolders(dir)
+	if err != nil || len(repaired) > 0 {
+		t.Errorf("want nothing to repair the second time, got %v, %v", repaired, err)
 	}
 }
