@@ -10,7 +10,8 @@ local mt = { __index = _M }
 
 -- Gives 16 characters of base64, which are all cookie-octets (RFC 6265 section 4.1.1).
 local HASH_BYTES = 12
-local NAME_LENGTH, HALF = 16, 8
+local NAME_LENGTH = 16
+local HALF = NAME_LENGTH / 2
 
 function _M.hash(ngx, key, text)
     return ngx.encode_base64(sub(ngx.hmac_sha1(key, text), 1, HASH_BYTES))
@@ -27,12 +28,16 @@ function _M:peers(peer_lists)
     -- Every change of the upstream creates new lists, so comparing their identity is enough.
     if self.ready ~= peer_lists.ready or self.draining ~= peer_lists.draining then
         local previous_names = self.names
-        self.ready, self.draining, self.names, self.by_name = peer_lists.ready, peer_lists.draining, {}, {}
+        self.ready = peer_lists.ready
+        self.draining = peer_lists.draining
+        self.names = {}
+        self.by_name = {}
         self.by_half = nil
         for _, list in ipairs({ peer_lists.ready, peer_lists.draining }) do
             for _, peer in ipairs(list) do
                 local name = previous_names[peer.address] or self.name_of(peer.address)
-                self.names[peer.address], self.by_name[name] = name, peer
+                self.names[peer.address] = name
+                self.by_name[name] = peer
             end
         end
     end
@@ -42,7 +47,11 @@ end
 --- The name that a new session gets for a peer.
 function _M:name(peer)
     local name = self.names[peer.address] or self.name_of(peer.address)
-    return peer.pod and sub(name, 1, HALF) .. sub(self.name_of(peer.pod), HALF + 1) or name
+    if not peer.pod then
+        return name
+    end
+    local pod_name = self.name_of(peer.pod)
+    return sub(name, 1, HALF) .. sub(pod_name, HALF + 1)
 end
 
 --- Index the peers by each half of their names. With several clusters, the second half is left out,
