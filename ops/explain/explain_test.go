@@ -176,11 +176,19 @@ func goldenCases() []goldenCase {
 	weighted := cartRoute()
 	weighted.Backends = []string{"shop/cart/80", "shop/new/80"}
 	rewrites := cartRoute()
-	rewrites.Rewrites, rewrites.Policy, rewrites.Profile, rewrites.MaxBody = true, "", "", 0
+	rewrites.Rewrites = true
+	rewrites.Policy = ""
+	rewrites.Profile = ""
+	rewrites.MaxBody = 0
+	const serviceIndex = 3 // the position of the Service name in Source
 	broken := *cartRoute()
-	broken.Path, broken.Unavailable, broken.Source[3] = "/broken", true, "nobody" // Source[3] is the Service name
+	broken.Path = "/broken"
+	broken.Unavailable = true
+	broken.Source[serviceIndex] = "nobody"
 	empty := *cartRoute()
-	empty.Path, empty.Source[3], empty.MaxBody = "/empty", "empty", 0
+	empty.Path = "/empty"
+	empty.Source[serviceIndex] = "empty"
+	empty.MaxBody = 0
 	sent := &luapush.BackendRequest{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
 	return []goldenCase{
 		{
@@ -285,7 +293,9 @@ func TestExplanationsMatchGoldenFiles(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if e.Outcome != c.wantOutcome || (e.Reason != "") != (c.wantOutcome == Failure) {
+			hasReason := e.Reason != ""
+			wantReason := c.wantOutcome == Failure
+			if e.Outcome != c.wantOutcome || hasReason != wantReason {
 				t.Errorf("outcome %s (%s), want %s", e.Outcome, e.Reason, c.wantOutcome)
 			}
 			out, err := json.MarshalIndent(e, "", "  ")

@@ -28,7 +28,8 @@ func (e *explainer) addFailures() {
 	}
 	for _, s := range e.History.Failures() {
 		sameObject := s.Kind == e.Source.Kind && s.Object == e.Source.Namespace+"/"+e.Source.Name
-		if sameObject && s.Host == e.Host.Name && s.Service == e.Source.Service && s.Port == e.Source.Port {
+		sameBackend := s.Service == e.Source.Service && s.Port == e.Source.Port
+		if sameObject && sameBackend && s.Host == e.Host.Name {
 			e.Failures = append(e.Failures, s)
 		}
 	}

@@ -128,7 +128,10 @@ func (e *explainer) ingressHostMatch(port *model.Port, name string) hostMatch {
 
 // openToIngresses reports whether an Ingress can serve the request's TLS server name on port. port is nil if no Gateway listens there.
 func (e *explainer) openToIngresses(port *model.Port) bool {
-	return port == nil || port.Shared && e.ingressHostMatch(port, e.input.serverName()) != noHostMatch
+	if port == nil {
+		return true
+	}
+	return port.Shared && e.ingressHostMatch(port, e.input.serverName()) != noHostMatch
 }
 
 // targetsGatewayOnlyAddress reports whether the user gave a destination address that serves Gateways but no Ingresses.
@@ -145,21 +148,23 @@ func (e *explainer) candidatePorts(scheme model.Scheme) []*model.Port {
 	var exact, others []*model.Port
 	request := e.input
 	for _, port := range e.Result.Model.Gateways.Ports {
-		switch address := port.Address.Addr(); {
-		case port.Scheme != scheme, request.port != 0 && request.port != port.Address.Port(), !request.clientOmitted &&
-			address.Is4() != request.client.Is4():
-		// Skip ports with the wrong scheme, number or IP family.
-		case address == request.destination:
+		address := port.Address.Addr()
+		wrongNumber := request.port != 0 && request.port != port.Address.Port()
+		wrongFamily := !request.clientOmitted && address.Is4() != request.client.Is4()
+		if port.Scheme != scheme || wrongNumber || wrongFamily {
+			continue
+		}
+		coveredByWildcard := address.IsUnspecified() && address.Is4() == request.destination.Is4() && !e.targetsGatewayOnlyAddress()
+		if address == request.destination {
 			exact = append(exact, port)
-		case !request.destination.IsValid(), address.IsUnspecified() && address.Is4() == request.destination.Is4() &&
-			!e.targetsGatewayOnlyAddress():
-			// The user gave no address, or the port's wildcard address covers the given address.
+		} else if !request.destination.IsValid() || coveredByWildcard {
 			others = append(others, port)
 		}
 	}
-	return append(exact, slices.DeleteFunc(others, func(o *model.Port) bool {
-		return slices.ContainsFunc(exact, func(x *model.Port) bool { return x.Address.Port() == o.Address.Port() })
-	})...)
+	isHidden := func(other *model.Port) bool {
+		return slices.ContainsFunc(exact, func(port *model.Port) bool { return port.Address.Port() == other.Address.Port() })
+	}
+	return append(exact, slices.DeleteFunc(others, isHidden)...)
 }
 
 // guessGatewayPort picks the Gateway port at which the request most likely arrives. It returns nil if the request goes to a listener
@@ -180,14 +185,16 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	}
 	best := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
 	// A destination address from the user leaves no choice if only Gateways use it, or if the best port has the requested number.
-	fixedByAddress := e.targetsGatewayOnlyAddress() || e.input.destination.IsValid() && best.Address.Port() == wantedPort
+	matchesAddressAndNumber := e.input.destination.IsValid() && best.Address.Port() == wantedPort
+	fixedByAddress := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
 	chosen, _ := e.listenerOf(best, name)
 	bestMatch := e.gatewayHostMatch(best, name)
 	if best.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(best, name) == routeNamesHost {
 		e.hint("%s has routes for this host, but on %s an Ingress goes first", chosen.Describe(), best.Address)
 	}
 	// Prefer a configured listener if the Ingresses match the hostname at least as well.
-	if _, configured := e.input.chooseListener(e.Listeners); configured && !fixedByAddress && e.ingressHostMatch(best, name) >= bestMatch {
+	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
+	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(best, name) >= bestMatch {
 		best = nil
 		chosen = ""
 	} else if best.Address.Port() != wantedPort {
@@ -197,8 +204,10 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	var alternatives []string
 	for _, port := range ports {
 		id, _ := e.listenerOf(port, name)
-		if id != chosen && !port.Shared && port.Address.Port() == wantedPort && bestMatch > catchAllListener &&
-			e.gatewayHostMatch(port, name) == bestMatch {
+		if id == chosen || port.Shared || port.Address.Port() != wantedPort {
+			continue
+		}
+		if bestMatch > catchAllListener && e.gatewayHostMatch(port, name) == bestMatch {
 			alternatives = append(alternatives, fmt.Sprintf("%s (%s)", port.Address.Addr(), id.Describe()))
 		}
 	}
@@ -218,7 +227,8 @@ func (e *explainer) findListener() (l model.Listener, port *model.Port, ok bool)
 		l, ok = e.findListenerWithoutModel()
 		return l, nil, ok
 	}
-	if port = e.guessGatewayPort(e.input.scheme); port == nil {
+	port = e.guessGatewayPort(e.input.scheme)
+	if port == nil {
 		l, ok = e.input.chooseListener(e.sharedListeners())
 		return l, nil, ok && !e.targetsGatewayOnlyAddress()
 	}
@@ -242,7 +252,9 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 		return e.input.chooseListener(all)
 	}
 	destinationFor := func(l model.Listener) netip.AddrPort { return netip.AddrPortFrom(destination, l.Address.Port()) }
-	if l, ok = e.input.chooseListener(slices.DeleteFunc(all, func(l model.Listener) bool { return !l.Covers(destinationFor(l)) })); !ok {
+	covering := slices.DeleteFunc(all, func(l model.Listener) bool { return !l.Covers(destinationFor(l)) })
+	l, ok = e.input.chooseListener(covering)
+	if !ok {
 		return e.input.chooseListener(e.Listeners) // the address may belong to a router in front of this host
 	}
 	l.Address = destinationFor(l)
@@ -253,9 +265,14 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 // name (SNI). It returns false for all other connections.
 func (e *explainer) explainTLSRoute(ctx context.Context, port *model.Port) bool {
 	name := e.input.serverName()
-	// On a shared port, connections without SNI and names that an Ingress serves do not go to a TLSRoute.
-	if port == nil || port.Shared && (name == "" || e.ingressHostMatch(port, name) == routeNamesHost) {
+	if port == nil {
 		return false
+	}
+	if port.Shared {
+		// Connections without SNI, and names that an Ingress serves, do not go to a TLSRoute.
+		if name == "" || e.ingressHostMatch(port, name) == routeNamesHost {
+			return false
+		}
 	}
 	id, _ := e.listenerOf(port, name)
 	// Stream marks a listener of the protocol TLS.

@@ -26,11 +26,15 @@ func (e *explainer) addOutcome() {
 		return
 	}
 	e.Outcome = Failure
+	routing := e.probeResult.Router
+	if routing == nil {
+		e.explainInvalidRequest()
+		return
+	}
+	routerFailed := routing.Broken || routing.Error != "" // the host's entry is unreadable, or a regex has failed
 	// The cases roughly follow the stages of routing: listener, host, route, access checks, upstream. Notes are messages that filters
 	// left during the probe.
-	switch routing := e.probeResult.Router; {
-	case routing == nil:
-		e.explainInvalidRequest()
+	switch {
 	case routing.Route == nil && e.Status == http.StatusOK: // The gateway responded successfully without any route.
 		e.Outcome = DirectResponse
 		e.Hints = append(e.Hints, routing.Notes...)
@@ -38,8 +42,7 @@ func (e *explainer) addOutcome() {
 		e.explainFilterResponse(routing.Notes[0])
 	case routing.Refusal != "":
 		e.explainListenerRefusal()
-	case routing.Listener != "" && routing.Route == nil && !routing.Broken && routing.Error == "":
-		// The request reached a Gateway's listener, the host's entry is readable and no regex has failed, but no rule matches.
+	case routing.Listener != "" && routing.Route == nil && !routerFailed: // No rule of the Gateway's listener matches.
 		e.explainNoMatchingRule()
 	case routing.Host == nil:
 		e.explainNoHost(routing.Broken)
@@ -101,8 +104,12 @@ func (e *explainer) explainFilterResponse(why string) {
 func (e *explainer) allowListAdmits(client string) bool {
 	route := e.modelRoute()
 	address, err := netip.ParseAddr(client)
-	return route != nil && err == nil &&
-		slices.ContainsFunc(e.Result.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == route.Clients && c.Contains(address) })
+	if route == nil || err != nil {
+		return false
+	}
+	return slices.ContainsFunc(e.Result.Model.Clients, func(list *model.IPAllowList) bool {
+		return list.ID == route.Clients && list.Contains(address)
+	})
 }
 
 // explainClientRefused reports that the IP allow-list rejected address. Behind a trusted proxy, this client IP can differ from the
@@ -150,8 +157,9 @@ func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed 
 	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
 		for _, h := range e.Result.Model.Hosts {
 			wildcardDomain, isWildcard := strings.CutPrefix(string(h.Name), "*.")
-			if isWildcard && h.Listener == "" && string(h.Class) == e.Class && wildcardDomain != parent &&
-				strings.HasSuffix(name, "."+wildcardDomain) {
+			isIngressOfSameClass := h.Listener == "" && string(h.Class) == e.Class
+			isSeveralLabelsBelow := wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain)
+			if isWildcard && isIngressOfSameClass && isSeveralLabelsBelow {
 				e.hint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
 			}
 		}

@@ -73,18 +73,25 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	// A socket on a wildcard address such as 0.0.0.0 does not cover the addresses that were allocated from a load balancer pool.
 	fromPool := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == address })
 	covers := func(a netip.AddrPort) bool {
-		return a.Port() == e.input.port &&
-			(!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !fromPool)
+		if a.Port() != e.input.port {
+			return false
+		}
+		coveredByWildcard := a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !fromPool
+		return !address.IsValid() || a.Addr() == address || coveredByWildcard
 	}
 	var candidates []*model.Stream
-	// Closed streams are included, so that the user learns why they are not served. ServerName is set for the TLS passthrough of
-	// an Ingress. ServerNames is set for a TLSRoute, which the caller handles separately.
+	// Closed streams are included, so that the user learns why they are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
-		switch {
-		case s.Transport != e.input.transport || !covers(s.Address) || len(s.ServerNames) > 0:
-		case s.ServerName == "" && s.Address.Addr() == address, strings.EqualFold(string(s.ServerName), e.input.urlHost):
+		isTLSRoute := len(s.ServerNames) > 0 // the caller handles these separately
+		if s.Transport != e.input.transport || !covers(s.Address) || isTLSRoute {
+			continue
+		}
+		isIngressPassthrough := s.ServerName != ""
+		hasExactAddress := !isIngressPassthrough && s.Address.Addr() == address
+		if hasExactAddress || strings.EqualFold(string(s.ServerName), e.input.urlHost) {
 			return s, nil
-		case s.ServerName == "":
+		}
+		if !isIngressPassthrough {
 			candidates = append(candidates, s)
 		}
 	}
@@ -98,7 +105,8 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 		e.hint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
 	}
 	for i, l := range e.Listeners {
-		if covers(l.Address) && (e.input.transport == model.TCP || l.HTTP3) { // HTTP/3 uses UDP.
+		servesTransport := e.input.transport == model.TCP || l.HTTP3 // HTTP/3 uses UDP.
+		if servesTransport && covers(l.Address) {
 			return nil, &e.Listeners[i]
 		}
 	}
@@ -168,10 +176,12 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 	// Add the problems of the object that defines the stream, and of its backend Services.
 	e.addMatchingProblems(func(p problem.Problem) bool {
 		o := p.Object
-		return o.Kind == stream.Kind && o.Namespace == stream.Namespace && o.Name == stream.Name ||
-			o.Kind == "Service" && slices.ContainsFunc(stream.AllBackends(), func(b model.StreamBackend) bool {
-				return strings.HasPrefix(string(b.Upstream), o.Namespace+"/"+o.Name+"/")
-			})
+		if o.Kind == stream.Kind && o.Namespace == stream.Namespace && o.Name == stream.Name {
+			return true
+		}
+		upstreamPrefix := o.Namespace + "/" + o.Name + "/" // an upstream ID is "namespace/service/port"
+		usesService := func(b model.StreamBackend) bool { return strings.HasPrefix(string(b.Upstream), upstreamPrefix) }
+		return o.Kind == "Service" && slices.ContainsFunc(stream.AllBackends(), usesService)
 	})
 }
 

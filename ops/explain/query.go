@@ -31,7 +31,7 @@ type Query struct {
 	Target string `json:"target,omitempty"`
 }
 
-// ErrQuestion is wrapped by every error about an invalid Question.
+// ErrInvalidQuery is wrapped by every error about an invalid Query.
 var ErrQuestion = errors.New("the request cannot be explained")
 
 func invalidQuestion(format string, args ...any) error {
@@ -53,7 +53,7 @@ func (q Query) Check() error {
 	return err
 }
 
-// parsedQuestion is a validated Question with its defaults applied.
+// parsedQuery is a validated Query with its defaults applied.
 type parsedQuestion struct {
 	scheme        model.Scheme
 	urlHost       string // the URL's host without its port and brackets
@@ -76,7 +76,8 @@ func (q Query) parse() (parsedQuestion, error) {
 		return q.parsePortURL(t, rest)
 	}
 	p := parsedQuestion{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
-	if !found || p.scheme != model.HTTP && p.scheme != model.HTTPS {
+	isHTTP := p.scheme == model.HTTP || p.scheme == model.HTTPS
+	if !found || !isHTTP {
 		return p, invalidQuestion("%q: write a URL such as https://shop.example.com/cart", q.URL)
 	}
 	end := strings.IndexAny(rest, "/?#")
@@ -170,9 +171,12 @@ func (p parsedQuestion) serverName() string {
 // hostName returns the lower-case name in the Host header, or else the name in the URL. It returns "" for an IP address.
 func (p parsedQuestion) hostName() string {
 	for _, line := range p.header {
-		var fromHeader parsedQuestion
 		name, value, _ := strings.Cut(line, ":")
-		if strings.EqualFold(name, "Host") && fromHeader.parseAuthority(strings.TrimSpace(value)) == nil {
+		if !strings.EqualFold(name, "Host") {
+			continue
+		}
+		var fromHeader parsedQuestion
+		if err := fromHeader.parseAuthority(strings.TrimSpace(value)); err == nil {
 			return fromHeader.serverName()
 		}
 	}
@@ -182,7 +186,8 @@ func (p parsedQuestion) hostName() string {
 // parseAddresses sets the client IP and the destination IP. Both arguments may be empty.
 func (p *parsedQuestion) parseAddresses(client, address string) error {
 	to, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
-	if address != "" && (err != nil || to.Zone() != "") {
+	isPlainIP := err == nil && to.Zone() == ""
+	if address != "" && !isPlainIP {
 		return invalidQuestion("address %q: write an IP address, and the port in the URL", address)
 	}
 	p.destination = to.Unmap()
@@ -214,7 +219,8 @@ func (p *parsedQuestion) parseClientIP(client string) error {
 func (p parsedQuestion) chooseListener(all []model.Listener) (l model.Listener, ok bool) {
 	var found []model.Listener
 	for _, l := range all {
-		if l.Scheme == p.scheme && (p.port == 0 || l.Address.Port() == p.port) {
+		portFits := p.port == 0 || l.Address.Port() == p.port
+		if l.Scheme == p.scheme && portFits {
 			found = append(found, l)
 		}
 	}

@@ -43,7 +43,7 @@ type reference struct {
 func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
 	a := &assumptions{Snapshot: s, config: c, gatewayByParentRef: map[string]snapshot.Key{}, lastPort: firstAssumedPort}
 	a.missingParents = map[reference]problem.Ref{}
-	controller := cmp.Or(c.ControllerNames...)
+	controller := cmp.Or(c.ControllerNames...) // the first name that is set
 	a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
 	if c.TakeOverIngressNginx {
 		a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide("nginx"), Controller: controller})
@@ -89,7 +89,9 @@ func (a *assumptions) attachRoute(
 	routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType,
 ) {
 	for i := range refs {
-		if key, assumed := a.assumeParent(problem.ObjectOf(routeKind, route), fmt.Sprintf("spec.parentRefs[%d]", i), refs[i], protocol); assumed {
+		field := fmt.Sprintf("spec.parentRefs[%d]", i)
+		key, assumed := a.assumeParent(problem.ObjectOf(routeKind, route), field, refs[i], protocol)
+		if assumed {
 			refs[i] = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
 		}
 	}
@@ -113,8 +115,9 @@ func (a *assumptions) assumeParent(
 	parent := gatewayapi.ParentKey(child.Namespace, ref)
 	kind, _ := snapshot.KindNamed(parent.Kind)
 	// Assume nothing for a parent of another kind or API group, or for a parent that the files contain.
-	if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||
-		ref.Group != nil && *ref.Group != snapshot.GatewayGroup {
+	isOtherKind := kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet
+	isOtherGroup := ref.Group != nil && *ref.Group != snapshot.GatewayGroup
+	if isOtherKind || isOtherGroup || kind.Find(a.Snapshot, parent.Key) != nil {
 		return snapshot.Key{}, false
 	}
 	missing := problem.Ref{Kind: parent.Kind, Key: parent.Key}
@@ -173,7 +176,9 @@ func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Probl
 		case problem.Reason(gatewayv1.RouteReasonNotAllowedByListeners):
 			// A listener's selector might admit the namespace by labels that the files do not show.
 			labelsUnknown := namespaces.Find(a.Snapshot, snapshot.Key{Name: p.Object.Namespace}) == nil
-			p.Warning = p.Warning || labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
+			if labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces) {
+				p.Warning = true
+			}
 		default:
 		}
 		p.Missing = cmp.Or(p.Missing, a.missingParents[reference{p.Object, p.Field}])

@@ -30,9 +30,14 @@ func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
 		kind, _ := snapshot.KindNamed(name)
 		rules := rulesFor(name)
 		for o := range kind.All(s) {
+			// Convert the spec to generic JSON values. This cannot fail, because the object was decoded from JSON.
+			text, err := json.Marshal(o)
+			if err != nil {
+				continue
+			}
 			var parsed struct{ Spec any }
-			if text, err := json.Marshal(o); err != nil || json.Unmarshal(text, &parsed) != nil {
-				continue // cannot happen: the object was decoded from JSON
+			if err := json.Unmarshal(text, &parsed); err != nil {
+				continue
 			}
 			c := schemaCheck{rules: rules, object: problem.ObjectOf(name, o.Metadata())}
 			c.walk("spec", name, "spec", parsed.Spec)
@@ -70,7 +75,8 @@ func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Resul
 		_, ours := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
 		// An error counts as the same if it is about this field, or about a field that contains it or lies within it.
 		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {
-			return !other.Warning && other.Object == p.Object && (strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field))
+			fieldsOverlap := strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field)
+			return !other.Warning && other.Object == p.Object && fieldsOverlap
 		})
 		if ours && !reported {
 			problems = append(problems, p)

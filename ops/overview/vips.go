@@ -71,17 +71,19 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 	for _, view := range v.Views {
 		host := hosts[view.Host]
 		_, reason := memberHealth(host)
-		switch {
-		case !host.Alive || !host.Ready || host.Leaving: // ineligible, and the host's health is the reason
-		case view.Able: // the host's link is up, its kernel accepts the address, and no administrator has released the VIP
+		isHealthy := host.Alive && host.Ready && !host.Leaving
+		// A host is able if its link is up, its kernel accepts the address, and no administrator has released the VIP.
+		if isHealthy && view.Able {
 			eligible = append(eligible, election.Candidate{
 				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining, Level: host.Grade.Grade.Level(),
 			})
 			continue
-		case view.Host == self:
-			reason = v.Obstacle // the exact obstacle, such as a link that is down, is only known for this host
-		default:
+		}
+		if isHealthy {
 			reason = "it cannot take the address; 'headgate vip status' there says why"
+			if view.Host == self {
+				reason = v.Obstacle // the exact obstacle, such as a link that is down, is only known for this host
+			}
 		}
 		ineligible = append(ineligible, Candidate{Host: string(view.Host), Priority: int(view.Priority), Reason: reason})
 	}
@@ -100,7 +102,8 @@ func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
 	for _, c := range changes {
 		i, found := lastMoveIndex[c.VIP]
 		// This is the second half of a failover if the VIP has just lost its owner, and a different host now takes it.
-		if found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < maxFailoverGap {
+		justLostOwner := found && list[i].To == "" && c.At.Sub(list[i].Time) < maxFailoverGap
+		if justLostOwner && list[i].From != string(c.To) {
 			list[i].To = string(c.To)
 			continue
 		}
