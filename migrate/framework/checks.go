@@ -22,6 +22,9 @@ const (
 // Check is gateway-wide access control in the old gateway: a SecurityPolicy on a Gateway, a middleware on an entry point, or a global
 // plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also
 // protects routes that are added later. A "closed" rule or Gateway rejects all requests.
+//
+// For example, a global login covers shop.example, while the route of docs.example has opted out. The new Gateway gets an EdgePolicy
+// with the login and "except: [{host: docs.example}]", and the route of shop.example no longer references the login itself.
 type Check struct {
 	// From is the old gateway's object or setting.
 	From Field
@@ -39,13 +42,21 @@ func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, c
 // appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route
 // references the check's policy. A check without a policy also applies to the rules that were converted from its input field.
 func (k *Check) appliesToRule(r *Route, rule *Rule) bool {
-	return slices.Contains(k.Rules, rule) || k.Policy != nil && slices.Contains(slices.Concat(r.Policies, rule.Policies), k.Policy) ||
-		k.Policy == nil && slices.ContainsFunc(rule.From, k.From.contains)
+	if slices.Contains(k.Rules, rule) {
+		return true
+	}
+	if k.Policy == nil {
+		return slices.ContainsFunc(rule.From, k.From.contains)
+	}
+	return slices.Contains(r.Policies, k.Policy) || slices.Contains(rule.Policies, k.Policy)
 }
 
 // failedToConvert reports whether the check could not be converted.
 func (k *Check) failedToConvert() bool {
-	return k.From.Closes() || k.Policy != nil && closesRoutes(k.Policy.from...)
+	if k.From.Closes() {
+		return true
+	}
+	return k.Policy != nil && closesRoutes(k.Policy.from...)
 }
 
 // appliesToGateway reports whether a Gateway of the installation has a listener that the check guards.
@@ -58,8 +69,10 @@ func (k *Check) appliesToGateway(g *Gateway) bool {
 			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return k.appliesToRule(r, rule) })
 		})
 	}
-	// g.listeners holds the listeners of the Gateway's ListenerSets.
-	listeners := slices.Concat(append(slices.Collect(maps.Values(g.listeners)), g.Spec.Listeners)...)
+	listeners := slices.Clone(g.Spec.Listeners)
+	for _, ofListenerSet := range g.listeners {
+		listeners = append(listeners, ofListenerSet...)
+	}
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(k.Ports, int(l.Port)) })
 }
 
@@ -97,9 +110,10 @@ type gatewayCheck struct {
 // sourcesWithout returns the objects with a rule that reaches a backend without the check.
 func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	for _, r := range g.routes {
-		if slices.ContainsFunc(r.Rules, func(rule *Rule) bool {
+		bypassesCheck := func(rule *Rule) bool {
 			return !rule.closed && len(rule.BackendRefs) > 0 && !check.appliesToRule(r, rule)
-		}) {
+		}
+		if slices.ContainsFunc(r.Rules, bypassesCheck) {
 			sources = appendUnique(sources, r.Source)
 		}
 	}
@@ -141,9 +155,12 @@ func (c *Conversion) attachChecksToGateways() {
 				onGateway := gatewayCheck{Check: check, lacking: g.sourcesWithout(check)}
 				if check.Policy == nil || check.failedToConvert() {
 					c.refuseNewHosts(g, check)
-				} else if hosts, placed := c.attachCheck(g, check); placed {
-					exempt[placement{g, check.Policy}] = hosts
-					onGateway.complete = len(hosts) == 0
+				} else {
+					exemptHosts, attached := c.attachCheck(g, check)
+					if attached {
+						exempt[placement{g, check.Policy}] = exemptHosts
+						onGateway.complete = len(exemptHosts) == 0
+					}
 				}
 				g.checks = append(g.checks, onGateway)
 			}
@@ -199,9 +216,13 @@ func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
 	onlyAddresses := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
+			if !r.IsHTTP() || rule.closed || check.appliesToRule(r, rule) {
+				continue // the rule needs no exemption
+			}
 			hasNoBackend := len(rule.BackendRefs) == 0
 			switch {
-			case !r.IsHTTP(), rule.closed, check.appliesToRule(r, rule), hasNoBackend && onlyAddresses: // The rule needs no exemption.
+			case hasNoBackend && onlyAddresses:
+				continue
 			case hasNoBackend && len(r.Hostnames) == 0: // the redirect of a whole port
 				hosts = append(hosts, g.servedHosts()...)
 			default:
@@ -209,7 +230,8 @@ func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
 			}
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(hosts)))
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
 }
 
 // hostsOf returns the hostnames of a route, or else those of its listeners.
@@ -224,7 +246,11 @@ func (g *Gateway) hostsOf(r *Route) (hosts []string) {
 	for i, ref := range r.Parents {
 		for _, l := range g.ListenersOf(r, ref) {
 			if r.Gateways[i] == g && Attaches(ref, l) {
-				hosts = append(hosts, string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname(anyHost)))))
+				host := anyHost
+				if l.Hostname != nil {
+					host = string(*l.Hostname)
+				}
+				hosts = append(hosts, host)
 			}
 		}
 	}
@@ -235,11 +261,13 @@ func (g *Gateway) hostsOf(r *Route) (hosts []string) {
 func (g *Gateway) servedHosts() (hosts []string) {
 	for _, r := range g.routes {
 		hasBackend := slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.BackendRefs) > 0 })
-		if r.IsHTTP() && (hasBackend || len(r.Hostnames) > 0) {
+		redirectsWholePort := !hasBackend && len(r.Hostnames) == 0
+		if r.IsHTTP() && !redirectsWholePort {
 			hosts = append(hosts, g.hostsOf(r)...)
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(hosts)))
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
 }
 
 // refuseNewHosts handles a check that cannot be attached to a Gateway. It makes the Gateway return 403 for unknown hosts, because a
@@ -249,7 +277,10 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 })
 	})
 	// If the check failed to convert and no rule reaches a backend anyway, close the whole Gateway. A closed Gateway needs no policy.
-	if g.Closed = g.Closed || check.failedToConvert() && !anyOpen; g.Closed {
+	if !anyOpen && check.failedToConvert() {
+		g.Closed = true
+	}
+	if g.Closed {
 		return
 	}
 	hosts := g.servedHosts()
@@ -288,11 +319,19 @@ func withExceptions(spec Map, hosts []string) Map {
 // exempt hosts of each policy on a Gateway.
 func dropInherited(r *Route, exempt map[placement][]string) {
 	inherited := func(p *Policy) bool {
-		// The policy is not inherited if any Gateway lacks it, or exempts one of the route's hosts.
-		return r.IsHTTP() && !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool {
-			hosts, placed := exempt[placement{g, p}]
-			return !placed || len(hosts) > 0 && ShareHost(g.hostsOf(r), hosts)
-		})
+		if !r.IsHTTP() {
+			return false
+		}
+		for _, g := range r.Gateways {
+			exemptHosts, attached := exempt[placement{g, p}]
+			if !attached {
+				return false
+			}
+			if len(exemptHosts) > 0 && ShareHost(g.hostsOf(r), exemptHosts) {
+				return false
+			}
+		}
+		return true
 	}
 	r.Policies = slices.DeleteFunc(slices.Clone(r.Policies), inherited)
 	for _, rule := range r.Rules {
@@ -303,11 +342,16 @@ func dropInherited(r *Route, exempt map[placement][]string) {
 // ShareHost reports whether any hostname matches both lists. An empty list matches every hostname.
 func ShareHost(a, b []string) bool {
 	covers := func(pattern, name string) bool {
-		suffix, isWildcard := strings.CutPrefix(pattern, "*")
-		return pattern == name || isWildcard && strings.HasSuffix(name, suffix)
+		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {
+			return strings.HasSuffix(name, suffix)
+		}
+		return pattern == name
 	}
 	// cmp.Or returns "" if a list is empty or has only empty hostnames.
-	return cmp.Or(a...) == "" || cmp.Or(b...) == "" || slices.ContainsFunc(a, func(x string) bool {
+	if cmp.Or(a...) == "" || cmp.Or(b...) == "" {
+		return true
+	}
+	return slices.ContainsFunc(a, func(x string) bool {
 		return slices.ContainsFunc(b, func(y string) bool { return covers(x, y) || covers(y, x) })
 	})
 }

@@ -59,7 +59,7 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 		if k.Kind != kind {
 			continue
 		}
-		if k.ClusterScoped { // The kind is cluster-scoped.
+		if k.ClusterScoped {
 			namespace = ""
 		}
 		if o := c.in.objects[objectID{k.Group, kind, namespace, name}]; o != nil {
@@ -84,7 +84,9 @@ func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
 	}
 	// An entry without a name grants access to all objects of its kind.
 	matchesTarget := func(f Field) bool {
-		return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && cmp.Or(f.Key("name").peekText(), name) == name
+		grantedName := f.Key("name").peekText()
+		nameMatches := grantedName == "" || grantedName == name
+		return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && nameMatches
 	}
 	return slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
 		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), matchesSource) &&
@@ -93,20 +95,21 @@ func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
 }
 
 func (c *Conversion) hasProductAnnotation(o *Object) bool {
-	return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return hasAnyPrefix(name, c.product.Annotations) })
+	allNames := o.Annotations("") // the argument is a prefix
+	return slices.ContainsFunc(allNames, func(name string) bool { return hasAnyPrefix(name, c.product.Annotations) })
 }
 
 // ownsClass reports whether an IngressClass or GatewayClass belongs to the product. If the input lacks the class, known is false, and
 // owns is guessed from its name.
 func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 	if class := c.Find(kind, "", name); class != nil {
-		return hasAnyPrefix(cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText()),
-			c.product.Controllers), true
+		controller := cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText())
+		return hasAnyPrefix(controller, c.product.Controllers), true
 	}
 	// Classes are words that are typical of the product's class names. For example, "traefik" matches the class "traefik-internal".
-	return slices.Contains(c.product.Classes, name) || slices.ContainsFunc(c.product.Classes, func(class string) bool {
-		return slices.Contains(strings.Split(name, "-"), class)
-	}), false
+	words := strings.Split(name, "-")
+	owns = slices.ContainsFunc(c.product.Classes, func(class string) bool { return class == name || slices.Contains(words, class) })
+	return owns, false
 }
 
 // ClassOf returns the class that an Ingress names, or "".
@@ -122,28 +125,45 @@ func (c *Conversion) Ingresses() []*Object {
 			defaultClass = class.Name
 		}
 	}
-	// The function returns true to drop an Ingress. If its class is not in the input, its annotations decide.
 	return slices.DeleteFunc(c.Objects("Ingress"), func(o *Object) bool {
 		class := cmp.Or(ClassOf(o), defaultClass)
-		owns, known := c.ownsClass("IngressClass", class)
-		switch owner := c.owners[o]; {
-		case owner != nil, isSolver(o):
-			// Keep an Ingress that is already assigned to this product. Drop the Ingresses of other products, and ACME solvers.
-			return owner != c
-		case known:
-			return !owns
-		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.hasProductAnnotation(o):
-			// The annotations are those of ingress-nginx. It shares the class name "nginx" with the NGINX Ingress Controller, so that name is
-			// no evidence that the Ingress is this product's.
-			return !owns || strings.Contains(class, "nginx")
-		case strings.Contains(class, "nginx") && !c.hasProductAnnotation(o):
-			// The class name is ambiguous. Keep the Ingress only if a workload, a Helm release or another Ingress shows that this product is
-			// installed.
-			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
-		}
-		// Keep the Ingress if its class name or its annotations suggest this product, or if it has no class and the product serves those.
-		return !owns && !c.hasProductAnnotation(o) && (class != "" || !c.servesClassless)
+		return !c.productServesIngress(o, class)
 	})
+}
+
+// productServesIngress reports whether an Ingress of the given class, which may be "", belongs to the product.
+func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
+	if owner := c.owners[ingress]; owner != nil { // it is already assigned to a product
+		return owner == c
+	}
+	if isSolver(ingress) {
+		return false
+	}
+	ownsClass, classInInput := c.ownsClass("IngressClass", class)
+	if classInInput {
+		return ownsClass
+	}
+	// Without the IngressClass, guess from the annotations and the class name.
+	if c.hasProductAnnotation(ingress) {
+		return true
+	}
+	// Both ingress-nginx and the NGINX Ingress Controller call their class "nginx", so that name alone is no evidence.
+	classIsAmbiguous := strings.Contains(class, "nginx")
+	hasIngressNginxAnnotations := len(ingress.Annotations("nginx.ingress.kubernetes.io/")) > 0
+	switch {
+	case hasIngressNginxAnnotations:
+		return ownsClass && !classIsAmbiguous
+	case classIsAmbiguous:
+		return ownsClass && c.hasSignsOfInstallation()
+	case class == "" && c.servesClassless:
+		return true
+	}
+	return ownsClass
+}
+
+// hasSignsOfInstallation reports whether a workload, a Helm release or any Ingress shows that the product is installed.
+func (c *Conversion) hasSignsOfInstallation() bool {
+	return len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
 }
 
 // isSolver reports whether an object is one of cert-manager's temporary objects for an ACME challenge.
@@ -151,10 +171,10 @@ func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-sol
 
 // Workloads returns the Deployments and DaemonSets that run the product. Fields that the converter ignores in them are not reported.
 func (c *Conversion) Workloads() []*Object {
-	return slices.DeleteFunc(append(c.Objects("Deployment"), c.Objects("DaemonSet")...), func(o *Object) bool {
-		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool {
-			return containsAny(f.Key("image").peekText(), c.product.Images)
-		})
+	runsProduct := func(container Field) bool { return containsAny(container.Key("image").peekText(), c.product.Images) }
+	workloads := append(c.Objects("Deployment"), c.Objects("DaemonSet")...)
+	return slices.DeleteFunc(workloads, func(o *Object) bool {
+		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), runsProduct)
 	})
 }
 
@@ -169,10 +189,14 @@ func (c *Conversion) Values() []Field {
 	// and the first that exists is used. externalValues is the field that references further values in files or ConfigMaps.
 	addRelease := func(chart string, externalValues Field, values ...Field) {
 		// Reduce a URL or a path to the chart's name.
-		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
+		fileName := chart[strings.LastIndexByte(chart, '/')+1:]
+		chart, _, _ = strings.Cut(fileName, ".tgz")
 		// A wrapper includes the product's chart as a subchart, and has that chart's values under key.
 		key, wraps := c.product.Wrappers[chart]
-		wraps = wraps && containsAny(report.Compact(externalValues.object.value), c.product.Charts) // An unrelated chart may have the same name.
+		if wraps { // An unrelated chart may have the wrapper's name, so the release must also mention the product's chart.
+			releaseJSON := report.Compact(externalValues.object.value)
+			wraps = containsAny(releaseJSON, c.product.Charts)
+		}
 		if !wraps && !slices.Contains(c.product.Charts, chart) {
 			return
 		}
@@ -183,7 +207,11 @@ func (c *Conversion) Values() []Field {
 				"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
 					"or give the output of 'helm template' in place of the release")
 		}
-		productValues := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
+		written := values[0]
+		if at := slices.IndexFunc(values, Field.Exists); at >= 0 {
+			written = values[at]
+		}
+		productValues := written.YAML()
 		if wraps {
 			productValues = productValues.Key(key)
 		}
@@ -238,7 +266,8 @@ func (c *Conversion) addChartObjects() {
 	for _, values := range c.Values() {
 		release := values.object
 		for _, manifest := range c.product.ChartObjects(values) {
-			if o := NewObject(release.Origin, ToMap(manifest), targetNamespace(release)); c.Find(o.Kind, o.Namespace, o.Name) == nil {
+			o := NewObject(release.Origin, ToMap(manifest), targetNamespace(release))
+			if c.Find(o.Kind, o.Namespace, o.Name) == nil {
 				c.in.Add(o)
 			}
 		}
@@ -283,8 +312,9 @@ func (c *Conversion) Port(namespace, service string, port Field) int {
 		return number
 	}
 	ports := c.portsOf(namespace, service)
+	meansOnlyPort := name == "" && len(ports) == 1 // The only port of a Service needs no name.
 	for _, p := range ports {
-		if p.Key("name").peekText() == name || name == "" && len(ports) == 1 { // The only port of a Service needs no name.
+		if meansOnlyPort || p.Key("name").peekText() == name {
 			number, _ := strconv.Atoi(p.Key("port").peekText()) // the API server has checked it
 			return number
 		}
@@ -302,7 +332,9 @@ func (c *Conversion) portsOf(namespace, service string) []Field {
 
 // Backend returns a reference to a Service's port. The framework adds a ReferenceGrant later if one is needed.
 func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1.HTTPBackendRef) {
-	ref.Namespace, ref.Name, ref.Port = new(gatewayv1.Namespace(namespace)), gatewayv1.ObjectName(service), new(gatewayv1.PortNumber(port))
+	ref.Namespace = new(gatewayv1.Namespace(namespace))
+	ref.Name = gatewayv1.ObjectName(service)
+	ref.Port = new(gatewayv1.PortNumber(port))
 	return ref
 }
 
@@ -315,12 +347,15 @@ func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca g
 			target["sectionName"] = name
 		}
 	}
-	validation := Map{"hostname": cmp.Or(cmp.Or(names...), service.Name+"."+service.Namespace+".svc"), "wellKnownCACertificates": "System"}
-	if ca.Name != "" {
-		delete(validation, "wellKnownCACertificates")
+	firstName := cmp.Or(names...)
+	validation := Map{"hostname": cmp.Or(firstName, service.Name+"."+service.Namespace+".svc")}
+	if ca.Name == "" {
+		validation["wellKnownCACertificates"] = "System"
+	} else {
 		validation["caCertificateRefs"] = []gatewayv1.LocalObjectReference{ca}
 	}
-	if names = slices.Compact(names); len(names) > 1 {
+	names = slices.Compact(names)
+	if len(names) > 1 {
 		var all []Map
 		for _, name := range names {
 			all = append(all, Map{"type": "Hostname", "hostname": name})

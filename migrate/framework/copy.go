@@ -17,7 +17,7 @@ import (
 // Field.Close, Differs and Note add findings to the migration report; Close also makes the affected routes reject all requests.
 // The report also lists unread fields. Use and Decode mark a field as read, and peekText does not. c.owners records which product's
 // conversion serves an object.
-//
+
 // policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
 
@@ -79,7 +79,10 @@ func (c *Conversion) copyGatewayAPI() {
 // dropCoreGroup removes "group: core" from references to Secrets. Traefik accepts that spelling, but Gateway API does not.
 func dropCoreGroup(listeners []gatewayv1.Listener) {
 	for _, l := range listeners {
-		for i, ref := range cmp.Or(l.TLS, &gatewayv1.ListenerTLSConfig{}).CertificateRefs {
+		if l.TLS == nil {
+			continue
+		}
+		for i, ref := range l.TLS.CertificateRefs {
 			if ref.Group != nil && *ref.Group == "core" {
 				l.TLS.CertificateRefs[i].Group = nil
 			}
@@ -89,10 +92,14 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 
 // findParent resolves a parentRef. It returns the product's Gateway, or nil, and the referenced Gateway or ListenerSet object, or nil.
 func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
-	o := c.Find(cmp.Or(ref.Key("kind").peekText(), "Gateway"), cmp.Or(ref.Key("namespace").peekText(), child.Namespace),
-		ref.Key("name").peekText())
+	kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
+	namespace := cmp.Or(ref.Key("namespace").peekText(), child.Namespace)
+	o := c.Find(kind, namespace, ref.Key("name").peekText())
+	if o == nil {
+		return nil, nil
+	}
 	for _, g := range c.gateways {
-		if o != nil && (g.Source == o || slices.Contains(g.listenerSets, o)) {
+		if g.Source == o || slices.Contains(g.listenerSets, o) {
 			return g, o
 		}
 	}
@@ -120,8 +127,11 @@ func (c *Conversion) copyRoute(o *Object) {
 	}
 	// A route without a known Gateway of the product is copied only as a guess. For that, the input must be files rather than a live
 	// cluster, no product may have taken the route yet, the route must serve HTTP, and a missing parent must look like the product's.
-	if len(r.Parents) == 0 && (c.in.Live || c.owners[o] != nil || !r.IsHTTP() || !c.ownsMissingParent(o, missing)) {
-		return
+	if len(r.Parents) == 0 {
+		mayGuess := !c.in.Live && c.owners[o] == nil && r.IsHTTP()
+		if !mayGuess || !c.ownsMissingParent(o, missing) {
+			return
+		}
 	}
 	c.owners[o] = c
 	for _, f := range others {
@@ -133,7 +143,7 @@ func (c *Conversion) copyRoute(o *Object) {
 			continue
 		}
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
-		r.On = []Listener{HTTP(), HTTPS("", "")} // Generate listeners for the route.
+		r.On = []Listener{HTTP(), HTTPS("", "")} // Generate listeners for the route; HTTPS names no Secret.
 	}
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
@@ -147,15 +157,18 @@ func (c *Conversion) copyRoute(o *Object) {
 
 // ownsMissingParent guesses whether a parent Gateway that is not in the input files belongs to the product. A Helm chart may create it.
 func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
-	rules := report.Compact(o.Get("spec.rules").value)
-	return slices.ContainsFunc(missing, func(f Field) bool {
-		// The hints are a Gateway that is named after the product, the product's annotations, or a reference to its API group in a rule. The
-		// empty kind makes ownsClass go by the name alone.
-		owns, _ := c.ownsClass("", f.Key("name").peekText())
-		return owns || c.hasProductAnnotation(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
-			return strings.Contains(rules, `"group":"`+k.Group+`"`)
-		})
-	})
+	if len(missing) == 0 {
+		return false
+	}
+	isNamedAfterProduct := func(parent Field) bool {
+		owns, _ := c.ownsClass("", parent.Key("name").peekText()) // The empty kind makes ownsClass go by the name alone.
+		return owns
+	}
+	rulesJSON := report.Compact(o.Get("spec.rules").value)
+	isGroupInRules := func(k Kind) bool { return strings.Contains(rulesJSON, `"group":"`+k.Group+`"`) }
+	return slices.ContainsFunc(missing, isNamedAfterProduct) ||
+		c.hasProductAnnotation(o) ||
+		slices.ContainsFunc(c.product.Kinds, isGroupInRules)
 }
 
 // copyRule copies one rule. It collects ExtensionRef filters that are not headgate's in Extensions, for the product's converter to read.
@@ -170,7 +183,8 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			rule.copyFilters(part)
 		default:
 			// Decode each key separately, so that an error is reported at that key.
-			Field{f.object, part.path, Map{name: part.value}}.Decode(&rule.HTTPRouteRule)
+			ruleWithOneKey := Field{f.object, part.path, Map{name: part.value}}
+			ruleWithOneKey.Decode(&rule.HTTPRouteRule)
 		}
 	}
 	// A product-specific filter on a single backend cannot be converted. Remove it, and make the rule fail closed.
@@ -223,12 +237,19 @@ func (r *Rule) eachBackend(visit func(*gatewayv1.BackendObjectReference)) {
 }
 
 func isService(b *gatewayv1.BackendObjectReference) bool {
-	return (b.Kind == nil || *b.Kind == "Service") && (b.Group == nil || *b.Group == "" || *b.Group == "core")
+	if b.Kind != nil && *b.Kind != "Service" {
+		return false
+	}
+	return b.Group == nil || *b.Group == "" || *b.Group == "core"
 }
 
 // serviceOf returns the namespace and name of a backend. The namespace defaults to that of the route.
 func serviceOf(r *Route, b *gatewayv1.BackendObjectReference) snapshot.Key {
-	return snapshot.Key{Namespace: cmp.Or(string(*cmp.Or(b.Namespace, new(gatewayv1.Namespace))), r.Source.Namespace), Name: string(b.Name)}
+	namespace := r.Source.Namespace
+	if b.Namespace != nil && *b.Namespace != "" {
+		namespace = string(*b.Namespace)
+	}
+	return snapshot.Key{Namespace: namespace, Name: string(b.Name)}
 }
 
 // Target is a Gateway or a route that a policy attaches to. Section is a listener or a rule, or "".
@@ -251,6 +272,24 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 	return policy
 }
 
+// matchesPolicyTarget reports whether a target of a policy names or selects an object, which may be nil.
+func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, candidate *Object) bool {
+	if candidate == nil || candidate.Namespace != policyNamespace { // A policy applies only in its own namespace.
+		return false
+	}
+	if target.Namespace != "" && target.Namespace != candidate.Namespace {
+		return false
+	}
+	if target.Kind != "" && target.Kind != candidate.Kind {
+		return false
+	}
+	if target.Name == candidate.Name {
+		return true
+	}
+	isSelector := target.Name == ""
+	return isSelector && target.Selects(candidate.Labels)
+}
+
 // Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted.
 // A policy on a ListenerSet counts for the whole Gateway, which fails closed if the policy restricts access.
 func (c *Conversion) Targets(o *Object) (all []Target) {
@@ -262,19 +301,15 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 		o.Key("spec").Key(name).Use()
 	}
 	for _, t := range policy.Targets {
-		// A target must be in the policy's own namespace. An empty kind matches any kind, and a target without a name is a label selector.
-		isTarget := func(candidate *Object) bool {
-			return candidate != nil && candidate.Namespace == cmp.Or(t.Namespace, o.Namespace) && candidate.Namespace == o.Namespace &&
-				cmp.Or(t.Kind, candidate.Kind) == candidate.Kind &&
-				(t.Name == candidate.Name || t.Name == "" && t.Selects(candidate.Labels))
-		}
+		isTarget := func(candidate *Object) bool { return matchesPolicyTarget(t, o.Namespace, candidate) }
 		for _, g := range c.gateways {
 			onListenerSet := slices.ContainsFunc(g.listenerSets, isTarget)
 			if onListenerSet && policy.Restricts {
 				o.Get("spec.targetRefs").Close("a policy on a ListenerSet is not converted")
 			}
 			// The policy may target the Gateway itself, one of its ListenerSets, or its class. A generated Gateway has no Source.
-			if isTarget(g.Source) || onListenerSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
+			onClass := g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName)
+			if isTarget(g.Source) || onListenerSet || onClass {
 				all = append(all, Target{Gateway: g, Section: t.Section})
 			}
 		}

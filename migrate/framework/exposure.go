@@ -24,14 +24,15 @@ const (
 // adminService matches the names of Services for the proxy's admin API, dashboard or metrics, which carry no client traffic.
 var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
-// ExposureOf determines a proxy's exposure from the Services that select it, and from its pod template. It also returns the deciding
-// field.
+// ExposureOf determines the exposure of the old gateway's proxy from the Services that select it, and from its pod template. It also
+// returns the input field that decided.
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
-	leadsToRoutes := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
+	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
+	privateIndex := slices.IndexFunc(services, isPrivateService)
 	// The proxy is private if it has a private Service, and neither another Service nor a host port lets outside clients reach its routes.
-	if at := slices.IndexFunc(services, isPrivateService); at >= 0 && !leadsToRoutes && !listensOnNode(pods, "") {
-		return Private, services[at].Get("spec.type")
+	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, "") {
+		return Private, services[privateIndex].Get("spec.type")
 	}
 	for _, s := range external {
 		if found := internalAnnotations(s.Get("metadata.annotations")); len(found) > 0 {
@@ -77,7 +78,8 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 		}
 	}
 	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
-	if (!ports["80"] || !ports["443"]) && !listensOnNode(values, "") {
+	exposesHTTPAndHTTPS := ports["80"] && ports["443"]
+	if !exposesHTTPAndHTTPS && !listensOnNode(values, "") {
 		c.closePrivate(values.object, service.Key("type"))
 	}
 	return services
@@ -96,10 +98,13 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 	}
 	// Keep the public, non-admin Services of the namespace whose selector has the name label and matches those pods in every label.
 	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
+		if s.Namespace != namespace || isPrivateService(s) || adminService.MatchString(s.Name) {
+			return true
+		}
 		selector := s.Get("spec.selector")
-		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || adminService.MatchString(s.Name) ||
-			!selector.Key("app.kubernetes.io/name").Exists() ||
-			slices.ContainsFunc(selector.Keys(), func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).peekText()) })
+		hasNameLabel := selector.Key("app.kubernetes.io/name").Exists()
+		differsFromPods := func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).peekText()) }
+		return !hasNameLabel || slices.ContainsFunc(selector.Keys(), differsFromPods)
 	})
 	for _, s := range services {
 		c.markIfInternal(values.object, s.Get("metadata.annotations"))
@@ -134,8 +139,10 @@ func IsPrivate(service Field, defaultType string) bool {
 func internalAnnotations(annotations Field) (all []Field) {
 	for _, name := range annotations.Keys() {
 		// Clouds put the word either in the name (azure-load-balancer-internal: "true") or in the value (load-balancer-type: Internal).
-		meansInternal := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns")
-		if f := annotations.Key(name); meansInternal && f.peekText() != "false" || strings.EqualFold(f.peekText(), "internal") {
+		f := annotations.Key(name)
+		internalByName := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns") && f.peekText() != "false"
+		internalByValue := strings.EqualFold(f.peekText(), "internal")
+		if internalByName || internalByValue {
 			all = append(all, f)
 		}
 	}
@@ -155,7 +162,7 @@ func ReportInternal(annotations Field) []Field {
 func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	if found := ReportInternal(annotations); len(found) > 0 {
 		c.affectsAllRoutes = append(c.affectsAllRoutes, found...)
-		c.exposures[proxy] = max(c.exposures[proxy], Internal)
+		c.exposures[proxy] = max(c.exposures[proxy], Internal) // Private stays Private
 	}
 }
 
@@ -175,13 +182,14 @@ func (c *Conversion) ReleasesIn(namespace string) []*Object {
 // HasHostPorts reports whether a pod spec, or the values of a chart, expose individual host ports rather than using hostNetwork.
 func HasHostPorts(f Field) bool { return listensOnNode(f, "") && f.Key("hostNetwork").value != true }
 
-// listensOnNode searches a pod spec or a chart's values for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f.
+// listensOnNode searches a pod spec or a chart's values recursively for hostPort or hostNetwork, ignoring admin ports.
+// key is the name of the field f, or "" at the top level and for the items of a list.
 func listensOnNode(f Field, key string) bool {
+	isAdminName := func(name string) bool { return adminService.MatchString("-" + name) } // the pattern matches suffixes, as in "-metrics"
+	isAdminPort := f.Key("containerPort").Exists() && isAdminName(f.Key("name").peekText())
+	boundToLocalhost := f.Key("hostIP").peekText() == "127.0.0.1"
 	switch {
-	// Ignore a section or a container port with a name such as "metrics", and a port that is bound to localhost. The "-" is added because
-	// adminService matches the suffix of a name.
-	case adminService.MatchString("-" + key), adminService.MatchString("-"+f.Key("name").peekText()) && f.Key("containerPort").Exists(),
-		f.Key("hostIP").peekText() == "127.0.0.1":
+	case isAdminName(key), isAdminPort, boundToLocalhost:
 		return false
 	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
 		// Depending on the chart, the value is a port number, a boolean, or a mapping of booleans such as {http: true}.
@@ -198,9 +206,12 @@ func listensOnNode(f Field, key string) bool {
 // a Service of type ClusterIP, for example.
 func (c *Conversion) closeForParameters(g *Gateway) {
 	check := func(ref Field, namespace string) {
+		if !ref.Exists() {
+			return
+		}
 		kind, name := ref.Key("kind").peekText(), ref.Key("name").peekText()
-		switch at := g.Source.Get("spec.listeners"); {
-		case !ref.Exists(): // There are no parameters.
+		at := g.Source.Get("spec.listeners")
+		switch {
 		case !slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }):
 			at.Close("%s %s/%s is not converted, and may keep the Gateway private; if the Gateway is public and has no checks there, "+
 				"remove parametersRef from the input, and convert again", kind, namespace, name)

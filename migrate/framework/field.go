@@ -49,7 +49,7 @@ func (f Field) Get(dotted string) Field {
 // Key returns an entry of a mapping.
 func (f Field) Key(name string) Field {
 	entries, _ := f.value.(Map)
-	if strings.ContainsAny(name, "./[]") {
+	if strings.ContainsAny(name, "./[]") { // as in metadata.annotations[example.com/name]
 		return Field{f.object, f.path + "[" + name + "]", entries[name]}
 	}
 	return Field{f.object, strings.TrimPrefix(f.path+"."+name, "."), entries[name]}
@@ -113,8 +113,11 @@ func (f Field) AcceptInt() { _ = f.Int() }
 // Unread returns the non-empty values below a mapping that no converter has read. Use it for objects whose unread fields the framework
 // does not report by itself, such as Helm values.
 func (f Field) Unread() (all []Field) {
-	// Skip a field that has been read, and a value that turns nothing on.
-	if f.object == nil || f.object.used[f.path] || f.value == nil || f.value == false || f.value == "" {
+	if f.object == nil || f.object.used[f.path] {
+		return nil
+	}
+	turnsNothingOn := f.value == nil || f.value == false || f.value == ""
+	if turnsNothingOn {
 		return nil
 	}
 	if _, isMap := f.value.(Map); !isMap {
@@ -206,10 +209,12 @@ func (f Field) TextMap() map[string]string {
 
 // Decode unmarshals the field into a pointer, and reports whether the field exists and is valid. Unknown keys make it invalid.
 func (f Field) Decode(into any) bool {
-	if f.Use(); !f.Exists() {
+	f.Use()
+	if !f.Exists() {
 		return false
 	}
-	decoder := json.NewDecoder(bytes.NewReader([]byte(report.Compact(f.value))))
+	asJSON := []byte(report.Compact(f.value))
+	decoder := json.NewDecoder(bytes.NewReader(asJSON))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if err != nil {
@@ -253,7 +258,8 @@ type finding struct {
 
 // addFinding marks the field as converted, and adds a finding to its object unless the same finding is already there.
 func (f Field) addFinding(level report.Level, message string) {
-	if f.Use(); f.object == nil {
+	f.Use()
+	if f.object == nil {
 		return
 	}
 	if !slices.ContainsFunc(f.object.findings, func(other *finding) bool { return other.at.path == f.path && other.message == message }) {
@@ -270,8 +276,14 @@ func (f Field) contains(other Field) bool {
 
 // isWithin reports whether path is outer or lies below it. For example, spec.rules[0] is within spec.rules, but not within spec.rule.
 func isWithin(path, outer string) bool {
+	if outer == "" || outer == path { // "" is the whole object
+		return true
+	}
 	rest, found := strings.CutPrefix(path, outer)
-	return found && (outer == "" || rest == "" || rest[0] == '.' || rest[0] == '[')
+	if !found {
+		return false
+	}
+	return rest[0] == '.' || rest[0] == '['
 }
 
 // origin describes the object and the field, for messages.

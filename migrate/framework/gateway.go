@@ -79,13 +79,26 @@ func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
 // ListenersOf returns the listeners of the Gateway or ListenerSet that a route's parentRef names. The caller may modify them.
 func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
 	for _, set := range g.listenerSets {
-		// A parentRef without a namespace means the namespace of the route.
-		if ref.Kind != nil && string(*ref.Kind) == set.Kind && string(ref.Name) == set.Name &&
-			string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace)))) == set.Namespace {
+		if parentRefKind(ref) == set.Kind && string(ref.Name) == set.Name && r.parentRefNamespace(ref) == set.Namespace {
 			return g.listeners[set]
 		}
 	}
 	return g.Spec.Listeners
+}
+
+func parentRefKind(ref gatewayv1.ParentReference) string {
+	if ref.Kind == nil {
+		return "Gateway"
+	}
+	return string(*ref.Kind)
+}
+
+// parentRefNamespace returns the namespace of one of the route's parentRefs. It defaults to the namespace of the route.
+func (r *Route) parentRefNamespace(ref gatewayv1.ParentReference) string {
+	if ref.Namespace == nil {
+		return r.Source.Namespace
+	}
+	return string(*ref.Namespace)
 }
 
 // attachRoutes chooses the final names of the Gateways, and points the parentRefs of all routes to them.
@@ -107,8 +120,7 @@ func (c *Conversion) attachRoutes() {
 	}
 	for _, r := range c.routes {
 		for i, ref := range r.Parents {
-			namespace := string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace))))
-			if o := c.Find(string(*cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))), namespace, string(ref.Name)); o != nil {
+			if o := c.Find(parentRefKind(ref), r.parentRefNamespace(ref), string(ref.Name)); o != nil {
 				r.Parents[i].Name = gatewayv1.ObjectName(renamed[o])
 			}
 		}
@@ -204,7 +216,8 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 	case l.Secret.Name != "":
 		// A listener has one certificate, so the first Secret for a port, protocol and host wins.
 		listenerKey := fmt.Sprint(l.Port, l.Protocol, host)
-		if g.secrets[listenerKey] = cmp.Or(g.secrets[listenerKey], l.Secret); g.secrets[listenerKey] != l.Secret {
+		g.secrets[listenerKey] = cmp.Or(g.secrets[listenerKey], l.Secret)
+		if g.secrets[listenerKey] != l.Secret {
 			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s",
 				l.Secret, g.secrets[listenerKey])
 		}
@@ -217,7 +230,7 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 		if strings.HasPrefix(host, "*") {
 			key = "acme.wildcards"
 		}
-		c.Set(r.Source.Get("metadata.name"), key, host)
+		c.Set(r.Source.Get("metadata.name"), key, host) // adds the host to that list in headgate.yaml
 		g.layout.Listen(l.Port, l.Protocol, host, nil)
 	}
 }
@@ -293,7 +306,8 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		spec := ToMap(set.Key("spec").value)
 		spec["listeners"] = g.listeners[set]
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
-		c.inheritMetadata(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
+		setManifest := add(set.Kind, set.Namespace, c.renamed[set], spec)
+		c.inheritMetadata(setManifest, set)
 	}
 	// Record the first reason, if any, why the Gateway or one of its ListenerSets cannot share the addresses of the edge hosts.
 	for _, part := range c.Manifests[gatewayIndex:] {
@@ -324,12 +338,10 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 	annotations, _ := infrastructure["annotations"].(Map)
 	labels, _ := infrastructure["labels"].(Map)
 	delete(infrastructure, "parametersRef") // It refers to settings of the old gateway.
-	requestsAddress := spec["addresses"] != nil
-	for _, names := range [][]string{
-		slices.Collect(maps.Keys(annotations)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations)),
-	} {
-		requestsAddress = requestsAddress || slices.ContainsFunc(names, AsksForAddress)
-	}
+	names := slices.Collect(maps.Keys(annotations))
+	names = slices.AppendSeq(names, maps.Keys(labels))
+	names = slices.AppendSeq(names, maps.Keys(m.Annotations))
+	requestsAddress := spec["addresses"] != nil || slices.ContainsFunc(names, AsksForAddress)
 	c.HasAddresses = c.HasAddresses || requestsAddress
 	m.requestsAddress = requestsAddress && c.options.TakeOver
 	if !c.options.TakeOver {
