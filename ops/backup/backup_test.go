@@ -212,8 +212,11 @@ func TestRestoreOnAFreshHostBringsEverything(t *testing.T) {
 	}
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 	plan, saved := restore(t, fresh, archive, Options{})
-	if plan.FromPartner || len(plan.Conflicts)+len(plan.Changes) > 0 {
-		t.Errorf("from a partner: %v, conflicts: %q, changes: %q", plan.FromPartner, plan.Conflicts, plan.Changes)
+	if plan.FromPartner {
+		t.Error("want the backup to be recognized as this host's own")
+	}
+	if len(plan.Conflicts) > 0 || len(plan.Changes) > 0 {
+		t.Errorf("want no conflicts and no changes, got %q and %q", plan.Conflicts, plan.Changes)
 	}
 	want := map[string]string{config.DefaultFile: edge2Config, "/var/log/headgate/access.log": "", "/var/log/headgate/own.log": ""}
 	maps.Copy(want, restoredEverywhere)
@@ -225,8 +228,9 @@ func TestRestoreOnAFreshHostBringsEverything(t *testing.T) {
 	}
 	wantLines(t, plan.Todo, "install /usr/bin/python3, which vip.notify needs", "install /usr/bin/perl", "systemctl daemon-reload")
 
-	if again, saved := restore(t, fresh, archive, Options{}); len(again.Steps) > 0 || saved != "" {
-		t.Errorf("a second restore has the steps %v, and saved %q", again.Steps, saved)
+	again, savedAgain := restore(t, fresh, archive, Options{})
+	if len(again.Steps) > 0 || savedAgain != "" {
+		t.Errorf("a second restore must do nothing, but it has the steps %v, and saved %q", again.Steps, savedAgain)
 	}
 	if slices.ContainsFunc(backUp(t, fresh).Entries, func(e Entry) bool { return e.Path == saved }) {
 		t.Errorf("the next backup contains %s", saved)
@@ -256,8 +260,12 @@ func TestRestoreKeepsOwnersAndModes(t *testing.T) {
 	for path, mode := range modes {
 		info, err := os.Stat(fresh.Root + path)
 		must(t, err)
-		if stat := info.Sys().(*syscall.Stat_t); info.Mode() != mode || stat.Uid != otherUser || stat.Gid != otherUser {
-			t.Errorf("%s has the mode %s and the owner %d:%d, want %s and %d", path, info.Mode(), stat.Uid, stat.Gid, mode, otherUser)
+		if info.Mode() != mode {
+			t.Errorf("%s has the mode %s, want %s", path, info.Mode(), mode)
+		}
+		stat := info.Sys().(*syscall.Stat_t)
+		if stat.Uid != otherUser || stat.Gid != otherUser {
+			t.Errorf("%s has the owner %d:%d, want %d for both", path, stat.Uid, stat.Gid, otherUser)
 		}
 	}
 }
@@ -294,6 +302,7 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 // Each case backs up the host edge2 (eth0, 192.0.2.12/24) with the given configuration, and plans a restore on a host with the given
 // hostname, interface and address. It expects either an error, or a line among the plan's changes and to-dos.
 func TestHostSpecificValues(t *testing.T) {
+	// In this configuration, edge2 has the name "left" within its group.
 	const namedLeft = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
 	const otherSubnet = "198.51.100.5/24"
@@ -446,7 +455,10 @@ func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 		if entries, _ := os.ReadDir(fresh.Root + "/private"); len(entries) != 1 || after["/private/file"] != "of root" {
 			t.Errorf("the restore has written through the link %s", link)
 		}
-		if link == "acme" && (err == nil || !maps.Equal(before, after)) {
+		if link != "acme" { // Only acme is a folder.
+			continue
+		}
+		if err == nil || !maps.Equal(before, after) {
 			t.Errorf("the restore returned %v and left %q; want an error and no new file", err, slices.Sorted(maps.Keys(after)))
 		}
 	}
@@ -464,8 +476,13 @@ func TestBackupFollowsOnlyTrustedLinks(t *testing.T) {
 	for _, e := range archive.Entries {
 		contents[e.Path] = string(e.Content)
 	}
-	if slices.Contains(slices.Collect(maps.Values(contents)), "of root") || contents["/etc/headgate/plugins/shared.lua"] != "shared" {
-		t.Errorf("the backup has %q", contents)
+	for path, content := range contents {
+		if content == "of root" {
+			t.Errorf("the backup has followed the unprivileged user's link to root's file: %s", path)
+		}
+	}
+	if got := contents["/etc/headgate/plugins/shared.lua"]; got != "shared" {
+		t.Errorf("want the content behind root's own link, got %q", got)
 	}
 	wantLines(t, archive.Warnings, "acme/stolen is a symbolic link", "pipe: it is neither")
 }
@@ -478,7 +495,8 @@ func TestBackupWarnsAboutFilesThatItCannotInclude(t *testing.T) {
 		"/etc/headgate/plugins/tenant.lua":  "a mistake",
 		"/etc/headgate/caf\xe9":             "a name in Latin-1",
 		"/etc/headgate/nginx/http/own.conf": "server { root /var/www; }",
-		"/var/lib/headgate/includes.json":   `[{"context": "server", "name": "site.conf", "text": "ZGVueSBhbGw7"}]`,
+		// This is the daemon's copy of site.conf, with "deny all;" in base64. It differs from the file on disk.
+		"/var/lib/headgate/includes.json": `[{"context": "server", "name": "site.conf", "text": "ZGVueSBhbGw7"}]`,
 	})
 	plan, err := newHost(t, "edge2", "eth0", "192.0.2.12/24").Plan(backUp(t, h), Options{})
 	must(t, err)

@@ -36,7 +36,7 @@ type Subject struct {
 func (h Host) Collect(s Subject) (*Archive, error) {
 	c := newCollector(h, s.Config)
 	c.add(s.ConfigFile)
-	if c.entries[s.ConfigFile].Kind == "" {
+	if !c.hasEntry(s.ConfigFile) {
 		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
 	}
 	c.setKind(s.ConfigFile, File)
@@ -48,7 +48,8 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 		c.addConfiguredPaths(named)
 	}
 	for _, path := range s.Include {
-		if !c.add(path) {
+		exists := c.add(path)
+		if !exists {
 			c.errs = append(c.errs, fmt.Errorf("--include %s: there is no such file or folder", path))
 		}
 	}
@@ -84,6 +85,11 @@ type collector struct {
 func newCollector(h Host, c config.Config) *collector {
 	return &collector{tree: tree(h.Root), state: stateFolderOf(c), entries: map[string]Entry{}}
 }
+
+func (c *collector) hasEntry(path string) bool { return c.entries[path].Kind != "" }
+
+// pathOnDisk prefixes a path with the root of the host's file system, which is a temporary folder in tests.
+func (c *collector) pathOnDisk(path string) string { return filepath.Join(string(c.tree), path) }
 
 func (c *collector) sorted() []Entry {
 	return slices.SortedFunc(maps.Values(c.entries), func(a, b Entry) int { return strings.Compare(a.Path, b.Path) })
@@ -148,7 +154,8 @@ func fromWorkingDirectory(path string) string {
 
 // addInput adds a file or folder that should exist.
 func (c *collector) addInput(path, neededBy string) {
-	if !c.add(filepath.Clean(path)) {
+	exists := c.add(filepath.Clean(path))
+	if !exists {
 		c.warn("%s names %s, which does not exist and is not in the backup", neededBy, path)
 	}
 }
@@ -157,8 +164,8 @@ func (c *collector) addInput(path, neededBy string) {
 func (c *collector) add(path string) bool { return c.addAtDepth(path, 0) }
 
 func (c *collector) addAtDepth(path string, depth int) bool {
-	// Skip a path that has been added with its content, and paths such as /dev/stdout.
-	if kind := c.entries[path].Kind; (kind != "" && kind != Parent) || isKernelPath(path) {
+	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent
+	if addedWithContent || isKernelPath(path) { // Kernel paths, such as /dev/stdout, need no backup.
 		return true
 	}
 	if !utf8.ValidString(path) { // the index is JSON, which cannot hold such a name
@@ -236,7 +243,7 @@ func (c *collector) open(path string) (*os.File, error) {
 		return file, err
 	}
 	openWithoutWaiting := func() (err error) {
-		file, err = os.OpenFile(filepath.Join(string(c.tree), path), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+		file, err = os.OpenFile(c.pathOnDisk(path), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 		return err
 	}
 	if os.Geteuid() != 0 {
@@ -263,7 +270,8 @@ func (c *collector) addEmpty(path string, kind Kind) error {
 	if err != nil {
 		return err
 	}
-	if e.isFolder() != (kind == Parent) {
+	wantFolder := kind == Parent
+	if e.isFolder() != wantFolder {
 		return fmt.Errorf("%s is a %s, which was not expected", path, e.Kind)
 	}
 	e.Kind = kind
@@ -288,7 +296,7 @@ func (c *collector) addLog(path, neededBy string) {
 // addParents adds the folders above all entries, so that restore can create missing ones with the right owner and mode.
 func (c *collector) addParents() {
 	for _, e := range c.sorted() {
-		for parent := filepath.Dir(e.Path); parent != "/" && c.entries[parent].Kind == ""; parent = filepath.Dir(parent) {
+		for parent := filepath.Dir(e.Path); parent != "/" && !c.hasEntry(parent); parent = filepath.Dir(parent) {
 			if err := c.addEmpty(parent, Parent); err != nil {
 				c.errs = append(c.errs, err)
 			}

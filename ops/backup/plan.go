@@ -74,7 +74,8 @@ type Plan struct {
 // Plan compares an archive with this host. It returns an error if anything stands in the way of a complete restore.
 func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	entries := slices.Clone(archive.Entries)
-	configEntry := &entries[slices.IndexFunc(entries, func(e Entry) bool { return e.Path == archive.ConfigFile })]
+	configIndex := slices.IndexFunc(entries, func(e Entry) bool { return e.Path == archive.ConfigFile })
+	configEntry := &entries[configIndex]
 	original, err := parseConfig(*configEntry)
 	if err != nil {
 		return nil, fmt.Errorf("this host refuses the configuration in the backup, which headgate %s made:\n%w", archive.Version, err)
@@ -83,14 +84,16 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	if configEntry.Content, err = configAdapter.adapt(configEntry.Content); err != nil {
+	configEntry.Content, err = configAdapter.adapt(configEntry.Content)
+	if err != nil {
 		return nil, err
 	}
 	p := &Plan{
 		Member: configAdapter.member, FromPartner: configAdapter.fromPartner, Changes: configAdapter.changes, Todo: configAdapter.todo,
 		tree: tree(h.Root), configFile: archive.ConfigFile,
 	}
-	if p.Config, err = parseConfig(*configEntry); err != nil {
+	p.Config, err = parseConfig(*configEntry)
+	if err != nil {
 		return nil, fmt.Errorf("the configuration is invalid for this host; check --name, --address and --interface:\n%w", err)
 	}
 
@@ -170,7 +173,8 @@ func (p *Plan) planEntry(e Entry) error {
 	case exists && e.Kind != File && e.Kind != Folder:
 		return nil
 	}
-	if e.Owner, err = e.Owner.onThisHost(); err != nil {
+	e.Owner, err = e.Owner.onThisHost()
+	if err != nil {
 		return fmt.Errorf("%s: %w", e.Path, err)
 	}
 	switch {
@@ -216,11 +220,12 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 		}
 	}
 	for _, e := range found.sorted() {
-		switch {
-		case e.isFolder() || inBackup[e.Path] || found.state.isHostOnly(e.Path):
-		case isBelow(e.Path, p.Config.StateDir):
+		if e.isFolder() || inBackup[e.Path] || found.state.isHostOnly(e.Path) {
+			continue
+		}
+		if isBelow(e.Path, p.Config.StateDir) {
 			p.Steps = append(p.Steps, Step{Action: Remove, Entry: e, old: e})
-		default:
+		} else {
 			p.addTodo("check %s: it is not in the backup, and stays in use", e.Path)
 		}
 	}

@@ -37,7 +37,7 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 		if !filepath.IsAbs(arg) || isBelow(arg, "/var/log", "/run", "/var/run") {
 			continue
 		}
-		if info, err := os.Stat(filepath.Join(string(c.tree), arg)); err == nil && info.Mode().IsRegular() {
+		if info, err := os.Stat(c.pathOnDisk(arg)); err == nil && info.Mode().IsRegular() {
 			c.add(filepath.Clean(arg))
 		}
 	}
@@ -58,7 +58,7 @@ func (c *collector) addProgram(path, neededBy string) {
 	switch {
 	case isScript:
 		words := strings.Fields(string(shebang))
-		if len(words) == 2 && filepath.Base(words[0]) == "env" {
+		if len(words) == 2 && filepath.Base(words[0]) == "env" { // as in "#!/usr/bin/env python3"
 			words = words[1:]
 		}
 		if len(words) > 0 {
@@ -71,12 +71,12 @@ func (c *collector) addProgram(path, neededBy string) {
 	}
 }
 
-// requireSearchPath requires the folders of a Lua search path that exist on this host.
+// requireSearchPath requires the folders of a Lua search path that exist on this host, such as /opt/lua for "/opt/lua/?.lua".
 func (c *collector) requireSearchPath(searchPath, neededBy string) {
 	for pattern := range strings.SplitSeq(searchPath, ";") {
 		beforeName, _, _ := strings.Cut(pattern, "?")
 		folder := filepath.Dir(beforeName)
-		if _, err := os.Stat(filepath.Join(string(c.tree), folder)); err == nil && filepath.IsAbs(folder) {
+		if _, err := os.Stat(c.pathOnDisk(folder)); err == nil && filepath.IsAbs(folder) {
 			c.require(folder, neededBy)
 		}
 	}
@@ -129,15 +129,16 @@ func (c *collector) addAcmeShFiles(settings config.AcmeSh) {
 	if err != nil {
 		c.warn("%s: %v; the files that it names are not in the backup", settings.CredentialsFile, err)
 	}
+	fileSystemRoot := string(c.tree)
 	for _, v := range variables {
-		if file := v.File(string(c.tree)); file != "" {
+		if file := v.File(fileSystemRoot); file != "" {
 			c.add(file)
 		}
 	}
 }
 
-// inputDirective matches the directives whose first argument is a file that nginx reads. The name decides, not the argument: in
-// `location /etc/passwd { deny all; }`, the argument is a URL path.
+// inputDirective matches the directives whose first argument is a file that nginx reads, such as ssl_certificate or
+// auth_basic_user_file. The name decides, not the argument: in `location /etc/passwd { deny all; }`, the argument is a URL path.
 var inputDirective = regexp.MustCompile(`^(\w+_(file|certificate|certificate_key|crl|dhparam|ticket_key)|geoip(2|_country|_city|_org))$`)
 
 // addDirectiveFiles adds the files that the administrator's custom nginx directives reference. nginx rejects a whole configuration
@@ -160,7 +161,8 @@ func (c *collector) addDirectiveFiles(includeDir string) {
 func isDirectiveFile(e Entry, includeDir string) bool {
 	folder := filepath.Dir(e.Path)
 	inContext := slices.Contains(nginxconf.Contexts(), nginxconf.Context(filepath.Base(folder)))
-	return !e.isFolder() && inContext && filepath.Dir(folder) == filepath.Clean(includeDir) && filepath.Ext(e.Path) == ".conf"
+	isConfFile := !e.isFolder() && filepath.Ext(e.Path) == ".conf"
+	return isConfFile && inContext && filepath.Dir(folder) == filepath.Clean(includeDir)
 }
 
 func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
@@ -181,13 +183,17 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 	case d.Name == "load_module":
 		c.require(path, neededBy)
 	case d.Name == "root" || d.Name == "alias":
-		if c.entries[path].Kind == "" { // a document root can have any size, so the administrator decides
+		if !c.hasEntry(path) { // a document root can have any size, so the administrator decides
 			c.warn("%s serves files from %s, which is not in the backup; add it with --include", neededBy, path)
 			c.require(path, neededBy)
 		}
 	case strings.HasSuffix(d.Name, "_cache_path") || strings.HasSuffix(d.Name, "_temp_path"):
-		// Unless the backup has the folder already, add it without its content. If that fails, the administrator must create it.
-		if c.entries[path].Kind == "" && path != "/" && !isKernelPath(path) && c.addEmpty(path, Parent) != nil {
+		if c.hasEntry(path) || path == "/" || isKernelPath(path) {
+			return
+		}
+		// Add the folder without its content, as for the parent folder of a file. If that fails, the administrator must create it.
+		err := c.addEmpty(path, Parent)
+		if err != nil {
 			c.require(path, neededBy)
 		}
 	}
@@ -198,7 +204,7 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 func (c *collector) warnOfVersionsInUse(settings config.Config) {
 	// Read the daemon's copies of the directive files, and then those of the plugins.
 	inUse := map[string][]byte{}
-	includesFile := filepath.Join(string(c.tree), assemble.PathsOf(settings).Includes)
+	includesFile := c.pathOnDisk(assemble.PathsOf(settings).Includes)
 	_ = account.AsOwner(func() error { // Errors are ignored, because the daemon reports a damaged copy.
 		files, err := includes.Load(includesFile)
 		for _, file := range files {
@@ -208,7 +214,10 @@ func (c *collector) warnOfVersionsInUse(settings config.Config) {
 	}, filepath.Dir(includesFile))
 	var plugins map[string]string
 	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies))
-	if err == nil && json.Unmarshal(copies.Content, &plugins) == nil {
+	if err == nil {
+		err = json.Unmarshal(copies.Content, &plugins)
+	}
+	if err == nil {
 		for name, source := range plugins {
 			inUse[filepath.Join(settings.PluginDir, name+".lua")] = []byte(source)
 		}

@@ -21,15 +21,24 @@ func TestABackupOfRelease04IsRestored(t *testing.T) {
 			archive.Entries[i].Owner = currentUser
 		}
 	}
-	if plan, _ := restore(t, fresh, archive, Options{}); plan.FromPartner || len(plan.Changes) > 0 {
-		t.Errorf("want the same host and an unchanged configuration; FromPartner: %t, changes: %q", plan.FromPartner, plan.Changes)
+	plan, _ := restore(t, fresh, archive, Options{})
+	if plan.FromPartner {
+		t.Error("want the backup to be recognized as this host's own, not as that of another host")
+	}
+	if len(plan.Changes) > 0 {
+		t.Errorf("want an unchanged configuration, got the changes %q", plan.Changes)
 	}
 	restored := filesOf(t, fresh)
 	for _, e := range archive.Entries {
-		if content, found := restored[e.Path]; !e.isFolder() && (!found || checksum([]byte(content)) != e.SHA256) {
+		if e.isFolder() {
+			continue
+		}
+		content, found := restored[e.Path]
+		if !found || checksum([]byte(content)) != e.SHA256 {
 			t.Errorf("%s is missing or differs", e.Path)
 		}
 	}
+	// The default certificate must still match its key.
 	_, err = tls.X509KeyPair([]byte(restored["/var/lib/headgate/default.crt"]), []byte(restored["/var/lib/headgate/default.key"]))
 	must(t, err)
 }

@@ -36,7 +36,8 @@ func unpack(t *testing.T, in io.Reader) map[string]string {
 		t.Fatal(err)
 	}
 	files := map[string]string{}
-	for archive := tar.NewReader(zipped); ; {
+	archive := tar.NewReader(zipped)
+	for {
 		head, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			return files
@@ -49,7 +50,7 @@ func unpack(t *testing.T, in io.Reader) map[string]string {
 			t.Fatal(err)
 		}
 		if head.Mode != 0o600 || !strings.HasPrefix(head.Name, folder) {
-			t.Errorf("%s has mode %o", head.Name, head.Mode)
+			t.Errorf("%s has mode %o, want a file with mode 600 in %s", head.Name, head.Mode, folder)
 		}
 		files[strings.TrimPrefix(head.Name, folder)] = string(text)
 	}
@@ -72,7 +73,8 @@ func privateKey(t *testing.T) string {
 func formsOf(secret string) []string {
 	list := []string{secret, base64.StdEncoding.EncodeToString([]byte(secret)), strings.Trim(fmt.Sprintf("%q", secret), `"`)}
 	for line := range strings.Lines(secret) {
-		if line = strings.TrimSpace(line); len(line) > 16 && !strings.HasPrefix(line, "-----") {
+		line = strings.TrimSpace(line)
+		if len(line) > 16 && !strings.HasPrefix(line, "-----") {
 			list = append(list, line)
 		}
 	}
@@ -96,7 +98,9 @@ func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
 	c.Metrics.Listen, c.VIP.MetricsListen = "", ""
 	c.Gossip.KeyFile = write("gossip.key", secret.Reveal()+"\n")
-	c.Gossip.Peers, c.VIP.Interface, c.VIP.Addresses = []string{"192.0.2.11"}, "eth0", []string{"192.0.2.10"}
+	c.Gossip.Peers = []string{"192.0.2.11"}
+	c.VIP.Interface = "eth0"
+	c.VIP.Addresses = []string{"192.0.2.10"}
 	c.VIP.Notify = []string{"/usr/local/bin/notify", "--password", "notify-password-1"}
 	write("state/gossip.keyring", rotated.Reveal()+"\nturn 1\n")
 	write("state/default.key", defaultKey)
@@ -144,6 +148,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	var out bytes.Buffer
 	subject := Subject{
 		Config: c, File: filepath.Join(t.TempDir(), "headgate.yaml"), Version: map[string]string{"version": "v1"}, Now: time.Unix(1e9, 0),
+		// The error leaks the gossip key, which is secrets[3].
 		Doctor: func(context.Context) ([]byte, error) { return leak, fmt.Errorf("it leaks, too: %s", secrets[3]) },
 	}
 	manifest, err := Write(t.Context(), &out, subject)
@@ -175,11 +180,17 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	if err := json.Unmarshal([]byte(files[manifestName]), &stored); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(stored.Files, manifest.Files) || len(stored.Files)+1 != len(files) || !stored.Made.Equal(subject.Now) {
-		t.Errorf("the manifest names %v; there are %d files", stored.Files, len(files))
+	if !slices.Equal(stored.Files, manifest.Files) {
+		t.Errorf("the stored manifest names %v, want %v", stored.Files, manifest.Files)
+	}
+	if len(files) != len(stored.Files)+1 {
+		t.Errorf("the bundle has %d files, want the manifest and the %d that it names", len(files), len(stored.Files))
+	}
+	if !stored.Made.Equal(subject.Now) {
+		t.Errorf("the manifest has the time %v, want %v", stored.Made, subject.Now)
 	}
 	if !strings.Contains(stored.Missing["doctor.json"], "it leaks, too: [secret ") {
-		t.Errorf("%q", stored.Missing["doctor.json"])
+		t.Errorf("want doctor's error with the secret hidden, got %q", stored.Missing["doctor.json"])
 	}
 }
 
@@ -189,9 +200,14 @@ func TestHashesMatchOnlyForEqualSecretsInOneBundle(t *testing.T) {
 	s.learn("second-secret")
 	text := string(s.scrubText([]byte("a first-secret, b second-secret, c first-secret")))
 	words := strings.Split(text, ", ")
-	// [2:] skips the labels "a ", "b " and "c ".
-	if words[0][2:] != words[2][2:] || words[0][2:] == words[1][2:] {
-		t.Errorf("%q", text)
+	first := strings.TrimPrefix(words[0], "a ")
+	second := strings.TrimPrefix(words[1], "b ")
+	firstAgain := strings.TrimPrefix(words[2], "c ")
+	if first != firstAgain {
+		t.Errorf("want the same placeholder for equal secrets, got %q", text)
+	}
+	if first == second {
+		t.Errorf("want different placeholders for different secrets, got %q", text)
 	}
 	if s.hash("first-secret") == other.hash("first-secret") {
 		t.Error("two bundles use the same hash key, so a guessed secret could be verified")
@@ -218,7 +234,7 @@ func TestScrubbedTexts(t *testing.T) {
 	} {
 		got := string(newScrubber().scrubLog([]byte(c.in)))
 		if !strings.Contains(got, c.mustKeep) || strings.Contains(got, c.mustDrop) {
-			t.Errorf("%s: %q", c.name, got)
+			t.Errorf("%s: got %q, want a text with %q and without %q", c.name, got, c.mustKeep, c.mustDrop)
 		}
 	}
 }
@@ -238,9 +254,12 @@ func TestEveryFormOfASecretIsFound(t *testing.T) {
 		base64.StdEncoding.EncodeToString([]byte(secret)), hex.EncodeToString([]byte(secret)),
 	} {
 		got := string(s.scrubText([]byte("before " + form + " after")))
-		if !strings.HasPrefix(got, "before ") || !strings.Contains(got, "[secret ") || !strings.HasSuffix(got, " after") ||
-			strings.Contains(got, "d&1") {
-			t.Errorf("%s became %s", form, got)
+		if !strings.HasPrefix(got, "before ") || !strings.HasSuffix(got, " after") {
+			t.Errorf("%s: want the surrounding text kept, got %s", form, got)
+		}
+		const partOfSecret = "d&1"
+		if !strings.Contains(got, "[secret ") || strings.Contains(got, partOfSecret) {
+			t.Errorf("%s: want a placeholder instead of the secret, got %s", form, got)
 		}
 	}
 }

@@ -41,9 +41,12 @@ func inFolder(t *testing.T, files map[string]string) {
 	t.Chdir(t.TempDir())
 	for path, content := range files {
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
-		if target, isLink := strings.CutPrefix(content, "-> "); err == nil && isLink {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if target, isLink := strings.CutPrefix(content, "-> "); isLink {
 			err = os.Symlink(target, path)
-		} else if err == nil {
+		} else {
 			err = os.WriteFile(path, []byte(content), 0o600)
 		}
 		if err != nil {
@@ -75,8 +78,11 @@ func TestCertbotFolder(t *testing.T) {
 	inFolder(t, files)
 	for _, paths := range []string{"le", "le/live", "le/live/a.test", "le/live/a.test/privkey.pem le/live/a.test/fullchain.pem"} {
 		found := certfiles.Read(strings.Fields(paths), nil)
-		if len(found) != 1 || string(found[0].Chain) != leaf+issuer || string(found[0].Key) != key {
-			t.Errorf("%s: want only the current full chain and its key, got %d results, the first %v", paths, len(found), found[0].Err)
+		if len(found) != 1 {
+			t.Fatalf("%s: got %d results, want 1", paths, len(found))
+		}
+		if string(found[0].Chain) != leaf+issuer || string(found[0].Key) != key {
+			t.Errorf("%s: want the current full chain and its key; the error is %v", paths, found[0].Err)
 		}
 	}
 }
@@ -129,8 +135,11 @@ func TestOneFileWithKeyAndChainFromWindows(t *testing.T) {
 	leaf, key := certificate(t, 60, "a.test")
 	text := "\ufeffBag Attributes\r\n" + strings.ReplaceAll(key+leaf, "\n", "\r\n")
 	found := certfiles.Read([]string{certfiles.Stdin}, strings.NewReader(text))
-	if len(found) != 1 || string(found[0].Chain) != leaf || string(found[0].Key) != key {
-		t.Errorf("got %d results, the first %v", len(found), found[0].Err)
+	if len(found) != 1 {
+		t.Fatalf("got %d results, want 1", len(found))
+	}
+	if string(found[0].Chain) != leaf || string(found[0].Key) != key {
+		t.Errorf("want the certificate and its key as plain PEM; the error is %v", found[0].Err)
 	}
 }
 
@@ -141,11 +150,11 @@ func TestTraefikACMEFile(t *testing.T) {
 		traefikEntry("a.test", short, shortKey), traefikEntry("b.test", long, longKey), traefikEntry("c.test", "nonsense", longKey))
 	found := certfiles.Read([]string{certfiles.Stdin}, strings.NewReader(text))
 	if len(found) != 3 {
-		t.Fatalf("got %d results", len(found))
+		t.Fatalf("got %d results, want 3", len(found))
 	}
 	if found[0].Source != `standard input, resolver "le", domain "c.test"` ||
 		!strings.Contains(fmt.Sprint(found[0].Err), "field certificate") {
-		t.Errorf("the damaged entry gives %s: %v", found[0].Source, found[0].Err)
+		t.Errorf("want the damaged entry first, with the name of its invalid field; got %s: %v", found[0].Source, found[0].Err)
 	}
 	if string(found[1].Chain) != long || string(found[1].Key) != longKey || string(found[2].Chain) != short {
 		t.Error("the good entries are not returned with the longest-lasting first")
@@ -189,9 +198,13 @@ func TestInvalidInputsGiveHelpfulErrors(t *testing.T) {
 		for _, f := range found {
 			fmt.Fprintf(&messages, "%s: %v\n", f.Source, f.Err)
 		}
-		quotesKey := strings.Contains(messages.String(), strings.Split(key, "\n")[1][:20]) || strings.Contains(messages.String(), "c2VjcmV0")
-		if len(found) != 1 || !strings.Contains(messages.String(), want) || quotesKey {
-			t.Errorf("%s: want one error with %q, and no key in it; got\n%s", paths, want, &messages)
+		if len(found) != 1 || !strings.Contains(messages.String(), want) {
+			t.Errorf("%s: want one error with %q, got\n%s", paths, want, &messages)
+		}
+		startOfPEMKey := strings.Split(key, "\n")[1][:20] // from the line after BEGIN
+		const keyInCutJSON = "c2VjcmV0"
+		if strings.Contains(messages.String(), startOfPEMKey) || strings.Contains(messages.String(), keyInCutJSON) {
+			t.Errorf("%s: the error must not quote a key:\n%s", paths, &messages)
 		}
 	}
 }

@@ -19,7 +19,8 @@ type caBundle struct {
 func issuerOf(c *x509.Certificate, candidates []*x509.Certificate) *x509.Certificate {
 	var issuer *x509.Certificate
 	for _, candidate := range candidates {
-		if !candidate.Equal(c) && (issuer == nil || candidate.NotAfter.After(issuer.NotAfter)) && c.CheckSignatureFrom(candidate) == nil {
+		expiresLater := issuer == nil || candidate.NotAfter.After(issuer.NotAfter)
+		if !candidate.Equal(c) && expiresLater && c.CheckSignatureFrom(candidate) == nil {
 			issuer = candidate
 		}
 	}

@@ -47,7 +47,8 @@ func (s *search) readPEM(source string, text []byte) error {
 			}
 			chain.Chain = append(chain.Chain, encoded...)
 			chain.certificates = append(chain.certificates, c)
-			if chain.leaf == nil && (!c.IsCA || len(c.DNSNames) > 0) { // A self-signed host certificate may be marked as a CA.
+			isHostCertificate := !c.IsCA || len(c.DNSNames) > 0 // A self-signed host certificate may be marked as a CA.
+			if chain.leaf == nil && isHostCertificate {
 				chain.leaf = c
 			}
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
@@ -96,8 +97,8 @@ func (s *search) pairChainsWithKeys() {
 			s.fail(chain.Source, s.missingKeyError(chain))
 		}
 	}
-	// Nothing but keys was found.
-	if len(s.chains)+len(s.found)+len(s.failed) == 0 && len(s.keys) > 0 {
+	foundNothingElse := len(s.chains) == 0 && len(s.found) == 0 && len(s.failed) == 0
+	if len(s.keys) > 0 && foundNothingElse {
 		s.fail(s.keys[0].source, errors.New("it holds a private key, but no certificate was found; also name the file with the certificate"))
 	}
 }
@@ -106,7 +107,8 @@ func (s *search) pairChainsWithKeys() {
 func (s *search) missingKeyError(chain Found) error {
 	for _, key := range s.keys {
 		isUnused := !slices.ContainsFunc(s.chains, func(other Found) bool { return key.belongsTo(other.leaf) })
-		if isUnused && (len(s.keys) == 1 || filepath.Dir(key.source) == filepath.Dir(chain.Source)) {
+		probablyForChain := len(s.keys) == 1 || filepath.Dir(key.source) == filepath.Dir(chain.Source)
+		if isUnused && probablyForChain {
 			return fmt.Errorf("the key in %s does not belong to this certificate; name the key that it was made for", key.source)
 		}
 	}
