@@ -16,16 +16,25 @@ const statusFound, statusUpgradeRequired = 302, 426
 // for a route with only HTTP.
 func shareTLS(routes []*framework.Route) {
 	// Start with the converted Ingresses that have HTTPS or require it. Gateway API routes have no entries in r.On.
-	secure := slices.DeleteFunc(slices.Clone(routes), func(r *framework.Route) bool {
-		return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0
-	})
+	var secure []*framework.Route
+	for _, r := range routes {
+		hasHTTPS := len(r.On) > 1
+		requiresHTTPS := len(r.On) == 1 && httpsStatus(r) != 0
+		if hasHTTPS || requiresHTTPS {
+			secure = append(secure, r)
+		}
+	}
 	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
 		for _, r := range routes {
 			// Add HTTPS to an HTTP-only route on the same Gateway, if it requires HTTPS itself or shares a host with a route that has it.
-			if len(r.On) == 1 && r.On[0].Gateway == secure[i].On[0].Gateway && (r == secure[i] || sharesHost(r, secure[i])) {
+			if len(r.On) != 1 || r.On[0].Gateway != secure[i].On[0].Gateway {
+				continue
+			}
+			if r == secure[i] || sharesHost(r, secure[i]) {
 				https := framework.HTTPS("", "") // without a Secret, the host's existing certificate is used
 				https.Gateway = r.On[0].Gateway
-				r.On, secure = append(r.On, https), append(secure, r)
+				r.On = append(r.On, https)
+				secure = append(secure, r)
 			}
 		}
 	}
@@ -73,21 +82,23 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	}
 	parents := r.Parents
 	gateways := r.Gateways
-	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, func(ref gatewayv1.ParentReference) bool {
-		return ref.Kind != nil && *ref.Kind != "Gateway"
-	}) {
+	isListenerSet := func(ref gatewayv1.ParentReference) bool { return ref.Kind != nil && *ref.Kind != "Gateway" }
+	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, isListenerSet) {
 		field.Close("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
 		return
 	}
 	// For a Gateway API route, replace each parent reference by one per listener. HTTP listeners go to the new route, and HTTPS listeners
 	// stay with r. parents[i] refers to gateways[i].
 	r.Parents, r.Gateways = nil, nil
+	routeFor := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: httpRoute, gatewayv1.HTTPSProtocolType: r}
 	for i, ref := range parents {
 		for _, l := range gateways[i].Spec.Listeners {
-			target := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: httpRoute, gatewayv1.HTTPSProtocolType: r}[l.Protocol]
-			if listenerRef := ref; target != nil && framework.Attaches(ref, l) {
+			target := routeFor[l.Protocol]
+			if target != nil && framework.Attaches(ref, l) {
+				listenerRef := ref
 				listenerRef.SectionName = &l.Name
-				target.Parents, target.Gateways = append(target.Parents, listenerRef), append(target.Gateways, gateways[i])
+				target.Parents = append(target.Parents, listenerRef)
+				target.Gateways = append(target.Gateways, gateways[i])
 			}
 		}
 	}

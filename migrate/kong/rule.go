@@ -69,7 +69,8 @@ func (c *converter) splitRule(route *framework.Route, whole *framework.Rule) (pa
 			service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
 			return service != nil && service.Annotation(annotationPrefix+"path").Exists()
 		})
-	if len(whole.Matches) < 2 || !rewrites && route.Source.Kind != "Ingress" {
+	needsSplit := rewrites || route.Source.Kind == "Ingress"
+	if len(whole.Matches) < 2 || !needsSplit {
 		return []*framework.Rule{whole}
 	}
 	for i := range whole.Matches {
@@ -114,7 +115,8 @@ func (r *rule) convert() {
 	}
 	// These annotations are never read, so the framework makes the rule fail closed. Record that as its access control.
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", group} {
-		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
+		onService := r.service != nil && r.service.Annotation(name).Exists()
+		if r.route.Source.Annotation(name).Exists() || onService {
 			r.accessKey += r.route.Source.String()
 		}
 	}
@@ -129,7 +131,8 @@ func (r *rule) convert() {
 	name := source.Name
 	// The credentials come from all namespaces, so keep the policy and its Secret out of the route's namespace.
 	if r.spec["authenticate"] != nil {
-		namespace, name = r.Gateway("").Namespace, namespace+"-"+name
+		name = source.Namespace + "-" + name
+		namespace = r.Gateway("").Namespace // the main Gateway's
 	}
 	if len(r.spec) > 0 {
 		r.Policies = append(r.Policies, r.PolicyIn(namespace, source.Get("metadata.name"), name, r.spec))
@@ -141,10 +144,13 @@ func (r *rule) findService() {
 	var settings []string // for each backend, its Kong annotations as one text
 	for _, b := range r.BackendRefs {
 		annotations := ""
-		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service == nil {
-			r.reportMissingService(r.route.NamespaceOf(b.BackendObjectReference), string(b.Name))
+		namespace := r.route.NamespaceOf(b.BackendObjectReference)
+		service := r.Find("Service", namespace, string(b.Name))
+		if service == nil {
+			r.reportMissingService(namespace, string(b.Name))
 		} else {
-			r.service, r.From = cmp.Or(r.service, service), append(r.From, service.Get("metadata.name"))
+			r.service = cmp.Or(r.service, service)
+			r.From = append(r.From, service.Get("metadata.name"))
 			noteIgnored(service, routeAnnotations)
 			for _, name := range service.Annotations(annotationPrefix) {
 				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
@@ -181,14 +187,19 @@ func (r *rule) reportMissingService(namespace, name string) {
 	}
 }
 
-// rewritePath converts the annotations strip-path and path into a URLRewrite filter.
+// rewritePath converts the annotations strip-path and path into a URLRewrite filter. With the prefix /shop and `path: /v2`, a request
+// for /shop/cart becomes /v2/shop/cart, or /v2/cart with strip-path.
 func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
 	base := strings.TrimSuffix(r.serviceAnnotation("path").Text(), "/")
-	// The new path begins with base, followed by the matched path unless that is stripped. A rule without matches counts as the prefix "/".
-	kind, keptPath := framework.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
-	// There is nothing to do if the path stays the same, or if the rule redirects.
-	if base == "" && (!strip || keptPath == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+	var match gatewayv1.HTTPRouteMatch // the empty match counts as the prefix "/"
+	if len(r.Matches) > 0 {
+		match = r.Matches[0]
+	}
+	kind, keptPath := framework.PathOf(match)
+	stripsSomething := strip && keptPath != "/"
+	changesPath := base != "" || stripsSomething
+	if !changesPath || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
 	if strip {
@@ -208,7 +219,9 @@ func (r *rule) rewritePath() {
 // applyProxySettings converts the annotations for the Host header, timeouts, buffering, retries and the backend protocol.
 func (r *rule) applyProxySettings() {
 	// host-header only takes effect with preserve-host: false.
-	if host, preserve := r.serviceAnnotation("host-header").Text(), r.annotation("preserve-host"); preserve.Exists() && !preserve.Bool() {
+	host := r.serviceAnnotation("host-header").Text()
+	preserve := r.annotation("preserve-host")
+	if preserve.Exists() && !preserve.Bool() {
 		if host == "" {
 			preserve.Differs("the backend gets the client's Host, and not its own address; write a hostname in URLRewrite")
 		} else if !r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
@@ -216,7 +229,8 @@ func (r *rule) applyProxySettings() {
 		}
 	}
 	// headgate has one idle timeout for both directions, in whole seconds from 1 s to 24 h.
-	idle := time.Duration(max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())) * time.Millisecond
+	idleMillis := max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())
+	idle := time.Duration(idleMillis) * time.Millisecond
 	if idle > 0 {
 		r.proxy["idleTimeout"] = units.FormatDuration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))
 	}
@@ -229,7 +243,8 @@ func (r *rule) applyProxySettings() {
 		retries.Differs("headgate's own settings for retries apply")
 	}
 	field := r.serviceAnnotation("protocol")
-	protocol := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}[field.Text()]
+	appProtocols := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}
+	protocol := appProtocols[field.Text()]
 	if protocol == "" && field.Exists() && field.Text() != "http" {
 		field.Close("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")
 	}

@@ -25,10 +25,11 @@ func (r *rule) convertRateLimit(config framework.Field) {
 	// A plugin of the route itself has its own counter anyway. Otherwise, identify the counter by the plugin (config.Object()) and,
 	// unless the plugin is global, by the Service that references it.
 	if !slices.Contains(r.routePlugins, config.Object()) {
-		counter := [2]*framework.Object{config.Object()}
+		var service *framework.Object // nil for a global plugin
 		if slices.Contains(r.referenced, config.Object()) {
-			counter[1] = r.service
+			service = r.service
 		}
+		counter := [2]*framework.Object{config.Object(), service}
 		// r.counters remembers the first route that uses each counter. Report the difference as soon as there is a second one.
 		r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source)
 		if r.counters[counter] != r.route.Source {
@@ -55,7 +56,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	}
 	for _, name := range config.Keys() { // headgate's hosts share their counts without Redis
 		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
-			config.Key(name).Use()
+			config.Key(name).Use() // marks the field as converted
 		}
 	}
 	if field := config.Key("hide_client_headers"); field.Bool() {
@@ -74,6 +75,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	}
 }
 
+// plainOrigin matches "*" or an origin such as https://example.com:8443, but no regular expression.
 var plainOrigin = regexp.MustCompile(`^(\*|https?://[-.a-zA-Z0-9]+(:\d+)?)$`)
 
 func (r *rule) convertCORS(config framework.Field) {
@@ -104,18 +106,20 @@ func (r *rule) convertCORS(config framework.Field) {
 
 func (r *rule) convertProxyCache(config framework.Field) {
 	const defaultSeconds = 300
-	cache := framework.Map{"ttl": units.FormatDuration(time.Duration(cmp.Or(config.Key("cache_ttl").Int(), defaultSeconds)) * time.Second)}
+	ttl := time.Duration(cmp.Or(config.Key("cache_ttl").Int(), defaultSeconds)) * time.Second
+	cache := framework.Map{"ttl": units.FormatDuration(ttl)}
 	if headers := config.Key("vary_headers").Texts(); headers != nil {
 		cache["keyHeaders"] = headers
 	}
-	config.Key("strategy").AcceptText()
+	config.Key("strategy").AcceptText() // any strategy counts as converted
 	config.Key("content_type").Differs("answers of all media types are stored, and their Cache-Control counts")
 	r.spec["cache"] = cache
 }
 
 func (r *rule) convertSizeLimit(config framework.Field) {
 	const defaultSize = 128
-	unit := map[string]int64{"": 1 << 20, "megabytes": 1 << 20, "kilobytes": 1 << 10, "bytes": 1}[config.Key("size_unit").Text()]
+	bytesPerUnit := map[string]int64{"": 1 << 20, "megabytes": 1 << 20, "kilobytes": 1 << 10, "bytes": 1}
+	unit := bytesPerUnit[config.Key("size_unit").Text()]
 	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), defaultSize))
 	if size <= 0 {
 		config.Close("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
@@ -140,8 +144,11 @@ func (r *rule) convertTermination(config framework.Field) {
 	if text := cmp.Or(config.Key("message").Text(), defaultMessages[status]); text != "" {
 		respond = jsonResponse(status, text)
 	}
-	if body, kind := config.Key("body").Text(), config.Key("content_type").Text(); body != "" {
-		respond["body"], respond["contentType"] = body, cmp.Or(kind, "application/json")
+	body := config.Key("body").Text()
+	contentType := config.Key("content_type").Text()
+	if body != "" {
+		respond["body"] = body
+		respond["contentType"] = cmp.Or(contentType, "application/json")
 	}
 	r.spec["respond"] = respond
 }
@@ -158,20 +165,21 @@ func (r *rule) convertRedirect(config framework.Field) {
 		config.Key("location").Close("a redirect takes a scheme, a host, a port and a path; write a URL without a query")
 		return
 	}
-	to := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &parts[1], Hostname: new(gatewayv1.PreciseHostname(parts[2])), StatusCode: &status}
-	if port, err := strconv.Atoi(parts[3]); err == nil {
+	scheme, host, portText, path := parts[1], parts[2], parts[3], parts[4]
+	to := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &scheme, Hostname: new(gatewayv1.PreciseHostname(host)), StatusCode: &status}
+	if port, err := strconv.Atoi(portText); err == nil {
 		to.Port = new(gatewayv1.PortNumber(port))
 	}
 	if !keepPath {
-		to.Path = framework.ReplacePath(cmp.Or(parts[4], "/"))
+		to.Path = framework.ReplacePath(cmp.Or(path, "/"))
 		config.Key("location").Note("the query of the request is kept")
 	}
 	// A rule with a redirect may have no backends, no rewrite and no second redirect.
 	r.BackendRefs, r.Retry = nil, nil
-	r.Filters = append(slices.DeleteFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
+	r.Filters = slices.DeleteFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
 		return f.URLRewrite != nil || f.RequestRedirect != nil
-	}),
-		gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
+	})
+	r.Filters = append(r.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
 }
 
 func (r *rule) transformRequest(config framework.Field) {
@@ -194,7 +202,8 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 		field := config.Get(verb + ".headers")
 		for _, entry := range field.Texts() {
 			name, value, _ := strings.Cut(entry, ":")
-			switch value = strings.TrimSpace(value); {
+			value = strings.TrimSpace(value)
+			switch {
 			case strings.Contains(value, "$(") || strings.Contains(value, "{vault:"):
 				field.Close("the value of %s has a template or a reference to a vault; write a fixed one", name)
 			case setHost != nil && strings.EqualFold(name, "Host") && value != "":
@@ -206,7 +215,9 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:
 				// Always setting the header is only equivalent if Kong removes it first, or both adds and replaces it.
-				if verb != "remove" && !isListed("remove", name) && (!isListed("add", name) || !isListed("replace", name)) {
+				isRemoved := verb == "remove" || isListed("remove", name)
+				isAddedAndReplaced := isListed("add", name) && isListed("replace", name)
+				if !isRemoved && !isAddedAndReplaced {
 					field.Differs("%s is set whether or not it is there", name)
 				}
 				framework.SetHeader(filter(), name, value) // the empty value of "remove" removes the header

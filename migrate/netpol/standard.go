@@ -15,7 +15,7 @@ import (
 // This file evaluates standard Kubernetes NetworkPolicies, to find out whether the edge hosts (the machines that run headgate) may
 // connect to a Service's pods. The input can be incomplete, so the result can be unknown.
 
-// tristate is a truth value that may be unknown. The values are ordered so that min is AND, max is OR, and yes-x is NOT x.
+// tristate is a truth value that may be unknown. The operators below rely on the order of the values.
 type tristate int
 
 const (
@@ -23,6 +23,10 @@ const (
 	unknown
 	yes
 )
+
+func (t tristate) and(other tristate) tristate { return min(t, other) }
+func (t tristate) or(other tristate) tristate  { return max(t, other) }
+func (t tristate) not() tristate               { return yes - t }
 
 func tristateOf(value bool) tristate { //nolint:revive // flag-parameter: this converts the value
 	if value {
@@ -50,7 +54,8 @@ func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) 
 		target.protocol = corev1.ProtocolUDP
 	}
 	for _, servicePort := range spec.Ports {
-		isRequested := servicePort.Port == port.Number || port.Name != "" && servicePort.Name == port.Name
+		sameName := port.Name != "" && servicePort.Name == port.Name
+		isRequested := servicePort.Port == port.Number || sameName
 		if !isRequested || cmp.Or(servicePort.Protocol, corev1.ProtocolTCP) != target.protocol {
 			continue
 		}
@@ -77,7 +82,8 @@ func (p targetPods) withTemplate(template corev1.PodTemplateSpec) targetPods {
 	p.hasTemplate = true
 	for _, container := range slices.Concat(template.Spec.Containers, template.Spec.InitContainers) {
 		for _, port := range container.Ports {
-			isTarget := port.ContainerPort == p.portNumber || port.Name != "" && port.Name == p.portName
+			sameName := port.Name != "" && port.Name == p.portName
+			isTarget := port.ContainerPort == p.portNumber || sameName
 			if isTarget && cmp.Or(port.Protocol, corev1.ProtocolTCP) == p.protocol {
 				p.portNumber = port.ContainerPort
 				p.portName = port.Name
@@ -98,9 +104,9 @@ func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 	for _, requirement := range requirements {
 		// Without a pod template, a label that the Service does not select may or may not exist.
 		if p.hasTemplate || p.labels.Has(requirement.Key()) {
-			result = min(result, tristateOf(requirement.Matches(p.labels)))
+			result = result.and(tristateOf(requirement.Matches(p.labels)))
 		} else {
-			result = min(result, unknown)
+			result = result.and(unknown)
 		}
 	}
 	return result
@@ -108,15 +114,25 @@ func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 
 // matchesPort reports whether a port entry of a policy rule covers the pods' target port.
 func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
+	protocol := corev1.ProtocolTCP
+	if port.Protocol != nil {
+		protocol = *port.Protocol
+	}
+	nameIsKnown := p.portName != "" || p.hasTemplate
+	numberIsKnown := p.portNumber != 0
 	switch {
-	case *cmp.Or(port.Protocol, new(corev1.ProtocolTCP)) != p.protocol:
+	case protocol != p.protocol:
 		return no
 	case port.Port == nil: // all ports of the protocol
 		return yes
-	case port.Port.Type == intstr.String && (p.portName != "" || p.hasTemplate): // a named port, and the pods' port name is known
+	case port.Port.Type == intstr.String && nameIsKnown:
 		return tristateOf(port.Port.StrVal == p.portName)
-	case port.Port.Type == intstr.Int && p.portNumber != 0: // a number or a range, and the pods' port number is known
-		return tristateOf(port.Port.IntVal <= p.portNumber && p.portNumber <= *cmp.Or(port.EndPort, &port.Port.IntVal))
+	case port.Port.Type == intstr.Int && numberIsKnown:
+		first, last := port.Port.IntVal, port.Port.IntVal
+		if port.EndPort != nil {
+			last = *port.EndPort
+		}
+		return tristateOf(first <= p.portNumber && p.portNumber <= last)
 	}
 	return unknown
 }
@@ -143,16 +159,16 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 			}
 			selected := target.selectedBy(&policy.Spec.PodSelector)
 			admits := rulesAdmit(policy.Spec.Ingress, edge, target)
-			admitted = max(admitted, min(selected, admits))
+			admitted = admitted.or(selected.and(admits))
 			// A policy that does not select the pods, or that allows this host, cannot be the cause of a block.
 			if selected == no || admits == yes {
 				continue
 			}
-			isolated = max(isolated, selected)
+			isolated = isolated.or(selected)
 			result.policies = append(result.policies, policy.Name)
 		}
-		// This host may connect if a policy admits it, or if the pods are not isolated.
-		result.admits = min(result.admits, max(admitted, yes-isolated))
+		mayConnect := admitted.or(isolated.not())
+		result.admits = result.admits.and(mayConnect)
 	}
 	result.policies = slices.Compact(slices.Sorted(slices.Values(result.policies)))
 	return result
@@ -163,14 +179,15 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, target targetPods) tristate {
 	result := no
 	for _, rule := range rules {
-		source, port := tristateOf(len(rule.From) == 0), tristateOf(len(rule.Ports) == 0)
+		source := tristateOf(len(rule.From) == 0)
+		port := tristateOf(len(rule.Ports) == 0)
 		for _, peer := range rule.From {
-			source = max(source, ipBlockContains(peer.IPBlock, edge))
+			source = source.or(ipBlockContains(peer.IPBlock, edge))
 		}
 		for _, rulePort := range rule.Ports {
-			port = max(port, target.matchesPort(rulePort))
+			port = port.or(target.matchesPort(rulePort))
 		}
-		result = max(result, min(source, port))
+		result = result.or(source.and(port))
 	}
 	return result
 }

@@ -44,26 +44,36 @@ func (c *converter) findInstallations() {
 			}
 		}
 	}
-	for _, configMap := range c.Objects("ConfigMap") {
-		// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
-		isFile := func(key string) bool { return strings.Contains(key, ".") }
-		data := configMap.Get("data")
-		// Fall back to nginx-config only if there is at most one controller, whose ConfigMap is still unknown, and the input is not a live
-		// cluster, where the flags would have named it.
-		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), defaultClass)
-		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() &&
-			!slices.ContainsFunc(data.Keys(), isFile) && !c.RunsInCluster() {
-			c.configMaps[class] = data
-		}
-	}
+	c.useStandardConfigMap()
 	// Collect the classes in use. With several ConfigMaps, an object whose class has none fails closed.
 	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindServer), c.Objects(kindTransport)) {
 		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
 		}
-		if _, known := c.configMaps[classOf(object)]; len(c.configMaps) > 1 && !known {
+		_, known := c.configMaps[classOf(object)]
+		if len(c.configMaps) > 1 && !known {
 			object.Get("metadata.name").
 				Close("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
+		}
+	}
+}
+
+// useStandardConfigMap falls back to the ConfigMap nginx-config if there is at most one controller, and its ConfigMap is still unknown.
+// It does nothing for a live cluster, where the controller's flags would have named the ConfigMap.
+func (c *converter) useStandardConfigMap() {
+	if len(c.configMaps) > 1 || c.RunsInCluster() {
+		return
+	}
+	class := defaultClass
+	if classes := slices.Collect(maps.Keys(c.configMaps)); len(classes) == 1 {
+		class = classes[0]
+	}
+	// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
+	isFile := func(key string) bool { return strings.Contains(key, ".") }
+	for _, configMap := range c.Objects("ConfigMap") {
+		data := configMap.Get("data")
+		if configMap.Name == "nginx-config" && !c.configMaps[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) {
+			c.configMaps[class] = data
 		}
 	}
 }
@@ -154,7 +164,8 @@ func (c *converter) entriesForClass(wanted string) framework.Field {
 // main Gateway has the label "". It serves the default class, or the only class if there is just one.
 func (c *converter) gatewayOf(object *framework.Object) string {
 	label := ""
-	if class := classOf(object); class != defaultClass && (len(c.classes) > 1 || len(c.configMaps) > 1) {
+	hasSeveralClasses := len(c.classes) > 1 || len(c.configMaps) > 1
+	if class := classOf(object); class != defaultClass && hasSeveralClasses {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
 	return c.SeparateGateway(object, framework.ClassOf(object), label)

@@ -65,7 +65,8 @@ func (l *location) failClosed(field framework.Field, format string, args ...any)
 func (l *location) matchRegex(flags, pattern string) {
 	l.pattern = pattern
 	inner, anchored := strings.CutPrefix(pattern, "^")
-	switch withoutDollar, endsWithDollar := strings.CutSuffix(inner, "$"); {
+	withoutDollar, endsWithDollar := strings.CutSuffix(inner, "$")
+	switch {
 	case strings.Contains(withoutGroups(pattern), "|"): // In "^a|b$", each anchor belongs to only one alternative.
 		inner = "(?:" + pattern + ").*"
 		anchored = false
@@ -110,18 +111,27 @@ func (l *location) rewritePath(field framework.Field, target string) {
 	switch {
 	case !strings.ContainsAny(target, "$?"):
 		l.Rewrite().Path = framework.ReplacePath(target)
-	case patternParts != nil && targetParts != nil && targetParts[2] == strconv.Itoa(1+strings.Count(patternParts[2], "(/")):
-		// The target uses the pattern's last group. That is $2 if the separator is a capture group too, and otherwise $1.
-		l.Matches[0].Path = framework.Prefix(cmp.Or(patternParts[1], "/")).Path
+	case patternParts != nil && targetParts != nil && targetParts[2] == restGroupNumber(patternParts[2]):
+		prefix, replacement := patternParts[1], targetParts[1]
+		l.Matches[0].Path = framework.Prefix(cmp.Or(prefix, "/")).Path
 		l.pattern = ""
-		l.priorityPrefix = patternParts[1] + "/"
+		l.priorityPrefix = prefix + "/"
 		l.wasRegex = true
-		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(patternParts[1], "/"))
-		l.replacePrefix(cmp.Or(targetParts[1], "/"))
+		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(prefix, "/"))
+		l.replacePrefix(cmp.Or(replacement, "/"))
 	default:
 		field.Close("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, " +
 			"or an Ingress with headgate.io/rewrites")
 	}
+}
+
+// restGroupNumber returns the number of the group that captures the rest of the path, given the separator before that group.
+// It is "1" in `/app/(.*)`, and "2" in `/app(/|$)(.*)`, where the separator is a capture group too.
+func restGroupNumber(separator string) string {
+	if strings.Contains(separator, "(/") {
+		return "2"
+	}
+	return "1"
 }
 
 // replacePrefix replaces the matched prefix, like nginx's proxy_pass with a path. For other kinds of matches, it replaces the whole path.
@@ -140,10 +150,12 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	}
 	lowerName := strings.ToLower(name)
 	withoutBraces := strings.NewReplacer("{", "", "}", "").Replace(value)
+	managedByHeadgate := lowerName == "connection" || lowerName == "upgrade"
+	isDefaultValue := slices.Contains(sentByDefault[lowerName], withoutBraces)
+	forwardsClientValue := withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_")
 	switch {
-	case lowerName == "connection" || lowerName == "upgrade" || slices.Contains(sentByDefault[lowerName], withoutBraces) ||
-		withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_"):
-		// Nothing to do: headgate manages the header itself, sends the same value, or forwards the client's value anyway.
+	case managedByHeadgate || isDefaultValue || forwardsClientValue:
+		return
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
 		if lowerName != "host" {
@@ -166,14 +178,15 @@ func (l *location) addResponseHeader(field framework.Field, name, value string) 
 
 // setHSTS sets the Strict-Transport-Security header. The directives, such as "preload", are appended verbatim after max-age.
 func (l *location) setHSTS(seconds int, directives ...string) {
-	framework.SetHeader(l.ResponseHeaders(),
-		"Strict-Transport-Security", strings.Join(append([]string{fmt.Sprint("max-age=", seconds)}, directives...), "; "))
+	parts := append([]string{fmt.Sprint("max-age=", seconds)}, directives...)
+	framework.SetHeader(l.ResponseHeaders(), "Strict-Transport-Security", strings.Join(parts, "; "))
 }
 
 // applyProxySetting records a size or a timeout for the rule. directive is its name in nginx, such as "client_max_body_size". The read
 // and send timeouts are merged into one idle timeout, for which the longer value wins.
 func (l *location) applyProxySetting(field framework.Field, directive, value string) {
-	const defaultHeaderBuffer, maxIdleTimeout = 32 << 10, 24 * time.Hour
+	const defaultHeaderBuffer = 32 << 10
+	const maxIdleTimeout = 24 * time.Hour
 	size, isSize := parseSize(value)
 	timeout, isTime := parseTime(value)
 	switch {
@@ -253,7 +266,10 @@ func (l *location) convertRetries(get func(suffix string) framework.Field) {
 // setBackendProtocol sets the appProtocol of a backend. tls and grpc are the input fields that enable these protocols; pass an empty
 // field for a protocol that is off.
 func (l *location) setBackendProtocol(backend gatewayv1.HTTPBackendRef, tls, grpc framework.Field) {
-	switch namespace, name, port := l.namespaceOf(backend), string(backend.Name), int(*backend.Port); {
+	namespace := l.namespaceOf(backend)
+	name := string(backend.Name)
+	port := int(*backend.Port)
+	switch {
 	case tls.Exists():
 		l.AppProtocol(tls, namespace, name, port, "https")
 		if grpc.Exists() {

@@ -56,7 +56,8 @@ func (c *converter) assignHostOwners() {
 	c.owners = map[gatewayHost]*framework.Object{}
 	for _, object := range objects {
 		for _, field := range hostsOf(object) {
-			if key := (gatewayHost{c.gatewayOf(object), field.Text()}); mergeableType(object) != "minion" {
+			key := gatewayHost{c.gatewayOf(object), field.Text()}
+			if mergeableType(object) != "minion" {
 				c.owners[key] = cmp.Or(c.owners[key], object)
 			}
 		}
@@ -167,11 +168,15 @@ func separateTrailingSlashes(all []*location) {
 // A ^~ prefix beats all regular expressions. A prefix that was converted from a regular expression beats only the later ones.
 func excludePriorityPrefixes(all []*location) {
 	for i, l := range all {
-		// priorityPrefix is only set for a location that beats regular expressions. For all other locations, nothing changes.
+		if l.priorityPrefix == "" {
+			continue // this location does not beat regular expressions
+		}
 		excluded := regexp.QuoteMeta(l.priorityPrefix)
 		lowerPriority := all
 		for _, p := range all { // nginx honors ^~ only on the longest matching prefix, so make an exception for longer prefixes.
-			if rest, longer := strings.CutPrefix(p.StringPrefix, l.priorityPrefix); longer && rest != "" && !l.wasRegex {
+			rest, hasPrefix := strings.CutPrefix(p.StringPrefix, l.priorityPrefix)
+			isLonger := hasPrefix && rest != ""
+			if isLonger && !l.wasRegex {
 				excluded += "(?!" + regexp.QuoteMeta(rest) + ")"
 			}
 		}
@@ -179,7 +184,7 @@ func excludePriorityPrefixes(all []*location) {
 			lowerPriority = all[i+1:]
 		}
 		for _, other := range lowerPriority {
-			if l.priorityPrefix != "" && other.pattern != "" && mayOverlap(other.literalPrefix(), strings.ToLower(l.priorityPrefix)) {
+			if other.pattern != "" && mayOverlap(other.literalPrefix(), strings.ToLower(l.priorityPrefix)) {
 				other.Matches[0].Path = framework.Regex("(?!" + excluded + ")" + *other.Matches[0].Path.Value).Path
 			}
 		}
@@ -204,14 +209,16 @@ func mayOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.Ha
 // the longest. So each pattern is padded with a regex comment until it is longer than the overlapping patterns after it.
 func preserveRegexOrder(regexes []*location) {
 	for i, l := range slices.Backward(regexes) {
-		padded := l.Matches[0].Path.Value
+		padded := *l.Matches[0].Path.Value
 		for _, later := range regexes[i+1:] {
 			overlaps := later.pattern != l.pattern && mayOverlap(l.literalPrefix(), later.literalPrefix())
-			if missingChars := len(*later.Matches[0].Path.Value) + 1 - len(*padded); overlaps && missingChars > 0 {
-				const comment = "(?#goes first"
-				padded = new(*padded + comment + strings.Repeat(".", max(0, missingChars-len(comment))) + ")")
+			missingChars := len(*later.Matches[0].Path.Value) + 1 - len(padded)
+			if overlaps && missingChars > 0 {
+				const commentStart = "(?#goes first"
+				filler := strings.Repeat(".", max(0, missingChars-len(commentStart)))
+				padded = padded + commentStart + filler + ")"
 			}
 		}
-		l.Matches[0].Path = framework.Regex(*padded).Path
+		l.Matches[0].Path = framework.Regex(padded).Path
 	}
 }

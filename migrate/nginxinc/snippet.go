@@ -21,17 +21,23 @@ func (l *location) convertSnippet(field framework.Field) {
 	var allow, deny []string
 	deniesAll := false
 	for _, directive := range directives {
-		// firstArg is "" for a directive without arguments.
-		switch firstArg := strings.Join(directive.Args[:min(1, len(directive.Args))], ""); {
+		firstArg := ""
+		if len(directive.Args) > 0 {
+			firstArg = directive.Args[0]
+		}
+		switch {
 		case directive.Name == "deny" && firstArg == "all":
 			deniesAll = true
 		case directive.Name == "deny" && allow == nil && !deniesAll:
 			deny = append(deny, firstArg)
 		case directive.Name == "allow" && firstArg != "all" && !deniesAll:
 			allow = append(allow, firstArg)
-		case !l.convertDirective(field, directive):
-			l.failClosed(field, "the directive %s in line %d has no equivalent on a route, and may restrict access; "+
-				"write what it does as a filter or policy, and remove it", directive.Name, directive.Line)
+		default:
+			known := l.convertDirective(field, directive)
+			if !known {
+				l.failClosed(field, "the directive %s in line %d has no equivalent on a route, and may restrict access; "+
+					"write what it does as a filter or policy, and remove it", directive.Name, directive.Line)
+			}
 		}
 	}
 	clients := framework.Map{}
@@ -58,7 +64,7 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 	case directive.Name == "add_header" && argCount >= 2:
 		l.addResponseHeader(field, directive.Args[0], directive.Args[1])
 	case directive.Name == "proxy_hide_header" && argCount == 1:
-		framework.SetHeader(l.ResponseHeaders(), directive.Args[0], "")
+		framework.SetHeader(l.ResponseHeaders(), directive.Args[0], "") // an empty value removes the header
 	case argCount == 1 &&
 		slices.Contains([]string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}, directive.Name):
 		l.applyProxySetting(field, directive.Name, directive.Args[0])
@@ -66,12 +72,18 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 		"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering",
 	}, directive.Name):
 		field.Note("the directive %s in line %d is left out; headgate's own setting applies", directive.Name, directive.Line)
-	case strings.HasPrefix(directive.Name, "gzip") || strings.HasPrefix(directive.Name, "proxy_cache") ||
-		strings.HasSuffix(directive.Name, "_timeout") || strings.HasSuffix(directive.Name, "_log") || directive.Name == "expires":
-		// These directives change behaviour, but cannot restrict access.
+	case cannotRestrictAccess(directive.Name):
 		field.Differs("the directive %s in line %d is not converted", directive.Name, directive.Line)
 	default:
 		return false
 	}
 	return true
+}
+
+// cannotRestrictAccess reports whether a directive only concerns compression, caching, timeouts or logging.
+func cannotRestrictAccess(directive string) bool {
+	if strings.HasPrefix(directive, "gzip") || strings.HasPrefix(directive, "proxy_cache") || directive == "expires" {
+		return true
+	}
+	return strings.HasSuffix(directive, "_timeout") || strings.HasSuffix(directive, "_log")
 }
