@@ -44,9 +44,9 @@ const (
 
 // gateway is the temporary gateway through which the test requests are sent.
 type gateway struct {
-	address  netip.AddrPort // the path of nginx's error log
-	errorLog string         // the errors and warnings about the test cases' Kubernetes objects
-	problems []problem.Problem
+	address  netip.AddrPort
+	errorLog string            // the path of nginx's error log
+	problems []problem.Problem // the errors and warnings about the test cases' Kubernetes objects
 }
 
 // caseRunner runs one test case of a Lua plugin. It has two stub servers: the route's backend, and an external service that the plugin
@@ -96,11 +96,14 @@ func startStubServer(reply response) *stubServer {
 // run executes the test case. It returns the unmet expectations, and the lines that the plugin wrote to nginx's error log.
 func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []string) {
 	// No request is sent if the plugin's configuration was rejected, or if the case expects it to be rejected.
-	if configErrors := t.configErrors(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(configErrors, containing(t.Expect.Problem)) {
+	configErrors := t.configErrors(g.problems)
+	if t.Expect.Problem != "" {
+		if slices.ContainsFunc(configErrors, containing(t.Expect.Problem)) {
+			return nil, nil
+		}
 		return append(configErrors, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
-	} else if t.Expect.Problem != "" {
-		return nil, nil
-	} else if len(configErrors) > 0 {
+	}
+	if len(configErrors) > 0 {
 		return configErrors, nil
 	}
 	if err := t.awaitTask(ctx, g); err != nil {
@@ -110,7 +113,8 @@ func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 	for range max(1, t.Repeat) {
 		t.backend.lastRequest.Store(nil)
 		var err error
-		if lastResponse, err = t.send(ctx, g, t.namespace+".test"); err != nil {
+		lastResponse, err = t.send(ctx, g, t.namespace+".test")
+		if err != nil {
 			differences = []string{err.Error()}
 		}
 	}
@@ -194,7 +198,8 @@ func (t *caseRunner) send(ctx context.Context, g gateway, host string) (*message
 		r.Header.Set(clientHeader, t.Request.Client.String())
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(proxyAddress)}
 	}
-	got, err := (&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, DisableCompression: true}).RoundTrip(r)
+	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, DisableCompression: true}
+	got, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, fmt.Errorf("response: %w", err)
 	}

@@ -130,8 +130,13 @@ func Read(path string) (*Suite, error) {
 }
 
 func (c *testCase) valid() bool {
-	validStatus := func(r response) bool { return r.Status == 0 || r.Status >= 200 && r.Status <= 599 }
-	return c.Name != "" && (c.Request.Path == "" || c.Request.Path[0] == '/') && validStatus(c.Backend) && validStatus(c.Service)
+	validStatus := func(r response) bool {
+		inRange := r.Status >= 200 && r.Status <= 599
+		return inRange || r.Status == 0 // 0 selects the default
+	}
+	validPath := c.Request.Path == "" || c.Request.Path[0] == '/'
+	validResponses := validStatus(c.Backend) && validStatus(c.Service)
+	return c.Name != "" && validPath && validResponses
 }
 
 // differences lists how actual differs from e. actual is nil if no request arrived. Each line starts with label, such as "backend".

@@ -17,8 +17,8 @@ import (
 // The child process must inherit the scheduler time slice, the caller's thread must keep its own, and the callback's error must be
 // returned.
 func TestStartWithTimeSlice(t *testing.T) {
-	const slice = 3 * time.Millisecond // differs from the kernel's default
-	original, err := unix.SchedGetAttr(0, 0)
+	const slice = 3 * time.Millisecond       // differs from the kernel's default
+	original, err := unix.SchedGetAttr(0, 0) // PID 0 is the calling thread; the field Runtime holds its time slice
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,14 +27,21 @@ func TestStartWithTimeSlice(t *testing.T) {
 	}
 	child := exec.CommandContext(t.Context(), "sleep", "60")
 	startErr := errors.New("error from the start callback")
-	err = startWithTimeSlice(slice, func() error { return errors.Join(startErr, child.Start()) }, func(err error) { t.Error(err) })
+	start := func() error { return errors.Join(startErr, child.Start()) }
+	err = startWithTimeSlice(slice, start, func(err error) { t.Error(err) })
 	if !errors.Is(err, startErr) || child.Process == nil {
 		t.Fatalf("error %v, want the error from the start callback", err)
 	}
 	defer killAndWait(t, child)
 	got, err := unix.SchedGetAttr(child.Process.Pid, 0)
-	if err != nil || got.Runtime != uint64(slice) || got.Policy != original.Policy || got.Nice != original.Nice {
-		t.Errorf("the child has %+v, %v, want a slice of %s and otherwise %+v", got, err, slice, original)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.Runtime != uint64(slice) {
+		t.Errorf("the child has a time slice of %d ns, want %s", got.Runtime, slice)
+	}
+	if got.Policy != original.Policy || got.Nice != original.Nice {
+		t.Errorf("the child has %+v, want the policy and niceness of %+v", got, original)
 	}
 	if now, err := unix.SchedGetAttr(0, 0); err != nil || now.Runtime != original.Runtime {
 		t.Errorf("the thread of the caller has %+v, %v, had %+v", now, err, original)

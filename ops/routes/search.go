@@ -53,7 +53,10 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 	var ranked []Hit
 	for _, h := range t.Model.Hosts {
 		matchesQuery := func(r *model.Route) bool {
-			return m.matches(h, r) && (!q.Troubled || t.unavailableReason(r) != "" || len(t.problems(h, r)) > 0)
+			if !m.matches(h, r) {
+				return false
+			}
+			return !q.Troubled || t.unavailableReason(r) != "" || len(t.problems(h, r)) > 0
 		}
 		for i, r := range h.Routes {
 			hit := hitAt(h, i)
@@ -86,7 +89,9 @@ type matcher struct {
 
 func newMatcher(words string) *matcher {
 	m := &matcher{}
-	for _, word := range slices.Compact(slices.Sorted(strings.FieldsSeq(strings.ToLower(words)))) {
+	terms := strings.Fields(strings.ToLower(words))
+	slices.Sort(terms)
+	for _, word := range slices.Compact(terms) {
 		// Strip the scheme, so that users can paste a URL.
 		m.words = append(m.words, []byte(strings.TrimPrefix(strings.TrimPrefix(word, "https://"), "http://")))
 	}
@@ -97,10 +102,12 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	if len(m.words) == 0 {
 		return true
 	}
-	m.text, m.filters = m.text[:0], appendFilterNames(m.filters[:0], h, r)
+	m.text = m.text[:0]
+	m.filters = appendFilterNames(m.filters[:0], h, r)
 	// A Gateway API route can also be found by its listener, its kind and its match conditions. Secret values are not searchable.
 	if h.Listener != "" {
-		m.appendText(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+redact.Hider(redact.Blank).Conditions(r.Match.When).String()))
+		conditions := redact.Hider(redact.Blank).Conditions(r.Match.When).String()
+		m.appendText(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+conditions))
 	}
 	if h.Class != "" {
 		m.appendText(strings.ToLower(string(h.Class)))
@@ -122,8 +129,12 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	for _, name := range r.Policies {
 		m.appendText(name)
 	}
-	// The route matches if no search term is missing from the text.
-	return !slices.ContainsFunc(m.words, func(word []byte) bool { return !bytes.Contains(m.text, word) })
+	for _, word := range m.words {
+		if !bytes.Contains(m.text, word) {
+			return false
+		}
+	}
+	return true
 }
 
 // appendText adds the concatenated parts and a space to the searchable text.

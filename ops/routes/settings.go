@@ -28,14 +28,19 @@ type Setting struct {
 // Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
 // too. The conditions may be in redacted or in plain form.
 func (t Table) Find(want Route) (hit Hit, found bool) {
-	if at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class}); known {
-		h := t.Model.Hosts[at]
-		for i, r := range h.Routes {
-			if r.Match.Path.Type == want.Type && r.Match.Path.Value == want.Path &&
-				(want.Object == "" || want.Object == routecheck.SourceName(r)) &&
-				(redactedConditions(r) == want.When || r.Match.When.String() == want.When) {
-				return hitAt(h, i), true
-			}
+	at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class})
+	if !known {
+		return Hit{}, false
+	}
+	host := t.Model.Hosts[at]
+	for i, route := range host.Routes {
+		if route.Match.Path.Type != want.Type || route.Match.Path.Value != want.Path {
+			continue
+		}
+		sameObject := want.Object == "" || want.Object == routecheck.SourceName(route)
+		sameConditions := redactedConditions(route) == want.When || route.Match.When.String() == want.When
+		if sameObject && sameConditions {
+			return hitAt(host, i), true
 		}
 	}
 	return Hit{}, false
@@ -86,16 +91,18 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	}
 	var settings []Setting
 	pointer := luastate.HostPointer(host)
+	references := glossary.References(func(pointer string) []byte { return bodies[pointer] })
 	// Describe returns one part for each route of the host, which here means one for each variant.
-	for i, part := range luastate.Describe(pointer, bodies[pointer],
-		glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
+	for i, part := range luastate.Describe(pointer, bodies[pointer], references) {
 		for _, s := range part.Settings {
-			if !s.Default && !s.Secret && s.Name != "backend" && s.Name != "from" { // Route already shows the backend and the source
-				if len(hit.variants) > 1 {
-					s.Name = fmt.Sprintf("backend %d: %s", i+1, s.Name)
-				}
-				settings = append(settings, Setting{s.Name, redact.WithoutDigests(s.Value)})
+			alreadyShown := s.Name == "backend" || s.Name == "from" // Route has the backend and the source
+			if s.Default || s.Secret || alreadyShown {
+				continue
 			}
+			if len(hit.variants) > 1 {
+				s.Name = fmt.Sprintf("backend %d: %s", i+1, s.Name)
+			}
+			settings = append(settings, Setting{s.Name, redact.WithoutDigests(s.Value)})
 		}
 	}
 	return settings

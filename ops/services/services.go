@@ -136,7 +136,8 @@ func FromBuild(build *compose.Result, observe Observer) List {
 	}
 	// A lease records the addresses that an object got from the pools. A load balancer with a lease but without a stream is pending.
 	for _, lease := range build.Leases {
-		if o := lease.Owner; o.Kind != "Gateway" && !listed[problem.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] {
+		owner := problem.Object{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name}
+		if owner.Kind != "Gateway" && !listed[owner] {
 			list.Services = append(list.Services, describePending(build, lease))
 		}
 	}
@@ -296,7 +297,8 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 	}
 	// Otherwise, use one of the object's errors. A failed address allocation takes precedence.
 	for _, p := range build.Problems {
-		if o := p.Object; !p.Warning && o.Name == service.Name && o.Namespace == service.Namespace && o.Kind == service.Kind {
+		isAboutService := p.Object.Name == service.Name && p.Object.Namespace == service.Namespace && p.Object.Kind == service.Kind
+		if isAboutService && !p.Warning {
 			service.Reason = p.Message
 			if p.Reason == problem.AllocationFailed {
 				break

@@ -24,8 +24,9 @@ func (r Routers) ApplyTo(bgp config.BGP) (config.BGP, error) {
 	if r.ASN != 0 {
 		bgp.ASN = r.ASN
 	}
+	noRouterOptions := len(r.Addresses) == 0 && r.PeerASN == 0
 	switch {
-	case len(r.Addresses) == 0 && r.PeerASN == 0 && (r.ASN == 0 || len(bgp.Peers) > 0):
+	case noRouterOptions && r.ASN == 0, noRouterOptions && len(bgp.Peers) > 0:
 		return bgp, nil // no option was given, or only a new local ASN for the existing peers
 	case len(r.Addresses) == 0 || r.PeerASN == 0 || bgp.ASN == 0:
 		return bgp, errors.New("--bgp-peer, --bgp-peer-asn and --bgp-asn belong together: give all three")
@@ -76,7 +77,8 @@ func bgpForJoinString(bgp config.BGP) *config.BGP {
 // same subnet. These are the VIPs that are announced by ARP or NDP. If all VIPs are announced by BGP, the result is the first directly
 // connected router, or all routers if none is directly connected.
 func InterfaceHints(vips config.VIP, bgp config.BGP) (addresses []string) {
-	for _, g := range (config.Config{VIP: vips, BGP: bgp}).OnLink().All() {
+	announcedByARP := config.Config{VIP: vips, BGP: bgp}.OnLink()
+	for _, g := range announcedByARP.All() {
 		addresses = append(addresses, g.Addresses...)
 	}
 	if len(addresses) > 0 || len(vips.All()) == 0 {

@@ -54,10 +54,13 @@ func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
 		if diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
-		// The same holds for a joining host, here with ports and an MTU that differ from the defaults. The host adds itself to the peers.
 	}
+	// The same holds for a joining host, here with ports and an MTU that differ from the defaults. The host adds itself to the two
+	// peers that exampleJoin lists.
 	j := exampleJoin(t)
-	j.GossipPort, j.VIPPort, j.MTU = 7000, 7001, 1400
+	j.GossipPort = 7000
+	j.VIPPort = 7001
+	j.MTU = 1400
 	c, err := Answers{Kubeconfig: "/k", KeyFile: "/srv/gossip.key", Interface: "eth1", OwnAddress: "10.0.0.12"}.BuildJoinConfig(j)
 	if err != nil {
 		t.Fatal(err)
@@ -77,15 +80,19 @@ func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bgp.Peers[0].HoldTime, bgp.Peers[0].Source = config.Duration(30*time.Second), "10.0.0.11"
+	bgp.Peers[0].HoldTime = config.Duration(30 * time.Second)
+	bgp.Peers[0].Source = "10.0.0.11"
 	first, err := Answers{Standalone: true, KeyFile: "/g", VIPs: []string{"198.51.100.1"}, OwnAddress: "10.0.0.11", BGP: bgp}.BuildConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
-	j, err := ParseJoin(JoinFromConfig(writeAndLoad(t, first), exampleJoin(t).Secret).Reveal())
-	if err == nil {
-		j.BGP, err = Routers{Addresses: []string{"10.0.1.1"}, PeerASN: 64501}.ApplyTo(j.BGP)
+	first = writeAndLoad(t, first)
+	joinString := JoinFromConfig(first, exampleJoin(t).Secret).Reveal()
+	j, err := ParseJoin(joinString)
+	if err != nil {
+		t.Fatal(err)
 	}
+	j.BGP, err = Routers{Addresses: []string{"10.0.1.1"}, PeerASN: 64501}.ApplyTo(j.BGP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,8 +102,11 @@ func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 	}
 	second = writeAndLoad(t, second)
 	want := []config.BGPPeer{{Address: "10.0.1.1", ASN: 64501, HoldTime: bgp.Peers[0].HoldTime}}
-	if diff := cmp.Diff(want, second.BGP.Peers, cmpopts.EquateEmpty()); diff != "" || len(second.OnLink().All()) > 0 {
-		t.Errorf("%s\n%s", diff, RenderConfig(second))
+	if diff := cmp.Diff(want, second.BGP.Peers, cmpopts.EquateEmpty()); diff != "" {
+		t.Errorf("BGP peers (-want +got):\n%s", diff)
+	}
+	if len(second.OnLink().All()) > 0 {
+		t.Errorf("a VIP is announced by ARP:\n%s", RenderConfig(second))
 	}
 	if _, err := (Routers{Addresses: []string{"10.0.0.1"}}).ApplyTo(config.BGP{}); err == nil {
 		t.Error("a router without AS numbers is accepted")
@@ -178,11 +188,11 @@ func TestGossipSecretIsReusedUnlessReplacementIsForced(t *testing.T) {
 		t.Fatal(created, err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o640 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("the file is %v, %v; want the mode 0640", info, err)
 	}
 	again, created, err := LoadOrCreateSecret(path)
 	if err != nil || created || again.ID() != first.ID() {
-		t.Errorf("%v, made %v: %v", again.ID(), created, err)
+		t.Errorf("got the secret %v (created: %v), %v; want the first secret again", again.ID(), created, err)
 	}
 	if err := InstallSecret(path, first, KeepExisting); err != nil {
 		t.Error("the same secret:", err)
@@ -347,7 +357,9 @@ func TestInvalidClusterCredentialsAreRejected(t *testing.T) {
 		}
 		return path
 	}
-	token, empty, broken := createFile("token", "abc\n"), createFile("empty", "\n"), createFile("broken.crt", truncatedCertificate)
+	token := createFile("token", "abc\n")
+	empty := createFile("empty", "\n")
+	broken := createFile("broken.crt", truncatedCertificate)
 	for wantError, access := range map[string]ClusterAccess{
 		`--api-server "http://10.0.0.1"`:                {Server: "http://10.0.0.1"},
 		`--api-server "https://admin:xxxxx@10.0.0.1"`:   {Server: "https://admin:hunter2@10.0.0.1"},
@@ -356,8 +368,11 @@ func TestInvalidClusterCredentialsAreRejected(t *testing.T) {
 		"empty holds no certificate in PEM: write the ": {Server: "https://10.0.0.1:6443", CA: empty},
 	} {
 		_, err := access.Kubeconfig()
-		if err == nil || !strings.Contains(err.Error(), wantError) || strings.Contains(fmt.Sprint(err), "hunter2") {
+		if err == nil || !strings.Contains(err.Error(), wantError) {
 			t.Errorf("%v, want %q", err, wantError)
+		}
+		if strings.Contains(fmt.Sprint(err), "hunter2") {
+			t.Errorf("the error reveals the password: %v", err)
 		}
 	}
 	if _, err := CopyKubeconfig(token); err == nil {

@@ -56,8 +56,14 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 		for _, e := range Events(c.failures, built, objects) {
 			got += e.Message
 		}
-		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) || strings.Contains(got, "private") {
+		if c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want no Event", name, got)
+		}
+		if !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+		if strings.Contains(got, "private") {
+			t.Errorf("%s: the Event reveals another namespace: %q", name, got)
 		}
 	}
 	// A shadowed Ingress is served by headgate but still owned by another controller, so it gets no Events.
@@ -141,8 +147,10 @@ func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 			Gateways: []*snapshot.Gateway{{Meta: metaInShopNamespace("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route},
 		}
 		events := Events(unroutedShop{shopFailures("unknown-host", "", 1, 1)}, &compose.Result{Model: &model.Model{}}, objects)
-		if (len(events) > 0) != c.wantEvent || c.wantEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {
-			t.Errorf("%s: got %+v", name, events)
+		if gotEvent := len(events) > 0; gotEvent != c.wantEvent {
+			t.Errorf("%s: got %+v, want an Event: %t", name, events, c.wantEvent)
+		} else if gotEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {
+			t.Errorf("%s: the Event does not name the missing Gateway: %+v", name, events)
 		}
 	}
 }

@@ -122,8 +122,9 @@ func (d *declineTracker) isLost() bool { return d.before > 0 }
 func (d *declineTracker) observe(now time.Time, count int) {
 	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
 	d.peaks = append(d.peaks, sample{now, count})
-	// Stop reporting if the count has recovered, or if a partial loss has expired.
-	if !isMostLost(d.before, count) || count > 0 && now.Sub(d.lostAt) > lossShownFor {
+	hasRecovered := !isMostLost(d.before, count)
+	partialLossExpired := count > 0 && now.Sub(d.lostAt) > lossShownFor
+	if hasRecovered || partialLossExpired {
 		d.before = 0
 	}
 	// Start reporting if the count is far below its recent maximum.

@@ -49,7 +49,9 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 // counts as missing: the host may not watch that namespace, and an Event must not reveal what exists there.
 func allParentsMissing(namespace string, parents []gatewayv1.ParentReference, gateways map[snapshot.Key]bool) bool {
 	for _, parent := range parents {
-		isGateway := (parent.Kind == nil || *parent.Kind == "Gateway") && (parent.Group == nil || *parent.Group == gatewayv1.GroupName)
+		hasGatewayKind := parent.Kind == nil || *parent.Kind == "Gateway"
+		hasGatewayGroup := parent.Group == nil || *parent.Group == gatewayv1.GroupName
+		isGateway := hasGatewayKind && hasGatewayGroup
 		isLocal := parent.Namespace == nil || string(*parent.Namespace) == namespace
 		if !isGateway || !isLocal || gateways[snapshot.Key{Namespace: namespace, Name: string(parent.Name)}] {
 			return false

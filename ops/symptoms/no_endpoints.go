@@ -27,7 +27,8 @@ func whyNoEndpoints(summary failure.Summary, objects *snapshot.Snapshot) string 
 	}
 	// Find the Service port that the route refers to, by name or by number.
 	index := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool {
-		return p.Protocol == "TCP" && (p.Name == summary.Port || strconv.Itoa(int(p.Number)) == summary.Port)
+		isReferenced := p.Name == summary.Port || strconv.Itoa(int(p.Number)) == summary.Port
+		return isReferenced && p.Protocol == "TCP"
 	})
 	if index < 0 {
 		return ""

@@ -34,7 +34,8 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 	reported := map[traffic.RouteKey]bool{}
 	for _, route := range routes {
 		hasRoute := route.Service != "" // any client can cause errors that belong to no route, such as 505
-		if !hasRoute || route.ErrorShare < minErrorShare || math.Round(route.ErrorShare*float64(route.Requests)) < minErrors {
+		errorCount := math.Round(route.ErrorShare * float64(route.Requests))
+		if !hasRoute || route.ErrorShare < minErrorShare || errorCount < minErrors {
 			continue
 		}
 		reported[route.RouteKey] = true
@@ -51,8 +52,11 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
 	for _, summary := range failures {
 		isFrequentFault := summary.Class == failure.Fault && summary.Failed >= minErrors && summary.Share() >= minErrorShare
-		// Object is "" without a route.
-		if isFrequentFault && summary.Object != "" && !reported[traffic.RouteOf(summary)] && len(list) < maxConditions {
+		hasRoute := summary.Object != ""
+		if !isFrequentFault || !hasRoute {
+			continue
+		}
+		if !reported[traffic.RouteOf(summary)] && len(list) < maxConditions {
 			reported[traffic.RouteOf(summary)] = true
 			list = append(list, conditionWithReason(summary, whyClosed))
 		}
@@ -65,7 +69,8 @@ func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKe
 	cause := summary.Explanation + ". " + summary.Advice
 	target := summary.Kind + " " + summary.Object
 	// Make up a URL for the route. A wildcard such as *.example.com becomes www.example.com.
-	remedy := "headgate explain " + shell.Quote("https://"+strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)+"/")
+	host := strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)
+	remedy := "headgate explain " + shell.Quote("https://"+host+"/")
 	if summary.Reason == failure.RouteClosed {
 		cause = cmp.Or(whyClosed(traffic.RouteOf(summary)), cause)
 		remedy = "headgate status"
