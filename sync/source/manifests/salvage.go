@@ -34,8 +34,10 @@ func (y *yamlReader) salvage(whole rawDocument) []document {
 	var list []document
 	for _, p := range splitUnmarked(whole) {
 		d := document{line: p.linesBefore + 1, lineOffset: p.linesBefore, salvaged: true, text: p.text}
-		if node, _ := y.parseTree(rawDocument{y.repair(p.text), p.linesBefore}); node != nil {
-			if d.json = lenientJSON(node); d.json != nil {
+		repaired := rawDocument{text: y.repair(p.text), linesBefore: p.linesBefore}
+		if node, _ := y.parseTree(repaired); node != nil {
+			d.json = lenientJSON(node)
+			if d.json != nil {
 				d.line = p.linesBefore + node.Line
 				d.node = node
 			}
@@ -62,9 +64,10 @@ func splitUnmarked(whole rawDocument) []rawDocument {
 	number := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
-			// A repeated start begins a new object. The exception is a key that is repeated before the other key has appeared, which is more
-			// likely a duplicated line.
-			if seen[start] && (len(seen) > 1 || start == "{") {
+			// A repeated start begins a new object. But a second "kind:" before any "apiVersion:", or the reverse, is more likely a
+			// duplicated line.
+			likelyDuplicate := len(seen) <= 1 && start != "{"
+			if seen[start] && !likelyDuplicate {
 				parts = append(parts, rawDocument{linesBefore: number})
 				clear(seen)
 			}
@@ -106,11 +109,14 @@ func makeJSONCompatible(node *yaml.Node) {
 		for pair := range slices.Chunk(node.Content, 2) {
 			key := pair[0]
 			value := pair[1]
-			switch first := values[key.Value]; {
-			case key.Kind != yaml.ScalarNode || key.Tag == "!!null": // Drop the entry.
-			case first != nil && first.Kind == value.Kind && len(value.Content) > 0 && value.Anchor == "" && first.Anchor == "":
+			if key.Kind != yaml.ScalarNode || key.Tag == "!!null" {
+				continue
+			}
+			first := values[key.Value]
+			repeatsCollection := first != nil && first.Kind == value.Kind && len(value.Content) > 0
+			if repeatsCollection && value.Anchor == "" && first.Anchor == "" {
 				first.Content = append(first.Content, value.Content...)
-			default:
+			} else {
 				kept = append(kept, key, value)
 				values[key.Value] = value
 			}
@@ -220,11 +226,13 @@ func newRepairLines(text []byte) repairLines {
 	d := repairLines(strings.Split(printable, "\n"))
 	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isEmpty(line) })
 	for i, line := range d {
-		switch indent := line[:indentOf(line)]; {
-		case !strings.Contains(indent, "\t") || isEmpty(line):
-		case onlyTabs:
+		indent := line[:indentOf(line)]
+		if !strings.Contains(indent, "\t") || isEmpty(line) {
+			continue
+		}
+		if onlyTabs {
 			d[i] = indented(line, len(strings.ReplaceAll(indent, "\t", "  ")))
-		default:
+		} else {
 			d[i] = indented(line, d.likelyIndent(i))
 		}
 	}
@@ -263,8 +271,9 @@ func (d repairLines) neighbour(i, step int) int {
 func (d repairLines) likelyIndent(i int) int {
 	before, after := d[d.neighbour(i, -1)], d[d.neighbour(i, 1)]
 	afterUsesSpaces := !strings.Contains(after[:indentOf(after)], "\t")
+	afterContinuesBlock := afterUsesSpaces && !opensBlock(d[i]) && indentOf(after) > keyIndent(before)
 	switch {
-	case opensBlock(before) && afterUsesSpaces && !opensBlock(d[i]) && indentOf(after) > keyIndent(before):
+	case opensBlock(before) && afterContinuesBlock:
 		// The line is the first of a block that the next line continues. Align its key with that line, allowing for a list's dash.
 		return indentOf(after) - (keyIndent(d[i]) - indentOf(d[i]))
 	case opensBlock(before): // One level deeper than the line that opens the block.
@@ -278,8 +287,14 @@ func (d repairLines) likelyIndent(i int) int {
 // suspects returns the lines that may have caused an error, most likely first. Lines with unbalanced quotes or brackets come first.
 func (d repairLines) suspects(errorLine int) []int {
 	var list []int
-	for i := errorLine; i >= 0 && len(list) < 3; i-- {
-		if line := d[i]; !isEmpty(line) && (strings.Count(line, `"`)%2 == 1 || strings.Count(line, "'")%2 == 1 || closers(line) != "") {
+	const maxUnbalancedLines = 3
+	for i := errorLine; i >= 0 && len(list) < maxUnbalancedLines; i-- {
+		line := d[i]
+		if isEmpty(line) {
+			continue
+		}
+		hasOpenQuote := strings.Count(line, `"`)%2 == 1 || strings.Count(line, "'")%2 == 1
+		if hasOpenQuote || closers(line) != "" {
 			list = append(list, i)
 		}
 	}
@@ -295,11 +310,15 @@ func (d repairLines) suspects(errorLine int) []int {
 func closers(line string) string {
 	var open []byte
 	for _, c := range []byte(line) {
-		switch {
-		case c == '[' || c == '{':
-			open = append(open, c+']'-'[') // In ASCII, the same offset turns [ into ] and { into }.
-		case (c == ']' || c == '}') && len(open) > 0:
-			open = open[:len(open)-1]
+		switch c {
+		case '[':
+			open = append(open, ']')
+		case '{':
+			open = append(open, '}')
+		case ']', '}':
+			if len(open) > 0 {
+				open = open[:len(open)-1]
+			}
 		}
 	}
 	slices.Reverse(open)
@@ -307,7 +326,7 @@ func closers(line string) string {
 }
 
 var (
-	keyAndValue = regexp.MustCompile(`^([\s-]*[\w./-]+):\s+(\S.*)$`)
+	keyAndValue = regexp.MustCompile(`^([\s-]*[\w./-]+):\s+(\S.*)$`) // such as "- name: web"
 	// missingColon matches a key and a value without ": " between them, such as "name=web", "name:web" or "name web".
 	missingColon = regexp.MustCompile(`^([\s-]*[\w./-]+)(?:\s*=\s*|:|\s+|$)([^:]*|.*://.*)$`)
 	// lineTail matches trailing spaces, brackets and commas. A missing closing quote is inserted before them.

@@ -29,7 +29,9 @@ func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
 		return r.fit(value, t.Elem())
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
 		// A type with its own decoder, such as a time, cannot be reshaped. Keep the value only if it is valid.
-		if raw, _ := json.Marshal(value); json.Unmarshal(raw, reflect.New(t).Interface()) != nil {
+		raw, _ := json.Marshal(value)
+		target := reflect.New(t).Interface()
+		if err := json.Unmarshal(raw, target); err != nil {
 			return nil
 		}
 		return value
@@ -81,7 +83,7 @@ func (r *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 		entry := map[string]any{key: input[key]}
 		delete(input, key)
 		if inner := findParentField(key, fields); inner != "" { // The key is not indented enough.
-			input[inner] = asMap([]any{input[inner], entry})
+			input[inner] = asMap([]any{input[inner], entry}) // Merge the entry into that field.
 		} else if name := closestField(key, fields, input); name != "" {
 			input[name] = entry[key]
 		} else {
@@ -126,18 +128,29 @@ func findParentField(key string, fields map[string]reflect.Type) string {
 // closestField returns the unset field that a misspelled key most resembles, or "". It accepts up to two typos and, with the lowest
 // priority, a partial match such as "className" for "ingressClassName".
 func closestField(key string, fields map[string]reflect.Type, input map[string]any) (closest string) {
-	const minPartialLength, maxKeyLength, partialMatchDistance = 4, 40, 3
-	key, best := strings.ToLower(key), partialMatchDistance+1
+	const (
+		minKeyLength         = 3
+		maxKeyLength         = 40
+		minPartialLength     = 4
+		partialMatchDistance = 3
+		noMatchDistance      = partialMatchDistance + 1
+	)
+	key = strings.ToLower(key)
+	if len(key) < minKeyLength || len(key) > maxKeyLength {
+		return ""
+	}
+	best := noMatchDistance
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		if input[name] != nil || len(key) < minPartialLength-1 || len(key) > maxKeyLength {
+		if input[name] != nil {
 			continue
 		}
 		lower := strings.ToLower(name)
 		distance := spelling.Distance(key, lower)
 		// More than two typos rule the field out, unless it matches partially.
 		if distance >= partialMatchDistance {
-			distance = partialMatchDistance + 1
-			if len(key) >= minPartialLength && (strings.HasPrefix(key, lower) || strings.HasPrefix(lower, key) || strings.HasSuffix(lower, key)) {
+			distance = noMatchDistance
+			matchesPartially := strings.HasPrefix(key, lower) || strings.HasPrefix(lower, key) || strings.HasSuffix(lower, key)
+			if matchesPartially && len(key) >= minPartialLength {
 				distance = partialMatchDistance
 			}
 		}

@@ -43,10 +43,14 @@ func writerByLease(opened *os.File) writerState {
 		_, _ = unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_UNLCK) // Ignore errors: closing the file also ends the lease.
 		return noWriter
 	}
+	if !errors.Is(err, unix.EAGAIN) {
+		return unknownWriter
+	}
 	// Trust a refusal only on local file systems, because network file systems also refuse leases for other reasons.
 	local := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC}
 	var system unix.Statfs_t
-	if errors.Is(err, unix.EAGAIN) && unix.Fstatfs(int(fd), &system) == nil && slices.Contains(local, uint32(system.Type)) {
+	err = unix.Fstatfs(int(fd), &system)
+	if err == nil && slices.Contains(local, uint32(system.Type)) {
 		return activeWriter
 	}
 	return unknownWriter
@@ -55,6 +59,7 @@ func writerByLease(opened *os.File) writerState {
 // beingWritten reports whether the content that was just read may be incomplete. known is the state of the file from earlier scans. A
 // stamp is the metadata, such as size and times, by which a change is detected.
 func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
+	wasEmptied := len(read.text) == 0 && len(known.objects) > 0
 	switch {
 	case read.writer == activeWriter:
 		return true
@@ -62,7 +67,7 @@ func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 		return false // The folder is read only once, so there would be no second attempt.
 	case read.writer == unknownWriter && f.watch.Writing(path): // inotify has seen a write, but no close yet.
 		return true
-	case read.writer == unknownWriter && len(read.text) == 0 && len(known.objects) > 0 && within(time.Now(), read.stamp.ctime, truncationLag):
+	case read.writer == unknownWriter && wasEmptied && within(time.Now(), read.stamp.ctime, truncationLag):
 		return true // The file was emptied a moment ago.
 	}
 	// A writer may have finished since the content was read.
@@ -79,7 +84,9 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	}
 	known.stable = false // Read the file again, even if its stamp stays the same.
 	if !known.keptUntil.IsZero() {
-		known.keptUntil, known.stamp = time.Time{}, fileStamp{} // A writer is now confirmed, so end the guess that keepMissing made.
+		// A writer is now confirmed, so end the guess that keepMissing made.
+		known.keptUntil = time.Time{}
+		known.stamp = fileStamp{}
 	}
 	waited := now.Sub(known.writtenSince)
 	// Poll with a growing delay, because not every writer causes an event when it finishes.
@@ -108,8 +115,9 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 	for _, id := range r.failed { // objects that are in the file, but invalid
 		present[id] = true
 	}
+	anyMissing := slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] })
 	// A file with a syntax error (broken) keeps all its previous objects anyway.
-	if r.broken || !slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] }) {
+	if r.broken || !anyMissing {
 		return
 	}
 	r.nameless = true // This flag stops the missing objects from counting as deleted.

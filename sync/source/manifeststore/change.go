@@ -70,7 +70,8 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 		return nil, err
 	}
 	for i, v := range history { // The newest version comes first, so index 0 is the current one.
-		if to == 0 && i > 0 && !v.Deleted && !v.Damaged {
+		isUsableEarlierVersion := i > 0 && !v.Deleted && !v.Damaged
+		if to == 0 && isUsableEarlierVersion {
 			to = v.Version
 		}
 	}
@@ -91,7 +92,8 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	if err := r.checkPreconditions(current); err != nil {
 		return nil, err
 	}
-	if (current.Plugin || next.Plugin) && !r.MayInstall {
+	changesPlugin := current.Plugin || next.Plugin
+	if changesPlugin && !r.MayInstall {
 		return nil, api.Errorf(http.StatusForbidden,
 			"a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
 	}
@@ -103,8 +105,9 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		return nil, err
 	}
 	// Applying the same content again creates no version. Version.Version is the number in the embedded Version struct.
-	if stored, err := o.disk.read(r.Name, current.Version.Version); err == nil && !stored.Damaged && stored.Deleted == next.Deleted &&
-		stored.Plugin == next.Plugin && stored.Text == next.Text {
+	stored, err := o.disk.read(r.Name, current.Version.Version)
+	sameContent := stored.Deleted == next.Deleted && stored.Plugin == next.Plugin && stored.Text == next.Text
+	if err == nil && !stored.Damaged && sameContent {
 		return &Draft{Version: current.Version}, nil
 	}
 	next.Name = r.Name
@@ -117,7 +120,9 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		next.Created[object.ID()] = object.Metadata().Created
 	}
 	parsed := next.parse()
-	parsed.Objects, next.Objects = len(parsed.objects), len(parsed.objects) // Objects is a count, for listings.
+	objectCount := len(parsed.objects)
+	parsed.Objects = objectCount
+	next.Objects = objectCount
 	if parsed.plugin != nil {
 		if other := base.Plugin(parsed.plugin.Name); other != nil && current.plugin == nil {
 			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{
@@ -130,8 +135,10 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		}
 	}
 	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest.
-	added := slices.DeleteFunc(slices.Clone(parsed.objects), func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() })
-	if err := checkNoConflicts(all.over(base), added); err != nil {
+	existedBefore := func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() }
+	added := slices.DeleteFunc(slices.Clone(parsed.objects), existedBefore)
+	servedNow := all.over(base) // the base plus all stored manifests
+	if err := checkNoConflicts(servedNow, added); err != nil {
 		return nil, err
 	}
 	d := &Draft{Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, next: maps.Clone(all)}
@@ -190,7 +197,8 @@ func checkNoConflicts(s *snapshot.Snapshot, objects []manifests.Object) error {
 	var taken []string
 	for _, o := range alsoIn(s, objects) {
 		kind, _ := snapshot.KindNamed(o.Kind)
-		owner := cmp.Or(kind.Find(s, o.Metadata().Key).Metadata().Origin, "the cluster")
+		existing := kind.Find(s, o.Metadata().Key)
+		owner := cmp.Or(existing.Metadata().Origin, "the cluster")
 		taken = append(taken,
 			fmt.Sprintf("%s %s: %s defines it already: change it there, or write another name", o.Metadata().Origin, o.ID(), owner))
 	}
@@ -220,7 +228,7 @@ func (o *Overlay) Commit(d *Draft) error {
 	deleted := slices.DeleteFunc(slices.Collect(maps.Values(d.next)), manifest.exists)
 	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) })
 	for _, m := range deleted[min(keptDeleted, len(deleted)):] {
-		if o.disk.prune(m.Name, 0) == nil {
+		if err := o.disk.prune(m.Name, 0); err == nil {
 			delete(d.next, m.Name)
 		}
 	}

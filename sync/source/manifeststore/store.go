@@ -107,7 +107,7 @@ func Open(stateDir string) (*Store, error) {
 		if len(numbers) == 0 {
 			continue
 		}
-		r, err := s.disk.read(name, numbers[0])
+		r, err := s.disk.read(name, numbers[0]) // the newest version
 		if err != nil {
 			return nil, err
 		}
@@ -122,9 +122,9 @@ func (r record) parse() (m manifest) {
 	defer func() { m.digest = sha256.Sum256([]byte(r.Text)) }()
 	origin := snapshot.AppliedOrigin + r.Name
 	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
-		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: fmt.Sprintf(
-			"the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
-			r.Version.Version, r.Name)}}}
+		message := fmt.Sprintf("the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
+			r.Version.Version, r.Name)
+		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
 	}
 	if r.Plugin {
 		p, mistake := pluginfile.Parse(strings.TrimSuffix(r.Name, pluginfile.Extension), origin, []byte(r.Text))
@@ -191,7 +191,8 @@ func (s *Store) History(name string) ([]Version, error) {
 // Get returns a version of a manifest; 0 is the current one.
 func (s *Store) Get(name string, version int) (Manifest, error) {
 	current, known := (*s.state.Load())[name]
-	if !known || version == 0 && current.Deleted {
+	wantsDeletedVersion := version == 0 && current.Deleted
+	if !known || wantsDeletedVersion {
 		return Manifest{}, notFound(name)
 	}
 	r, err := s.readContent(name, cmp.Or(version, current.Version.Version))

@@ -25,7 +25,7 @@ func (o Options) companionRules() (rules []Rule) {
 	}
 	namespaces := o.Namespaces
 	if len(namespaces) == 0 {
-		namespaces = []string{""}
+		namespaces = []string{""} // one cluster-wide rule
 	}
 	for _, namespace := range namespaces {
 		rules = append(rules, Rule{

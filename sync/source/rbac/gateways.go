@@ -16,7 +16,8 @@ const (
 func (r Rule) Optional() bool {
 	kind, _ := snapshot.KindNamed(r.Kind)
 	// serversRole allows failing over to other API servers, and caRole allows following a rotation of the cluster's CA.
-	return kind.Optional() || r.role == serversRole || r.role == caRole || r.role == gatewayRole || r.role == gatewayServicesRole
+	optionalRoles := []string{serversRole, caRole, gatewayRole, gatewayServicesRole}
+	return kind.Optional() || slices.Contains(optionalRoles, r.role)
 }
 
 // gatewayRules returns the rules for reading Gateway API objects and writing their status. With GatewayServices, they also allow
@@ -33,7 +34,8 @@ func (o Options) gatewayRules() (rules []Rule) {
 			rules = append(rules, r)
 			return
 		}
-		for _, r.Namespace = range o.Namespaces {
+		for _, namespace := range o.Namespaces {
+			r.Namespace = namespace
 			rules = append(rules, r)
 		}
 	}
@@ -47,7 +49,8 @@ func (o Options) gatewayRules() (rules []Rule) {
 				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
 			})
 		}
-		if o.Status && o.GatewayServices && (kind.Name == "Service" || kind.Name == "EndpointSlice") {
+		createdForGateways := kind.Name == "Service" || kind.Name == "EndpointSlice"
+		if o.Status && o.GatewayServices && createdForGateways {
 			add(kind, gatewayServicesRole, Rule{
 				Why:      "Only those that a Gateway with spec.infrastructure owns are written; RBAC cannot say so.",
 				Resource: kind.Resource, Verbs: []string{"get", "create", "update", "delete"},

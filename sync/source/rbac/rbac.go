@@ -73,8 +73,11 @@ func From(c config.Config) Options {
 // sharedConfigMaps, because those settings may refer to them for headers.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
+	if len(c.SettingsConfigMaps()) == 0 {
+		return keys
+	}
 	for _, name := range c.SharedConfigMaps {
-		if key, ok := config.ParseKey(name); ok && len(c.SettingsConfigMaps()) > 0 && !slices.Contains(keys, key) {
+		if key, ok := config.ParseKey(name); ok && !slices.Contains(keys, key) {
 			keys = append(keys, key)
 		}
 	}
@@ -190,7 +193,8 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 func (o Options) namespacedRules(namespace string) []Rule {
 	var rules []Rule
 	for _, kind := range o.watchedKinds() {
-		if kind.Namespaced && (kind.Name != "Secret" || !o.GrantedSecrets) {
+		grantedSeparately := kind.Name == "Secret" && o.GrantedSecrets
+		if kind.Namespaced && !grantedSeparately {
 			rules = append(rules, o.watchRule(kind))
 		}
 	}

@@ -25,7 +25,8 @@ func optionVariants() map[string]Options {
 	return map[string]Options{
 		"cluster": optionsWith(func(*config.Config) {}),
 		"namespaces": optionsWith(func(c *config.Config) {
-			c.Namespaces, c.DefaultCertificate = []string{"shop", "123", "null"}, "certs/wildcard"
+			c.Namespaces = []string{"shop", "123", "null"}
+			c.DefaultCertificate = "certs/wildcard"
 		}),
 		"read only": optionsWith(func(c *config.Config) { c.Status.Enabled = false }),
 		"granted":   {Account: Account{"edge", "edge"}, GrantedSecrets: true, DefaultCertificate: "certs/wildcard"},
@@ -78,12 +79,16 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 					t.Errorf("%s: %s %s although nothing is written", name, verb, r.Resource)
 				}
 			}
-			if len(o.Namespaces) > 0 && r.Namespace == "" && r.Resource != "ingressclasses" && r.role != optionalRole {
+			mayBeClusterWide := len(o.Namespaces) == 0 || r.Resource == "ingressclasses" || r.role == optionalRole
+			if r.Namespace == "" && !mayBeClusterWide {
 				t.Errorf("%s: %s is granted cluster-wide despite the list of namespaces", name, r.Resource)
 			}
 		}
 	}
-	inside := optionsWith(func(c *config.Config) { c.Namespaces, c.DefaultCertificate = []string{"certs"}, "certs/wildcard" })
+	inside := optionsWith(func(c *config.Config) {
+		c.Namespaces = []string{"certs"}
+		c.DefaultCertificate = "certs/wildcard"
+	})
 	for _, r := range Rules(inside) {
 		if r.Resource == "secrets" && len(r.Names) > 0 {
 			t.Error("a default certificate in a namespace that is read needs no rule of its own")
@@ -94,10 +99,12 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 // Cilium's and Calico's pod address blocks are needed only if headgate installs IP routes to the pods (reach.routes).
 func TestPodBlocksAreGrantedOnlyForRoutes(t *testing.T) {
 	for _, routes := range []bool{true, false} {
-		text := string(YAML(optionsWith(func(c *config.Config) { c.Reach.Routes = routes }), "test"))
-		if !strings.Contains(text, "[nodes]") || strings.Contains(text, "[ciliumnodes]") != routes ||
-			strings.Contains(text, "[blockaffinities]") != routes {
-			t.Errorf("reach.routes: %t gives\n%s", routes, text)
+		options := optionsWith(func(c *config.Config) { c.Reach.Routes = routes })
+		text := string(YAML(options, "test"))
+		for resource, want := range map[string]bool{"[nodes]": true, "[ciliumnodes]": routes, "[blockaffinities]": routes} {
+			if granted := strings.Contains(text, resource); granted != want {
+				t.Errorf("with reach.routes %t, %s is granted: %t, want %t\n%s", routes, resource, granted, want, text)
+			}
 		}
 	}
 }
@@ -108,7 +115,7 @@ func TestGrantedSecretsLeaveOnlyRulesForNamedSecrets(t *testing.T) {
 		o := Options{GrantedSecrets: true, Namespaces: namespaces, DefaultCertificate: "certs/wildcard"}
 		rules := slices.DeleteFunc(Rules(o), func(r Rule) bool { return r.Resource != "secrets" })
 		if len(rules) != 1 || rules[0].Namespace != "certs" || rules[0].OnlyName() != "wildcard" {
-			t.Errorf("namespaces %v: %+v", namespaces, rules)
+			t.Errorf("namespaces %v: got %+v, want one rule for certs/wildcard", namespaces, rules)
 		}
 	}
 }

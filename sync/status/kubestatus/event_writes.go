@@ -57,9 +57,12 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 	// problem has begun, and reported is that count at the last write.
 	var refreshes []job
 	for _, tracked := range w.trackedEvents.warnings {
+		resolved := !tracked.resolvedAt.IsZero()
+		if resolved || !wanted(tracked) {
+			continue
+		}
 		due := tracked.stored.lastObserved.Add(w.trackedEvents.period)
 		switch {
-		case !tracked.resolvedAt.IsZero() || !wanted(tracked): // resolved or filtered out
 		case tracked.reported < tracked.occurrences: // new, or has recurred
 			jobs = append(jobs, w.eventJob(tracked, tracked.occurrences))
 		case !due.After(now):
@@ -78,7 +81,10 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 
 // earlier returns the earlier of two times, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
+	if a.IsZero() {
+		return b
+	}
+	if !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
@@ -90,7 +96,9 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	}
 	// A recurrence increments the Event's count. Skip that for a Warning that this host has never written, because the previous leader
 	// has already counted it.
-	recurred := occurrences > 1 && tracked.reported < occurrences && (tracked.reported > 0 || tracked.eventType == corev1.EventTypeNormal)
+	hasUnreportedRecurrence := occurrences > 1 && tracked.reported < occurrences
+	countedByThisHost := tracked.reported > 0 || tracked.eventType == corev1.EventTypeNormal
+	recurred := hasUnreportedRecurrence && countedByThisHost
 	known := tracked.stored
 	return job{
 		name:            tracked.name,
@@ -104,7 +112,8 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			tracked.stored = stored
-			if w.trackedEvents.markReported(tracked, occurrences) { // the problem has ended during the write, so its resolution is due
+			resolutionDue := w.trackedEvents.markReported(tracked, occurrences)
+			if resolutionDue { // The problem has ended during the write.
 				w.signal()
 			}
 			return nil
@@ -134,8 +143,11 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known st
 	if apierrors.IsForbidden(err) {
 		return w.createPeriodicEvent(ctx, event, err)
 	}
-	if err != nil || (!recurred && time.Since(stored.lastObserved) < w.refreshPeriod()) {
+	if err != nil {
 		return stored, err
+	}
+	if !recurred && time.Since(stored.lastObserved) < w.refreshPeriod() {
+		return stored, nil
 	}
 	return w.refreshEvent(ctx, event, stored.count+1)
 }
@@ -160,8 +172,9 @@ func (w *Writer) createEvent(ctx context.Context, event *eventsv1.Event) (stored
 
 // refreshEvent updates an Event's count and time, which restarts its TTL.
 func (w *Writer) refreshEvent(ctx context.Context, event *eventsv1.Event, count int) (storedEvent, error) {
+	const maxCount = 1 << 20 // safely within int32
 	stored, err := w.patchEvent(ctx, event, map[string]any{
-		"series": eventsv1.EventSeries{Count: int32(min(count, 1<<20)), LastObservedTime: metav1.NowMicro()},
+		"series": eventsv1.EventSeries{Count: int32(min(count, maxCount)), LastObservedTime: metav1.NowMicro()},
 	})
 	if apierrors.IsForbidden(err) {
 		return w.createPeriodicEvent(ctx, event, err)
@@ -184,9 +197,9 @@ func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change m
 	if err != nil {
 		return storedEvent{}, fmt.Errorf("patching Event %s/%s: %w", event.Namespace, event.Name, err)
 	}
-	stored := storedEvent{1, patched.EventTime.Time}
+	stored := storedEvent{count: 1, lastObserved: patched.EventTime.Time}
 	if patched.Series != nil {
-		stored = storedEvent{max(1, int(patched.Series.Count)), patched.Series.LastObservedTime.Time}
+		stored = storedEvent{count: max(1, int(patched.Series.Count)), lastObserved: patched.Series.LastObservedTime.Time}
 	}
 	if local := time.Now(); stored.lastObserved.After(local) {
 		stored.lastObserved = local // another host with a faster clock wrote that time
@@ -204,7 +217,7 @@ func (w *Writer) createPeriodicEvent(ctx context.Context, event *eventsv1.Event,
 	renamed.Name = fmt.Sprintf("%s.%x", event.Name, event.EventTime.Truncate(w.refreshPeriod()).Unix())
 	stored, err := w.createEvent(ctx, &renamed)
 	if apierrors.IsAlreadyExists(err) {
-		return storedEvent{1, event.EventTime.Time}, nil
+		return storedEvent{count: 1, lastObserved: event.EventTime.Time}, nil
 	}
 	return stored, err
 }
