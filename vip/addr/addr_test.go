@@ -144,16 +144,21 @@ func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 		if a.ValidLft < 50 || a.ValidLft > 60 {
 			t.Errorf("%s is valid for %d s, want 60", ip, a.ValidLft)
 		}
-		if ip.Is6() && (a.Flags&unix.IFA_F_NODAD == 0 || a.Flags&unix.IFA_F_TENTATIVE != 0 || a.PreferedLft != 0) {
-			t.Errorf("%s: flags %#x, preferred %d s; want nodad, not tentative, deprecated", ip, a.Flags, a.PreferedLft)
-		}
+	}
+	ipv6 := h.kernelAddress(vip6)
+	if ipv6.Flags&unix.IFA_F_NODAD == 0 || ipv6.Flags&unix.IFA_F_TENTATIVE != 0 {
+		t.Errorf("%s: flags %#x; want nodad and not tentative", vip6, ipv6.Flags)
+	}
+	if ipv6.PreferedLft != 0 {
+		t.Errorf("%s is preferred for %d s, want it deprecated", vip6, ipv6.PreferedLft)
 	}
 	vips[0].Lifetime, vips[1].Lifetime = time.Hour, 0
 	h.apply(vips...)
 	if got := h.kernelAddress(vip4).ValidLft; got < 3500 {
 		t.Errorf("a refreshed address is valid for %d s, want 3600", got)
 	}
-	if got := uint32(h.kernelAddress(vip6).ValidLft); got != 1<<32-1 {
+	const forever = 1<<32 - 1 // the kernel's value for an infinite lifetime
+	if got := uint32(h.kernelAddress(vip6).ValidLft); got != forever {
 		t.Errorf("an address without lifetime is valid for %d s, want for ever", got)
 	}
 	h.apply(vips[1])
@@ -225,6 +230,7 @@ func TestAnAddressExpiresUnlessItIsRefreshed(t *testing.T) {
 
 func TestApplyChangesPrefixLength(t *testing.T) {
 	h := newHost(t)
+	// The IPv6 address gets four times the prefix length of the IPv4 address. 0 selects the default, which is /32 or /128.
 	for _, bits := range []int{24, 32, 0, 16} {
 		a, b := onEth0(vip4), onEth0(vip6)
 		a.Bits, b.Bits = bits, bits*4
@@ -246,7 +252,11 @@ func TestApplyChangesPrefixLength(t *testing.T) {
 func TestRemovingAVIPKeepsOtherAddressesOfItsSubnet(t *testing.T) {
 	h := newHost(t)
 	var settings []addr.Sysctl
-	if err := h.Do(func() (err error) { settings, err = addr.EnsureSysctls(iface); return err }); err != nil {
+	err := h.Do(func() (err error) {
+		settings, err = addr.EnsureSysctls(iface)
+		return err
+	})
+	if err != nil {
 		t.Fatal(err, settings)
 	}
 	a := onEth0(vip4)
@@ -542,8 +552,11 @@ func TestAnInterfaceIsDeletedAndRecreated(t *testing.T) {
 	waitForChange := h.watch()
 	h.apply(onEth0(vip4), onEth0(vip6))
 	before, err := h.set.Link(iface)
-	if err != nil || !before.Up || before.MTU != 1500 || len(before.HardwareAddr) != 6 {
-		t.Fatalf("link %+v, %v", before, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !before.Up || before.MTU != 1500 || len(before.HardwareAddr) != 6 {
+		t.Fatalf("got the link %+v, want it up, with MTU 1500 and a MAC address", before)
 	}
 	if err := h.Netlink().LinkDel(h.Link(t, iface)); err != nil {
 		t.Fatal(err)
@@ -619,13 +632,14 @@ func (h *host) watchAdditions() (count func() int) {
 		}()
 		h.AddAddress(h.t, iface, marker) // events arrive in order, so the marker's event ends the count
 		defer h.RemoveAddress(h.t, iface, marker)
-		for n := 0; ; n++ {
+		additions := 0
+		for {
 			u := <-updates
 			if u.LinkAddress.IP.Equal(marker.Addr().AsSlice()) {
-				return n
+				return additions
 			}
-			if !u.NewAddr || u.LinkAddress.IP.IsLinkLocalUnicast() {
-				n--
+			if u.NewAddr && !u.LinkAddress.IP.IsLinkLocalUnicast() {
+				additions++
 			}
 		}
 	}
@@ -651,8 +665,11 @@ func TestSysctls(t *testing.T) {
 	h.Sysctl(t, "net/ipv4/conf/all/promote_secondaries", "0")
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/promote_secondaries", "0")
 	for key, s := range read() {
-		if !s.Changed || s.Err != nil || s.Have != s.Want || s.Warning() != "" {
+		if !s.Changed || s.Have != s.Want {
 			t.Errorf("%s: %+v, want it set", key, s)
+		}
+		if s.Err != nil || s.Warning() != "" {
+			t.Errorf("%s: %+v, want no error or warning", key, s)
 		}
 	}
 	for path, want := range map[string]string{
@@ -696,8 +713,11 @@ func TestSysctlsThatCannotBeSet(t *testing.T) {
 		if s.Key != "net.ipv4.conf.eth0.arp_ignore" {
 			continue
 		}
-		if !errors.Is(s.Err, unix.EROFS) || !strings.Contains(s.Warning(), "run sysctl -w net.ipv4.conf.eth0.arp_ignore=1") || s.Have != "0" {
-			t.Errorf("%+v, %q", s, s.Warning())
+		if !errors.Is(s.Err, unix.EROFS) || s.Have != "0" {
+			t.Errorf("got %+v, want EROFS and the unchanged value 0", s)
+		}
+		if !strings.Contains(s.Warning(), "run sysctl -w net.ipv4.conf.eth0.arp_ignore=1") {
+			t.Errorf("the warning %q lacks the command that fixes it", s.Warning())
 		}
 		return
 	}
@@ -740,12 +760,14 @@ func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 	const rounds, count = 20, 50
 	var desired []addr.Address
 	for i := range count {
-		ip := netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 2: 0x0d, 3: 0xb8, 14: 1, 15: byte(i)})
+		ip := netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 2: 0x0d, 3: 0xb8, 14: 1, 15: byte(i)}) // 2001:db8::100 + i
 		desired = append(desired, addr.Address{IP: ip, Interface: iface, Lifetime: time.Minute})
 	}
-	for i, where := range []string{"nowhere else", "on the loopback, too"} {
-		for _, a := range desired[:i*count] {
-			h.AddAddress(t, "lo", netip.PrefixFrom(a.IP, a.IP.BitLen()))
+	for _, alsoOnLoopback := range []bool{false, true} {
+		if alsoOnLoopback {
+			for _, a := range desired {
+				h.AddAddress(t, "lo", netip.PrefixFrom(a.IP, a.IP.BitLen()))
+			}
 		}
 		late := 0
 		for range rounds {
@@ -759,7 +781,7 @@ func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 			h.apply()
 		}
 		if late > 0 {
-			t.Errorf("%s: %d of %d addresses were not there when Apply returned", where, late, rounds*count)
+			t.Errorf("also on loopback %t: %d of %d addresses were not there when Apply returned", alsoOnLoopback, late, rounds*count)
 		}
 	}
 }

@@ -82,7 +82,8 @@ func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 		IPNet: &net.IPNet{IP: placeholder.Addr().AsSlice(), Mask: net.CIDRMask(placeholder.Bits(), 32)}, LinkIndex: link.Index,
 		Scope: unix.RT_SCOPE_LINK, Flags: unix.IFA_F_NOPREFIXROUTE,
 	})
-	if err := s.batch.sendAll([]*nl.NetlinkRequest{request}, s.yield)[0].err; err != nil {
+	results := s.batch.sendAll([]*nl.NetlinkRequest{request}, s.yield)
+	if err := results[0].err; err != nil {
 		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", placeholder.Addr(), link.Name, err)
 	}
 	if hasPlaceholder {
@@ -130,12 +131,17 @@ func (s *Set) addSubnetRoutes(wanted []resolvedAddress, foreign foreignAddresses
 	seen := map[vipSubnet]bool{}
 	for _, vip := range wanted {
 		subnet := vipSubnet{netip.PrefixFrom(vip.IP, vip.Bits).Masked(), vip.index}
-		// A /32 or /128 has no subnet, and the loopback interface has no neighbours. Each other subnet needs only one route.
-		if vip.Bits == vip.IP.BitLen() || vip.Interface == loopback || seen[subnet] || foreign.hasSubnetOf(vip) {
+		// A /32 or /128 has no subnet, and the loopback interface has no neighbours.
+		if vip.Bits == vip.IP.BitLen() || vip.Interface == loopback {
+			continue
+		}
+		alreadyRouted := seen[subnet] || foreign.hasSubnetOf(vip)
+		if alreadyRouted {
 			continue
 		}
 		seen[subnet] = true
-		if err := s.batch.sendAll([]*nl.NetlinkRequest{subnet.routeRequest(vip.IP)}, s.yield)[0].err; err != nil {
+		results := s.batch.sendAll([]*nl.NetlinkRequest{subnet.routeRequest(vip.IP)}, s.yield)
+		if err := results[0].err; err != nil {
 			errs = append(errs, fmt.Errorf("route to %s, the network of %s: %w", subnet.prefix, vip, err))
 		}
 	}
@@ -173,9 +179,14 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 		return "", fmt.Errorf("list the routes: %w", err)
 	}
 	// A default route is enough, and so is a route through this interface to a destination that is not link-local.
-	if slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return r.Dst == nil || r.Dst.IP.IsUnspecified() || r.LinkIndex == link.Index && !r.Dst.IP.IsLinkLocalUnicast()
-	}) {
+	reachesClients := func(r netlink.Route) bool {
+		isDefault := r.Dst == nil || r.Dst.IP.IsUnspecified()
+		if isDefault {
+			return true
+		}
+		return r.LinkIndex == link.Index && !r.Dst.IP.IsLinkLocalUnicast()
+	}
+	if slices.ContainsFunc(routes, reachesClients) {
 		return "", nil
 	}
 	return iface + " has neither an IPv4 address of its own nor a route", nil
@@ -188,7 +199,9 @@ func (s *Set) Recheck() { s.notify() }
 func (n vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
 	m := nl.NewRtMsg()
-	m.Scope, m.Family, m.Dst_len = unix.RT_SCOPE_LINK, unix.AF_INET, uint8(n.prefix.Bits())
+	m.Dst_len = uint8(n.prefix.Bits())
+	m.Scope = unix.RT_SCOPE_LINK
+	m.Family = unix.AF_INET
 	if source.Is6() {
 		m.Scope = unix.RT_SCOPE_UNIVERSE
 		m.Family = unix.AF_INET6

@@ -30,7 +30,8 @@ type entry struct {
 // matches reports whether the entry describes the kernel's address. Either the index or the name of the interface must match, because
 // a renamed interface keeps its index, and a recreated interface keeps its name.
 func (e entry) matches(actual kernelAddress) bool {
-	return e.IP == actual.ip && e.Bits == actual.bits && (e.Index == actual.index || e.Interface == actual.iface)
+	sameInterface := e.Index == actual.index || e.Interface == actual.iface
+	return sameInterface && e.IP == actual.ip && e.Bits == actual.bits
 }
 
 // toKernelAddress returns the address with the interface name and index that it had when it was added.
@@ -39,7 +40,9 @@ func (e entry) toKernelAddress() kernelAddress {
 }
 
 func (e entry) valid() bool {
-	return e.Interface != "" && e.Index > 0 && e.IP.IsValid() && e.Bits > 0 && e.Bits <= e.IP.BitLen()
+	validInterface := e.Interface != "" && e.Index > 0
+	validPrefix := e.IP.IsValid() && e.Bits > 0 && e.Bits <= e.IP.BitLen()
+	return validInterface && validPrefix
 }
 
 // ledger holds the entries of the state file in memory, indexed by IP.
@@ -142,7 +145,8 @@ func parseState(text []byte) (ledger, error) {
 func loadOrSetAside(path string, log *slog.Logger) (ledger, error) {
 	owned, err := loadState(path)
 	if errors.Is(err, errInvalidState) {
-		log.Warn("the state file cannot be used", "file", path, "to", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
+		err = statefile.SetAside(path, err)
+		log.Warn("the state file cannot be used", "file", path, "to", statefile.AsidePath(path), "err", err)
 		return owned, nil
 	}
 	return owned, err

@@ -41,8 +41,14 @@ func TestParseSender(t *testing.T) {
 		"another protocol than IP4": {withByte(16, 0x86), false},
 	} {
 		ip, mac, ok := parseSender(c.frame)
-		if ok != c.wantOK || ok && (ip.String() != "192.0.2.10" || mac.String() != "02:00:00:00:00:01") {
-			t.Errorf("%s: %s by %s, %t", name, ip, mac, ok)
+		if ok != c.wantOK {
+			t.Errorf("%s: ok is %t, want %t", name, ok, c.wantOK)
+		}
+		if !ok {
+			continue
+		}
+		if ip.String() != "192.0.2.10" || mac.String() != "02:00:00:00:00:01" {
+			t.Errorf("%s: got the sender %s at %s, want 192.0.2.10 at 02:00:00:00:00:01", name, ip, mac)
 		}
 	}
 }
@@ -53,7 +59,11 @@ func FuzzClaim(f *testing.F) {
 	f.Add(requestFrame(f, "0.0.0.0"))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, frame []byte) {
-		if ip, mac, ok := parseSender(frame); ok && (!ip.Is4() || ip.IsUnspecified() || len(mac) != macBytes) {
+		ip, mac, ok := parseSender(frame)
+		if !ok {
+			return
+		}
+		if !ip.Is4() || ip.IsUnspecified() || len(mac) != macBytes {
 			t.Errorf("invalid sender: IP %s, MAC %s", ip, mac)
 		}
 	})

@@ -104,9 +104,12 @@ func socketFilter(router netip.AddrPort) []unix.SockFilter {
 // socket would fail its next send after an ICMP error.
 func openSender(ctx context.Context, local netip.Addr) (*net.UDPConn, error) {
 	config := net.ListenConfig{Control: Control(func(fd int) error { return MarkAsControl(fd, local) })}
+	const firstPort, portCount = 49152, 16384
+	const maxTries = 100
 	for tries := 1; ; tries++ {
-		conn, err := config.ListenPacket(ctx, "udp", netip.AddrPortFrom(local, 49152+rand.N[uint16](16384)).String())
-		if !errors.Is(err, unix.EADDRINUSE) || tries == 100 {
+		source := netip.AddrPortFrom(local, firstPort+rand.N[uint16](portCount))
+		conn, err := config.ListenPacket(ctx, "udp", source.String())
+		if !errors.Is(err, unix.EADDRINUSE) || tries == maxTries {
 			udp, _ := conn.(*net.UDPConn)
 			return udp, err
 		}
@@ -145,24 +148,32 @@ func (l *Link) Status() Status { return *l.status.Load() }
 func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 	defer l.sender.Close()
 	defer l.receiver.Close()
-	defer context.AfterFunc(ctx, func() { _ = l.receiver.Close() })() // interrupts a blocked read
+	stop := context.AfterFunc(ctx, func() { _ = l.receiver.Close() }) // interrupts a blocked read
+	defer stop()
 	in, err := rawio.New(l.receiver)
 	if err != nil {
 		return err
 	}
 	s := l.session
-	for buffer := make([]byte, 512); ctx.Err() == nil; {
+	buffer := make([]byte, 512)
+	for ctx.Err() == nil {
 		if now := time.Now(); !now.Before(s.nextPacketTime()) {
 			l.send(s.periodicPacket(now))
 		}
 		// If this process was paused, a read can time out even though packets are waiting. The router is therefore declared down only if a
 		// read that started after the detection time still finds nothing. The minimum of 1 ms ensures that the read is really attempted.
 		readStart := time.Now()
-		_ = l.receiver.SetReadDeadline(time.Now().Add(max(time.Until(s.nextWakeup()), time.Millisecond))) // fails only after ctx is canceled
+		timeout := max(time.Until(s.nextWakeup()), time.Millisecond)
+		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout)) // fails only after ctx is canceled
 		n, err := in.Read(buffer)
 		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other errors
 		// are ignored, because they stem from ICMP messages about earlier packets.
-		hasFailed := err == nil && l.handlePacket(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(readStart)
+		hasFailed := false
+		if err == nil {
+			hasFailed = l.handlePacket(buffer[:n])
+		} else if errors.Is(err, os.ErrDeadlineExceeded) {
+			hasFailed = s.expire(readStart)
+		}
 		wasBroken := l.Status().Broken
 		l.publishStatus()
 		if s.broken() != wasBroken {
@@ -183,8 +194,12 @@ func (l *Link) handlePacket(data []byte) (failed bool) {
 	if l.router.Addr().Is4() && len(data) > 0 {
 		headerBytes += int(data[0]&0xf) * 4 // the length of the IPv4 header
 	}
+	if len(data) < headerBytes {
+		return false
+	}
 	var h packet.BFDHeader
-	if len(data) < headerBytes || h.UnmarshalBinary(data[headerBytes:]) != nil || !l.session.accepts(h) {
+	err := h.UnmarshalBinary(data[headerBytes:])
+	if err != nil || !l.session.accepts(h) {
 		return false
 	}
 	failed = l.session.receive(h, time.Now())

@@ -63,7 +63,9 @@ func (s *session) nextPacketTime() time.Time {
 
 // expiry is the end of the detection time (section 6.8.4).
 func (s *session) expiry() time.Time {
-	return s.lastReceived.Add(time.Duration(s.remote.DetectTimeMultiplier) * max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval)))
+	receiveInterval := max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval))
+	detectionTime := time.Duration(s.remote.DetectTimeMultiplier) * receiveInterval
+	return s.lastReceived.Add(detectionTime)
 }
 
 // nextWakeup returns when the next packet is due or the detection time ends, whichever comes first.
@@ -85,7 +87,8 @@ func (s *session) header() packet.BFDHeader {
 // periodicPacket returns the periodic packet and records it as sent. The pause until the next packet is chosen at random between 75%
 // and 90% of the interval (section 6.8.7).
 func (s *session) periodicPacket(now time.Time) packet.BFDHeader {
-	s.lastSent, s.jitterPercent = now, 75+rand.N[time.Duration](16)
+	s.lastSent = now
+	s.jitterPercent = 75 + rand.N[time.Duration](16)
 	h := s.header()
 	h.Poll = s.polling
 	return h
@@ -93,12 +96,17 @@ func (s *session) periodicPacket(now time.Time) packet.BFDHeader {
 
 // accepts reports whether a packet is valid and belongs to this session (section 6.8.6).
 func (s *session) accepts(h packet.BFDHeader) bool {
-	if h.Version != 1 || h.DetectTimeMultiplier == 0 || h.Multipoint || h.AuthPresent || h.MyDiscriminator == 0 {
+	unsupported := h.Version != 1 || h.Multipoint || h.AuthPresent
+	malformed := h.DetectTimeMultiplier == 0 || h.MyDiscriminator == 0
+	if unsupported || malformed {
 		return false
 	}
 	// The packet must name this session. A router that is down may not know the discriminator yet, and sends 0.
-	return h.YourDiscriminator == s.discriminator ||
-		h.YourDiscriminator == 0 && (h.State == packet.StateDown || h.State == packet.StateAdminDown)
+	if h.YourDiscriminator == s.discriminator {
+		return true
+	}
+	routerIsDown := h.State == packet.StateDown || h.State == packet.StateAdminDown
+	return routerIsDown && h.YourDiscriminator == 0
 }
 
 // receive applies an accepted packet to the state machine, and reports whether the path has failed. AdminDown, by which the router

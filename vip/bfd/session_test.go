@@ -22,8 +22,13 @@ func establishedPair(t *testing.T) (local, router *session) {
 	}
 	for range 3 {
 		for _, direction := range []struct{ from, to *session }{{local, router}, {router, local}} {
-			if h := direction.from.periodicPacket(start); !direction.to.accepts(h) || direction.to.receive(h, start) {
-				t.Fatalf("refused or failed: %+v", h)
+			h := direction.from.periodicPacket(start)
+			if !direction.to.accepts(h) {
+				t.Fatalf("the packet is refused: %+v", h)
+			}
+			failed := direction.to.receive(h, start)
+			if failed {
+				t.Fatalf("the packet causes a failure: %+v", h)
 			}
 		}
 	}
@@ -41,23 +46,54 @@ func TestTimersAreNegotiated(t *testing.T) {
 	}
 	final := router.header()
 	final.Final = true
-	if !local.periodicPacket(start).Poll || local.receive(final, start) || local.periodicPacket(start).Poll {
-		t.Error("the poll sequence does not last until the final packet")
+	if !local.periodicPacket(start).Poll {
+		t.Error("a session that has just come up must set the Poll bit")
 	}
+	failed := local.receive(final, start)
+	if failed {
+		t.Error("the Final packet causes a failure")
+	}
+	if local.periodicPacket(start).Poll {
+		t.Error("the Final packet must end the poll sequence")
+	}
+
 	// The detection time is the router's multiplier of 5 times the local receive interval of 50 ms.
-	if local.expire(start.Add(249*time.Millisecond)) || !local.expire(start.Add(250*time.Millisecond)) {
-		t.Error("the detection time is not 5 x 50 ms")
+	const detectionTime = 5 * 50 * time.Millisecond
+	failed = local.expire(start.Add(detectionTime - time.Millisecond))
+	if failed {
+		t.Error("the session fails before the detection time is over")
 	}
-	if h := local.periodicPacket(start); h.YourDiscriminator != 0 || !router.accepts(h) || !router.receive(h, start) {
-		t.Errorf("the other side does not learn of the failure from %+v", h)
+	failed = local.expire(start.Add(detectionTime))
+	if !failed {
+		t.Error("the session outlives the detection time")
+	}
+
+	down := local.periodicPacket(start)
+	if down.YourDiscriminator != 0 {
+		t.Errorf("a failed session must forget the router's discriminator: %+v", down)
+	}
+	if !router.accepts(down) {
+		t.Fatalf("the router refuses %+v", down)
+	}
+	failed = router.receive(down, start)
+	if !failed {
+		t.Errorf("the router does not learn of the failure from %+v", down)
 	}
 }
 
 func TestAdminDownIsNotAFailure(t *testing.T) {
 	local, router := establishedPair(t)
 	router.setState(packet.StateAdminDown, packet.DiagnosticAdministrativelyDown)
-	if local.receive(router.header(), start) || local.state != packet.StateDown || local.expire(start.Add(time.Hour)) {
-		t.Errorf("failed, or state %s", local.state)
+	failed := local.receive(router.header(), start)
+	if failed {
+		t.Error("AdminDown counts as a failure")
+	}
+	if local.state != packet.StateDown {
+		t.Errorf("the state is %s, want down", local.state)
+	}
+	failed = local.expire(start.Add(time.Hour))
+	if failed {
+		t.Error("the silence after AdminDown counts as a failure")
 	}
 }
 
@@ -70,14 +106,17 @@ func TestPacketsOfOtherSessionsAreRefused(t *testing.T) {
 		"authentication":        func(h *packet.BFDHeader) { h.AuthPresent = true },
 	} {
 		h := router.header()
-		if change(&h); local.accepts(h) {
+		change(&h)
+		if local.accepts(h) {
 			t.Errorf("%s: accepted", name)
 		}
 	}
 }
 
 func TestPathStaysBrokenUntilUpOrAdminDown(t *testing.T) {
-	if fresh := newSession(bgpconfig.BFD{Multiplier: 3}); fresh.expire(start) || fresh.broken() {
+	fresh := newSession(bgpconfig.BFD{Multiplier: 3})
+	failed := fresh.expire(start)
+	if failed || fresh.broken() {
 		t.Error("a session that was never up is broken")
 	}
 	local, router := establishedPair(t)

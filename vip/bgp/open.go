@@ -33,7 +33,8 @@ func (s *session) offeredFamilies() []bgpconfig.Family {
 // name. RFC 6286 allows identifiers that are not real addresses.
 func (s *session) routerID() netip.Addr {
 	hash := sha256.Sum256([]byte(s.peer.speaker.host))
-	return cmp.Or(s.peer.RouterID, s.peerPath.localAddresses[bgpconfig.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
+	fromHostName := netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]})
+	return cmp.Or(s.peer.RouterID, s.peerPath.localAddresses[bgpconfig.IPv4], fromHostName)
 }
 
 // handshake establishes the BGP session by exchanging OPEN and KEEPALIVE messages with the router.
@@ -112,11 +113,16 @@ func (s *session) prefersIPv6NextHop() bool {
 func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	p := s.peer
 	// s.asn becomes the router's ASN. The 0 keeps the library from comparing it, because that is done below.
-	if s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID()); err != nil {
+	s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID())
+	if err != nil {
 		return s.rejectMessage(err)
 	}
 	// The router must have the configured ASN. If none is configured (0), it may have any ASN but this host's.
-	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN {
+	validASN := s.asn == p.ASN
+	if p.ASN == 0 {
+		validASN = s.asn != p.LocalASN
+	}
+	if !validASN {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
 		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router",
 			s.asn, s.asn)
@@ -160,9 +166,10 @@ func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Fami
 			case *packet.CapFourOctetASNumber:
 				s.fourOctetASNs = true
 			case *packet.CapExtendedNexthop:
-				takesIPv6NextHop = takesIPv6NextHop || slices.ContainsFunc(c.Tuples, func(t *packet.CapExtendedNexthopTuple) bool {
-					return *t == *packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
-				})
+				ipv4ViaIPv6 := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
+				if slices.ContainsFunc(c.Tuples, func(t *packet.CapExtendedNexthopTuple) bool { return *t == *ipv4ViaIPv6 }) {
+					takesIPv6NextHop = true
+				}
 			}
 		}
 	}
