@@ -112,7 +112,12 @@ func (r *Reader) clientOf(k framework.Kind) dynamic.NamespaceableResourceInterfa
 // List passes the objects of the kinds, from all namespaces, to add.
 func (r *Reader) List(ctx context.Context, kinds []framework.Kind, add ObjectHandler) error {
 	for _, k := range kinds {
-		if err := r.listKind(ctx, k, add); err != nil && !r.continueWithout(k, err) {
+		err := r.listKind(ctx, k, add)
+		if err == nil {
+			continue
+		}
+		tolerated := r.continueWithout(k, err)
+		if !tolerated {
 			return fmt.Errorf("read %s: %w", subjectOfKind(k), err)
 		}
 	}
@@ -134,7 +139,8 @@ func (r *Reader) listKind(ctx context.Context, k framework.Kind, add ObjectHandl
 				return err
 			}
 		}
-		if options.Continue = page.GetContinue(); options.Continue == "" {
+		options.Continue = page.GetContinue()
+		if options.Continue == "" {
 			return nil
 		}
 	}
@@ -146,7 +152,11 @@ func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, ad
 	if err == nil {
 		err = add(k, object)
 	}
-	if err != nil && !apierrors.IsNotFound(err) && !r.continueWithout(k, err) {
+	if err == nil || apierrors.IsNotFound(err) {
+		return nil
+	}
+	tolerated := r.continueWithout(k, err)
+	if !tolerated {
 		return fmt.Errorf("read %s %s: %w", k.Kind, key, err)
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 // This file converts the access control of Contour's HTTPProxies: IP filters, rate limits, JWT verification and external
 // authorization. Reading a framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report.
 // Field.Close makes the rules that depend on the field (Rule.From) fail closed, and so does an access setting that is never read.
-//
+// Field.AcceptText, AcceptInt, AcceptBool and Use mark a field whose value does not matter. Field.Peek reads without marking.
 // convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
 // route's settings override those of its virtual host, so each rule gets its own policies.
 func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
@@ -57,9 +57,9 @@ func (h *host) convertIPFilters(rule *framework.Rule, section framework.Field) {
 	if len(section.Get("ipAllowPolicy").Items())+len(section.Get("ipDenyPolicy").Items()) == 0 {
 		section = h.virtualHost
 	}
-	// Each pair is the name of a list in Contour and in an EdgePolicy.
-	for _, pair := range [][2]string{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}} {
-		field := section.Get(pair[0])
+	lists := []struct{ contourName, policyName string }{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}}
+	for _, list := range lists {
+		field := section.Get(list.contourName)
 		var networks []string
 		for _, item := range field.Items() {
 			item.Get("source").AcceptText() // Peer and Remote are the same, because clients connect to headgate directly
@@ -67,8 +67,8 @@ func (h *host) convertIPFilters(rule *framework.Rule, section framework.Field) {
 		}
 		if networks != nil {
 			h.addSourceField(rule, field)
-			rule.Policies = append(rule.Policies,
-				h.Policy(field, section.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
+			spec := framework.Map{"clients": framework.Map{list.policyName: networks}}
+			rule.Policies = append(rule.Policies, h.Policy(field, section.Object().Name+"-clients", spec))
 		}
 	}
 }
@@ -103,7 +103,10 @@ func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	providerIndex := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
-		return required == "" && isDefault || required != "" && name == required
+		if required == "" {
+			return isDefault
+		}
+		return name == required
 	})
 	if providerIndex < 0 {
 		if required != "" {
@@ -134,7 +137,8 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	jwt := framework.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}
 	remote := provider.Get("remoteJWKS")
 	if len(audiences) > 0 {
-		jwt["audiences"], jwt["optionalClaims"] = audiences, []string{"exp", "sub"}
+		jwt["audiences"] = audiences
+		jwt["optionalClaims"] = []string{"exp", "sub"}
 	}
 	if local := provider.Get("localJWKS"); local.Exists() {
 		// Request a new Secret with a copy of the keys, in the entry keys.json.
@@ -200,8 +204,9 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	// Find the ExtensionService. An HTTPProxy names it in extensionRef, and contour.yaml in extensionService.
 	ref := server.Get("extensionRef")
 	ref.Get("apiVersion").AcceptText() // marks it as converted; the value does not matter
-	key := parseKey(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace),
-		cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
+	namespace := cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace)
+	name := cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text())
+	key := parseKey(namespace, name)
 	extension := c.Find(kindExtension, key.Namespace, key.Name)
 	if extension == nil || extension.Get("spec.services").Items() == nil {
 		server.Close("ExtensionService %s is not in the input, or has no services; add it", key)
@@ -211,7 +216,8 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	auth := &gatewayv1.HTTPExternalAuthFilter{BackendRef: c.extensionBackend(extension.Get("spec"), server)}
 	if server.Get("serviceType").Text() == "http" {
 		settings := server.Get("httpSettings")
-		auth.ExternalAuthProtocol, auth.HTTPAuthConfig = gatewayv1.HTTPRouteExternalAuthHTTPProtocol, &gatewayv1.HTTPAuthConfig{
+		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthHTTPProtocol
+		auth.HTTPAuthConfig = &gatewayv1.HTTPAuthConfig{
 			Path:                   settings.Get("pathPrefix").Text(),
 			AllowedRequestHeaders:  exactNames(settings.Get("allowedAuthorizationHeaders")),
 			AllowedResponseHeaders: framework.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
@@ -259,8 +265,13 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 		if spec.Get("validation").Exists() {
 			protocol = "tls"
 		}
-	case server.Get("serviceType").Text() != "http": // a gRPC server gets HTTP/2 anyway
-		protocol = map[string]string{"h2": "tls"}[protocol] // so "h2" only needs TLS, and "h2c" needs nothing
+	case server.Get("serviceType").Text() != "http":
+		// A gRPC server gets HTTP/2 anyway, so only TLS is left to choose.
+		if protocol == "h2" {
+			protocol = "tls"
+		} else {
+			protocol = ""
+		}
 	}
 	c.convertBackendProtocol(spec, backend, protocol)
 	return backend.BackendObjectReference

@@ -16,6 +16,9 @@ import (
 // This file converts the match conditions of Contour's HTTPProxies into Gateway API matches. Field.Close reports a condition that
 // cannot be converted, and makes its route fail closed.
 //
+// An HTTPProxy can include others. For example, if it includes one with the prefix /shop, and that one has a route with the prefix
+// /cart, the route matches /shop/cart.
+
 // conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
 	// path is "" if no condition has a path. Contour compares prefixes as strings, so /app also matches /apple.
@@ -56,11 +59,13 @@ func (c conditions) and(list framework.Field) conditions {
 			if text == "" {
 				continue
 			}
-			if paths++; paths > 1 || text[0] != '/' {
+			paths++
+			if paths > 1 || text[0] != '/' {
 				item.Close("Contour takes one path for each list of conditions, and it must begin with a slash")
 				continue
 			}
-			if c.kind = pathKind(kind); c.kind == byRegex {
+			c.kind = pathKind(kind)
+			if c.kind == byRegex {
 				c.path = regexp.QuoteMeta(c.path) // the prefix so far becomes a literal part of the regex
 			}
 			c.path = slashes.ReplaceAllString(c.path+text, "/")
@@ -83,19 +88,23 @@ func readCondition(c condition) condition {
 	if c.field.Get("ignoreCase").Bool() {
 		flags = "(?i)"
 	}
-	// Each form is an operator of Contour, and the template of the equivalent regular expression.
-	for _, form := range [][2]string{
+	operators := []struct{ name, regexTemplate string }{
 		{"exact", "%s"}, {"notexact", "%s"}, {"contains", ".*%s.*"}, {"notcontains", ".*%s.*"}, {"prefix", "%s.*"}, {"suffix", ".*%s"},
-	} {
-		if text := c.field.Get(form[0]).Text(); text != "" {
-			c.pattern, c.negated = flags+fmt.Sprintf(form[1], regexp.QuoteMeta(text)), strings.HasPrefix(form[0], "not")
+	}
+	for _, operator := range operators {
+		if text := c.field.Get(operator.name).Text(); text != "" {
+			c.pattern = flags + fmt.Sprintf(operator.regexTemplate, regexp.QuoteMeta(text))
+			c.negated = strings.HasPrefix(operator.name, "not")
 			c.orMissing = c.negated && orMissing
-			if form[0] == "exact" && flags == "" {
+			if operator.name == "exact" && flags == "" {
 				c.exact = text
 			}
 		}
 	}
-	switch present, absent, regex := c.field.Get("present").Bool(), c.field.Get("notpresent").Bool(), c.field.Get("regex").Text(); {
+	present := c.field.Get("present").Bool()
+	absent := c.field.Get("notpresent").Bool()
+	regex := c.field.Get("regex").Text()
+	switch {
 	case regex != "":
 		c.pattern = regex
 	case present || absent:
@@ -144,7 +153,9 @@ func (h *host) resolveRouteOverlaps() {
 		withSlash := r.conditions
 		withSlash.path += "/"
 		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
-			r.kind, r.originalPrefix = byExact, r.path // Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
+			// Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
+			r.kind = byExact
+			r.originalPrefix = r.path
 		}
 		// A condition that matches a missing header is left out of the Gateway API match. That is only correct if a route with the opposite
 		// condition exists, because that route is more specific and takes the other requests.
@@ -167,7 +178,8 @@ func (h *host) keepBarePaths() {
 	for _, r := range routes {
 		bare, hasSlash := strings.CutSuffix(r.path, "/")
 		// Only a prefix such as /a/ is affected, and only without a prefix rewrite, with which Contour also sends /a to this route.
-		if r.kind != byPrefix || !hasSlash || bare == "" || r.field.Get("pathRewritePolicy").Exists() {
+		isPrefixWithSlash := r.kind == byPrefix && hasSlash && bare != ""
+		if !isPrefixWithSlash || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
 		outer := outerRoute(routes, bare)
@@ -176,7 +188,9 @@ func (h *host) keepBarePaths() {
 			continue
 		}
 		exact := *outer
-		exact.kind, exact.path, exact.originalPrefix = byExact, bare, cmp.Or(outer.path, "/")
+		exact.kind = byExact
+		exact.path = bare
+		exact.originalPrefix = cmp.Or(outer.path, "/")
 		routes = append(routes, &exact)
 		// Add the new route to the HTTPProxy that defines the outer route.
 		for _, m := range h.members {
@@ -200,8 +214,10 @@ func outerRoute(routes []*route, path string) (found *route) {
 			if matches, _ := regexp.MatchString("^(?:"+r.path+")$", path); matches {
 				return r
 			}
-		case r.kind == byPrefix && strings.HasPrefix(path, r.path) && (found == nil || len(r.path) > len(found.path)):
-			found = r // the longest prefix so far
+		case r.kind == byPrefix && strings.HasPrefix(path, r.path):
+			if found == nil || len(r.path) > len(found.path) {
+				found = r // the longest prefix so far
+			}
 		}
 	}
 	return found
@@ -231,21 +247,26 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
 	for len(values) > 0 {
 		first := values[0]
-		var same []condition
-		// Move the conditions with the same name as the first one to `same`. Only header names are case-insensitive.
-		values = slices.DeleteFunc(values, func(v condition) bool {
-			if v.isQuery == first.isQuery && (v.name == first.name || !v.isQuery && strings.EqualFold(v.name, first.name)) {
-				same = append(same, v)
-				return true
+		var same, others []condition
+		for _, v := range values {
+			hasSameName := v.name == first.name
+			if !v.isQuery { // Only header names are case-insensitive.
+				hasSameName = strings.EqualFold(v.name, first.name)
 			}
-			return false
-		})
+			if hasSameName && v.isQuery == first.isQuery {
+				same = append(same, v)
+			} else {
+				others = append(others, v)
+			}
+		}
 		addValue(&m, same)
+		values = others
 	}
 	return m
 }
 
-// addValue adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads.
+// addValue adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads. For
+// example, `notexact: a` becomes `(?!(?:a)$).*`.
 func addValue(m *gatewayv1.HTTPRouteMatch, same []condition) {
 	first := same[0]
 	name := first.name

@@ -10,7 +10,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// plainPath matches the leading segments of a path, up to the first segment that an EdgePolicy's `delegate` block would reject.
+// plainPath matches the leading segments of a path, up to the first segment that an EdgePolicy's `delegate` block would reject: one
+// with a special character, or with only dots. For example, it matches "/shop/" in "/shop/*/cart".
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
 // maxDelegated is how many hosts one policy may have.
@@ -25,7 +26,8 @@ func (c *converter) delegatePaths(hosts []*host) {
 		// Skip invalid and duplicate hostnames, because an invalid policy would make the whole Gateway fail closed. The routes of duplicate
 		// hosts already fail closed.
 		_, err := model.ParseHostName(h.name)
-		if err == nil && !slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name }) {
+		isDuplicate := slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name })
+		if err == nil && !isDuplicate {
 			entries[h.gateway] = append(entries[h.gateway], framework.Map{"host": h.name, "paths": h.delegatedPaths()})
 		}
 	}
@@ -82,7 +84,8 @@ func (h *host) delegatedPaths() map[string][]string {
 			}
 		}
 		if path == "" {
-			path, namespaces = "/", append(namespaces, h.namespacesSharingHost()...)
+			path = "/"
+			namespaces = append(namespaces, h.namespacesSharingHost()...)
 		}
 		slices.Sort(namespaces)
 		paths[path] = slices.Compact(namespaces)
@@ -95,12 +98,18 @@ func (h *host) delegatedPaths() map[string][]string {
 func (h *host) namespacesSharingHost() (namespaces []string) {
 	for _, r := range h.Routes() {
 		covers := func(name string) bool {
-			// The same hostname counts unless the route comes from an included HTTPProxy. A wildcard counts if it covers the hostname.
-			return name == h.name && (r.Source.Kind != kindProxy || r.Source.Get("spec.virtualhost").Exists()) ||
-				strings.HasPrefix(name, "*") && name != h.name && strings.HasSuffix(h.name, name[1:])
+			if name == h.name {
+				isIncludedProxy := r.Source.Kind == kindProxy && !r.Source.Get("spec.virtualhost").Exists()
+				return !isIncludedProxy
+			}
+			suffix, isWildcard := strings.CutPrefix(name, "*")
+			return isWildcard && strings.HasSuffix(h.name, suffix)
 		}
-		// r.On is nil for a copied Gateway API route, which keeps its own Gateway. A route without hostnames matches every host.
-		if r.On != nil && (len(r.Hostnames) == 0 || slices.ContainsFunc(r.Hostnames, covers)) {
+		if r.On == nil { // This is a copied Gateway API route, which keeps its own Gateway.
+			continue
+		}
+		// A route without hostnames matches every host.
+		if len(r.Hostnames) == 0 || slices.ContainsFunc(r.Hostnames, covers) {
 			namespaces = append(namespaces, r.Source.Namespace)
 		}
 	}

@@ -39,7 +39,8 @@ local function random_peers(random, n, max_weight)
     return crowd.peers(list)
 end
 
---- Return the address that ingress-nginx picks for each of KEYS. This is a slow but straightforward implementation of its ring.
+--- Return the address that ingress-nginx picks for each of KEYS. This is a slow but straightforward implementation of its ring
+-- (ketama). Each peer has 160 points, each hashed from the previous one. A key belongs to the next point after its own hash.
 local function reference_ketama(peers)
     local points, out = {}, {}
     for _, peer in ipairs(peers) do
@@ -47,15 +48,17 @@ local function reference_ketama(peers)
         for _ = 1, 160 do
             local bytes = ffi.string(ffi.new("uint32_t[1]", point), 4)
             point = crowd.hash(peer.address .. bytes)
-            points[#points + 1] = { point, peer.address }
+            points[#points + 1] = { position = point, address = peer.address }
         end
     end
     for i, key in ipairs(KEYS) do
-        local hash, least = crowd.hash(key), math.huge
+        local hash = crowd.hash(key)
+        local least = math.huge
         for _, point in ipairs(points) do
-            local distance = (point[1] - hash) % 2 ^ 32
+            local distance = (point.position - hash) % 2 ^ 32
             if distance < least then
-                out[i], least = point[2], distance
+                least = distance
+                out[i] = point.address
             end
         end
     end
@@ -85,7 +88,8 @@ describe("consistent hash", function()
         local random = crowd.random()
         for round = 1, 30 do
             local n = 1 + random(40)
-            local list = random_peers(random, n, round % 3 == 0 and 5 or nil)
+            local max_weight = round % 3 == 0 and 5 or nil -- every third round has weights
+            local list = random_peers(random, n, max_weight)
             local total = 0
             for _, peer in ipairs(list) do
                 total = total + peer.weight
@@ -129,11 +133,16 @@ describe("consistent hash", function()
                 peer.blocked = random(3) == 1
             end
             list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
-            local tried = random(2) == 1 and { [list[2].address] = true } or nil
-            local now, receiver_count = owners(ring, { tried = tried }), 0
+            local tried -- the addresses that have already failed this request
+            if random(2) == 1 then
+                tried = { [list[2].address] = true }
+            end
+            local now = owners(ring, { tried = tried })
+            local receiver_count = 0 -- how many peers take over keys of the first peer
             local unavailable = {}
             for _, peer in ipairs(list) do
-                unavailable[peer.address] = peer.blocked or tried and tried[peer.address] or false
+                local was_tried = tried ~= nil and tried[peer.address] == true
+                unavailable[peer.address] = peer.blocked or was_tried
             end
             for i = 1, #KEYS do
                 if not unavailable[before[i]] then
@@ -141,7 +150,8 @@ describe("consistent hash", function()
                 else
                     assert.is_false(unavailable[now[i]])
                     if before[i] == list[1].address and not receivers[now[i]] then
-                        receivers[now[i]], receiver_count = true, receiver_count + 1
+                        receivers[now[i]] = true
+                        receiver_count = receiver_count + 1
                     end
                 end
             end
@@ -153,10 +163,12 @@ describe("consistent hash", function()
             -- The result must be the same as if the unavailable peers had been removed.
             local remaining = {}
             for _, peer in ipairs(list) do
-                remaining[#remaining + 1] = not unavailable[peer.address] and peer or nil
+                if not unavailable[peer.address] then
+                    remaining[#remaining + 1] = peer
+                end
             end
             assert.same(owners(new_ring(remaining)), now)
-            assert.same(before, owners(ring, { any = true }))
+            assert.same(before, owners(ring, { any = true })) -- `any` also allows blocked peers
         end
     end)
 
@@ -193,10 +205,11 @@ describe("consistent hash", function()
             assert.equal(list[one.owners[i]], other.peers[other.owners[i]])
             ties = ties + (one.points[i] == one.points[i - 1] and 1 or 0)
         end
-        assert.equal(2, ties)
+        assert.equal(2, ties) -- three equal points make two equal pairs of neighbours
     end)
 
     it("spreads keys evenly", function()
+        -- Each number of peers has its own tolerance for the deviation from 400 keys per peer.
         for n, allowed in pairs({ [2] = 0.1, [5] = 0.15, [20] = 0.2, [300] = 0.4 }) do
             local ring, count = new_ring(crowd.pods(n)), {}
             local keys = n * 400
@@ -240,21 +253,28 @@ describe("consistent hash", function()
     it("gradually moves keys to a peer in slow start, and never back", function()
         local list = random_peers(crowd.random(), 8)
         local ring = new_ring(list)
-        local full, before = owners(ring), nil
+        local final_owners = owners(ring)
+        local previous_owners = {}
+        local starting = list[3]
         for _, share in ipairs({ 0.1, 0.4, 0.8, 1 }) do
-            list[3].share = share
-            local now, got, own = owners(ring), 0, 0
+            starting.share = share
+            local current_owners = owners(ring)
+            local keys_so_far, final_keys = 0, 0
             for i = 1, #KEYS do
-                if full[i] == list[3].address then
-                    own = own + 1
-                    got = got + (now[i] == full[i] and 1 or 0)
-                    assert.is_true(before == nil or before[i] ~= full[i] or now[i] == full[i])
+                if final_owners[i] == starting.address then
+                    final_keys = final_keys + 1
+                    if current_owners[i] == starting.address then
+                        keys_so_far = keys_so_far + 1
+                    else
+                        assert.is_true(previous_owners[i] ~= starting.address, "a key has moved back")
+                    end
                 else
-                    assert.equal(full[i], now[i])
+                    assert.equal(final_owners[i], current_owners[i])
                 end
             end
-            assert.is_true(math.abs(got / own - share) < 0.08, got / own)
-            before = now
+            local progress = keys_so_far / final_keys
+            assert.is_true(math.abs(progress - share) < 0.08, progress)
+            previous_owners = current_owners
         end
         for _, peer in ipairs(list) do
             peer.share = 0.000001 -- all are new
@@ -289,7 +309,7 @@ describe("chash", function()
         local algorithm = new_balancer(crowd.pods(5), nil, crowd.options())
         local owner = algorithm:pick({ key = "a" })
         owner.blocked = true
-        owner.silence = ejections.PAUSED
+        owner.silence = ejections.PAUSED -- it has been silent for only a short time
         assert.equal(owner, algorithm:pick({ key = "a" }))
         assert.not_equal(owner, algorithm:pick({ key = "a", tried = { [owner.address] = true } }))
         for _ = 1, 50 do
@@ -342,6 +362,7 @@ describe("chash", function()
     end)
 end)
 
+-- The last argument of chash.new, true, selects this ring.
 describe("the ring of ingress-nginx", function()
     it("matches ingress-nginx, regardless of weights and of the previous ring", function()
         local peers = random_peers(crowd.random(), 5, 4)

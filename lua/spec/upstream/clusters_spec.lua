@@ -8,6 +8,7 @@ local peers_fixture = require "spec.support.peers_fixture"
 local TEST_CLIENT_IP, OTHER_CLIENT_IP = "\10\0\5\1", "\10\0\6\1"
 local TEST_CLIENTS = { ipv4 = { 0x0a000500, 0x0a000600 }, ipv6 = {} }
 
+-- A fake hash with 32 hex digits.
 local function digest(text)
     return ("%08x%08x"):format(fixture.crc32(text), fixture.crc32(text .. "2")):rep(2)
 end
@@ -45,10 +46,12 @@ local function new_gateway(settings, random)
 
     --- Replace the upstream's clusters. With a single cluster, the result is an ordinary upstream without the field `clusters`.
     function gateway.push(...)
-        local shares, pushed = { ... }, setmetatable({ peers = {} }, { __index = settings })
+        local shares = { ... }
+        local pushed = setmetatable({ peers = {} }, { __index = settings })
+        -- Concatenate the peers of all clusters. If a peer is a NodePort, `pods` has the address of the pod behind it, and otherwise "".
         for _, share in ipairs(shares) do
-            table.move(share.peers, 1, #share.peers, #pushed.peers + 1, pushed.peers)
-            for i = 1, #share.peers do
+            for i, address in ipairs(share.peers) do
+                table.insert(pushed.peers, address)
                 pushed.pods = pushed.pods or {}
                 table.insert(pushed.pods, share.pods and share.pods[i] or "")
             end
@@ -62,7 +65,8 @@ local function new_gateway(settings, random)
     -- Pick a peer, and return its address and the peer. `client` may have ip, uri, cookie and header (the test header's value).
     -- `tried` is the set of addresses that have already failed this request.
     function gateway.request(client, tried)
-        var.cookie_s, var.headgate_cookie = client.cookie, nil
+        var.cookie_s = client.cookie
+        var.headgate_cookie = nil -- receives the Set-Cookie header
         var.binary_remote_addr = client.ip or OTHER_CLIENT_IP
         var.http_headgate_cluster = client.header
         var.uri = client.uri
@@ -111,7 +115,7 @@ describe("several clusters", function()
             for _ = 1, 16 do
                 local gateway = new_gateway({ algorithm = algorithm }, random)
                 gateway.push(cluster("blue", 90, 1), cluster("green", 10, 9), cluster("new", 0, 3))
-                gateway.spread(625, counts)
+                gateway.spread(625, counts) -- 10,000 requests in total
             end
             assert.near(1000, counts.green, 30)
             assert.equal(10000, counts.green + counts.blue)
@@ -140,10 +144,10 @@ describe("several clusters", function()
         gateway.eject("blue", 15)
         assert.is_true(gateway.upstream.runtime.panic)
         assert.near(50, gateway.spread(100).blue, 2)
-        gateway.eject("blue", 20)
+        gateway.eject("blue", 20) -- a cluster without any healthy peer is left out instead
         assert.is_false(gateway.upstream.runtime.panic)
         assert.same({ green = 100 }, gateway.spread(100))
-        gateway.clock.at = gateway.clock.at + 60
+        gateway.clock.at = gateway.clock.at + 60 -- the ejections expire
         assert.near(50, gateway.spread(100).blue, 2)
     end)
 
@@ -179,11 +183,11 @@ describe("several clusters", function()
         local gateway = new_gateway({ limits = { peer = 1 } })
         gateway.push(cluster("blue", 99, 1), cluster("green", 1, 1), cluster("spare", "standby", 5))
         local runtime = gateway.upstream.runtime
-        assert.equal(2, runtime.open)
+        assert.equal(2, runtime.open) -- the number of usable peers
         -- Fill blue's only peer, and then green's. The standby must not take the excess requests.
-        for _, expected in ipairs({ { green = 5 }, { none = 5 } }) do
-            local peer = runtime.ready[expected.green and 1 or 2]
-            assert.is_true(runtime:enter(peer))
+        for i, expected in ipairs({ { green = 5 }, { none = 5 } }) do
+            local peer = runtime.ready[i]
+            assert.is_true(runtime:enter(peer)) -- takes the peer's only slot
             assert.is_false(runtime:enter(peer))
             assert.same(expected, gateway.spread(5))
         end
@@ -225,11 +229,13 @@ describe("several clusters", function()
 
     it("free the clusters of earlier pushes", function()
         local gateway = new_gateway(STICKY["a balanced cookie"])
-        local first = setmetatable({}, { __mode = "v" })
+        local first = setmetatable({}, { __mode = "v" }) -- a weak reference to the first version of blue
         for pods = 9, 1, -1 do
             gateway.push(cluster("blue", 100, pods), cluster("green", 0, 1))
             gateway.request({})
-            first[1] = pods == 9 and gateway.upstream.clusters.by_name.blue or first[1]
+            if pods == 9 then
+                first[1] = gateway.upstream.clusters.by_name.blue
+            end
         end
         require("jit").flush() -- traces refer to the functions that they have called
         collectgarbage()
@@ -284,11 +290,16 @@ describe("several clusters", function()
                 for _, client in ipairs(clients) do
                     assert.equal(client.peer, (gateway.request(client)))
                 end
-                assert.near(weight, add_100_clients(), weight == 50 and 15 or 0)
+                local tolerance = weight == 50 and 15 or 0
+                local on_green = add_100_clients()
+                assert.near(weight, on_green, tolerance)
             end
             gateway.push(cluster("green", 100, 2))
             for _, client in ipairs(clients) do
-                assert(gateway.request(client) == client.peer or cluster_of(client.peer) == "blue")
+                local address = gateway.request(client)
+                if cluster_of(client.peer) ~= "blue" then
+                    assert.equal(client.peer, address)
+                end
             end
         end)
 
@@ -319,7 +330,7 @@ describe("several clusters", function()
         it("keep forged cookies away from a cluster with weight 0, with " .. name, function()
             local gateway = new_gateway(settings)
             gateway.push(cluster("blue", 0, 3), cluster("green", 100, 1))
-            local of_ingress_nginx = digest("shop-web-80blue:1") .. "|x"
+            local of_ingress_nginx = digest("shop-web-80blue:1") .. "|x" -- the cookie that ingress-nginx would issue for blue:1
             for _, cookie in ipairs({ "blue", "0123456789abcdef", "1|x", of_ingress_nginx }) do
                 assert.equal("green:1", (gateway.request({ cookie = cookie })))
             end

@@ -33,17 +33,18 @@ for _, workers in ipairs({ 1, 64 }) do
             for round = 1, 100 do
                 proxy.any().registry:finished("u", 502, FAILURE)
                 proxy.any().registry:finished("u", 502, FAILURE)
-                proxy.clock.at = proxy.clock.at + round % 9
+                proxy.clock.at = proxy.clock.at + round % 9 -- vary the pause from 0 to 8 s
                 proxy.any().registry:finished("u", 200, SUCCESS)
             end
-            assert.same({}, proxy.logged)
+            assert.same({}, proxy.logged) -- each ejection is logged
             for _ = 1, 3 do
                 proxy.any().registry:finished("u", 502, FAILURE)
             end
             assert.equal(1, #proxy.logged)
         end)
 
-        --- Send 1,000 requests in 10 s, of which every nth fails once.
+        --- Send 1,000 requests in 10 s, of which every nth fails once. Return the number of retries. When a request begins, the retry
+        -- budget says whether it may be retried, and must later keep that promise.
         local function count_retries(nth)
             local proxy = start_proxy(workers, FOUR_PEERS)
             local made, broken_promises = 0, 0
@@ -51,10 +52,15 @@ for _, workers in ipairs({ 1, 64 }) do
                 proxy.clock.at = proxy.clock.at + 0.01
                 local runtime = proxy.any()
                 runtime:sync_health()
-                if runtime:began() and i % nth == 0 then
+                local promised = runtime:began()
+                local fails = i % nth == 0
+                if promised and fails then
                     local allowed = runtime:retry()
-                    made = made + (allowed and 1 or 0)
-                    broken_promises = broken_promises + (allowed and 0 or 1)
+                    if allowed then
+                        made = made + 1
+                    else
+                        broken_promises = broken_promises + 1
+                    end
                 end
             end
             assert.equal(0, broken_promises)
@@ -72,14 +78,18 @@ for _, workers in ipairs({ 1, 64 }) do
             local waiting = {}
             for _ = 1, 100 do
                 local queue = proxy.any().admission.queue
-                local waiter = queue:join(5, math.huge)
-                waiting[#waiting + 1] = waiter and { queue = queue, waiter = waiter }
+                local waiter = queue:join(WITH_QUEUE.limits.queue, math.huge) -- nil if the queue is full
+                if waiter then
+                    waiting[#waiting + 1] = { queue = queue, waiter = waiter }
+                end
             end
             assert.equal(5, #waiting)
             for turn, served in ipairs(waiting) do
                 for i = turn, #waiting do
                     local queue = waiting[i].queue
-                    assert.equal(i == turn, queue.first == waiting[i].waiter and queue:ahead() == 0)
+                    -- A request is next if it is the first of its own worker, and no other worker has an earlier one.
+                    local is_next = queue.first == waiting[i].waiter and queue:ahead() == 0
+                    assert.equal(i == turn, is_next)
                 end
                 served.queue:remove(served.waiter)
             end
@@ -88,7 +98,9 @@ for _, workers in ipairs({ 1, 64 }) do
         it("requests that are stuck on an ejected peer leave the others their capacity", function()
             local proxy = start_proxy(workers, { peers = { "a:1", "b:1" }, limits = { peer = 1 } })
             local stuck = proxy.any()
-            assert.is_true(stuck.admission:enter() and stuck:enter(stuck.ready[1]))
+            -- A request first takes a slot of the upstream (admission), and then a slot of one peer.
+            assert.is_true(stuck.admission:enter())
+            assert.is_true(stuck:enter(stuck.ready[1]))
             stuck:eject(stuck.ready[1], "hangs")
             assert.is_true(proxy.any().admission:enter())
             assert.is_false((proxy.any().admission:enter()))
@@ -102,11 +114,12 @@ describe("the queue", function()
         proxy.runtimes[1].admission.queue:join(5, math.huge)
         local before = proxy.clock.at
         assert.is_true(proxy.runtimes[2].admission:enter())
-        assert.near(0.5, proxy.clock.at - before, 0.01)
+        assert.near(0.5, proxy.clock.at - before, 0.01) -- it has waited half a second for the stuck worker
     end)
 
     it("keeps its order when the tickets wrap around", function()
         local proxy = start_proxy(2, WITH_QUEUE)
+        -- Each queued request draws a ticket from this counter. Start just below the point where the counter wraps.
         proxy.dict:safe_set("ticket/u", 2 ^ 30 - 2)
         for i, runtime in ipairs(proxy.runtimes) do
             runtime.admission.queue:join(5, math.huge)

@@ -9,7 +9,10 @@ describe("a scan of the timers", function()
         local events = {}
         local scan
         local function list(from)
-            return from or "first", not from and "second" or nil
+            if from == nil then
+                return "first", "second"
+            end
+            return from, nil -- the last batch is named after its cursor
         end
         local function sleep()
             table.insert(events, "pause")
@@ -25,9 +28,14 @@ describe("a scan of the timers", function()
         -- This list never ends, unless the scan asks for a batch without a limit.
         local function list(_, limit)
             complete = limit == nil
-            return {}, limit
+            if complete then
+                return {}, nil
+            end
+            local next_cursor = limit -- any value other than nil will do
+            return {}, next_cursor
         end
-        timer_scan.new(list, noop, noop)()
+        local scan = timer_scan.new(list, noop, noop)
+        scan()
         assert.is_true(complete)
     end)
 
