@@ -33,7 +33,8 @@ func (l *Loop) observe(ctx context.Context) {
 		l.noteUnreachable()
 		return
 	}
-	if l.detectConflict(observed) {
+	otherDaemonPushed := l.detectConflict(observed)
+	if otherDaemonPushed {
 		l.debounce.noteChange(time.Now())
 		return
 	}
@@ -70,8 +71,9 @@ func (l *Loop) noteUnreachable() {
 // matchesApplied compares the IDs of nginx's shared memory (Boot), of the last push (Revision), of nginx.conf (Generation), and of the
 // Lua code.
 func (l *Loop) matchesApplied(observed luapush.State) bool {
-	return observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision &&
-		observed.Generation == l.applied.Config.Generation && observed.LuaBuild == l.applied.LuaBuild
+	sameRoutes := observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision
+	sameSetup := observed.Generation == l.applied.Config.Generation && observed.LuaBuild == l.applied.LuaBuild
+	return sameRoutes && sameSetup
 }
 
 func (l *Loop) isOtherDaemon(pusher string) bool {
@@ -134,7 +136,8 @@ func (l *Loop) resync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if l.detectConflict(observed) {
+	otherDaemonPushed := l.detectConflict(observed)
+	if otherDaemonPushed {
 		return errOtherDaemon
 	}
 	config := l.configOf(observed)
@@ -168,8 +171,8 @@ func (l *Loop) resync(ctx context.Context) error {
 // tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
 func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
 	pointers, sizes := l.cfg.StateLog.Held()
-	if observed.Checksum != nil && observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision() &&
-		*observed.Checksum == luastate.Checksum(pointers, sizes) {
+	sameRevision := observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision()
+	if sameRevision && observed.Checksum != nil && *observed.Checksum == luastate.Checksum(pointers, sizes) {
 		actual.Pointers = pointers
 		actual.Bodies = sizes
 		actual.Known = true
@@ -193,7 +196,7 @@ func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *pla
 // configOf looks up the nginx.conf that nginx runs, by its ID (the generation). The result is empty if the ID is unknown.
 func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
 	switch observed.Generation {
-	case "":
+	case "": // must not match the empty ID of a missing configuration
 	case l.applied.Config.Generation:
 		return l.applied.Config
 	case l.storedConfig.Generation:

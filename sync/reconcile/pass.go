@@ -35,7 +35,8 @@ const maxBuilds = 16
 // adoptOrStartProxy adopts a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
 func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 	var err error
-	if l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig]); err != nil {
+	l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig])
+	if err != nil {
 		l.log.Warn("applied configuration not remembered: the proxy will be reloaded once", "err", err)
 	}
 	running := l.cfg.Proxy.Adopt(ctx)
@@ -93,7 +94,8 @@ func (l *Loop) pass(ctx context.Context) error {
 			continue
 		}
 		// Add the warnings about postponed reloads and late health checks.
-		result = l.withLateCheckWarnings(l.reloadLimiter.withWaitingProblems(result, snap), snap)
+		result = l.reloadLimiter.withWaitingProblems(result, snap)
+		result = l.withLateCheckWarnings(result, snap)
 		l.lastBuild = result
 		l.nextStatus.Objects = l.builtSnapshot
 		if err != nil {
@@ -212,7 +214,11 @@ func (l *Loop) withBackgroundResults(snap *snapshot.Snapshot) *snapshot.Snapshot
 
 // mustWaitForDNS reports whether the first pass has to wait for the lookup of ExternalName Services.
 func (l *Loop) mustWaitForDNS(s *snapshot.Snapshot, names []string) bool {
-	return l.cfg.Resolver != nil && l.lastBuild == nil && hasUnresolvedNames(s, names) && l.delayFirstPass(resolveTimeout)
+	isFirstPass := l.lastBuild == nil
+	if !isFirstPass || l.cfg.Resolver == nil || !hasUnresolvedNames(s, names) {
+		return false
+	}
+	return l.delayFirstPass(resolveTimeout)
 }
 
 func hasUnresolvedNames(s *snapshot.Snapshot, names []string) bool {
@@ -245,8 +251,11 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	if !l.appliedIsStale && l.applied.Known {
 		return nil
 	}
-	if err := l.resync(ctx); err != nil || l.applied.BootID != "" {
+	if err := l.resync(ctx); err != nil {
 		return err
+	}
+	if l.applied.BootID != "" { // nginx responds
+		return nil
 	}
 	running, err := l.cfg.Proxy.Resume(ctx)
 	if err != nil {
@@ -299,10 +308,13 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 				return changed, errors.Join(reloadErr, err)
 			}
 		}
-		// Compare again, because the reload has changed nginx's state. While a search for faulty profiles runs, virtual hosts that need a
-		// new profile keep their previous version, except those with access control. Otherwise these two helpers change nothing.
+		// While a search for faulty profiles runs, virtual hosts that need a new profile keep their previous version, except hosts with
+		// access control. Without a search, these two calls change nothing.
 		served = l.updateProtectedHosts(served)
-		desired.State = l.restoreKeptObjects(l.freezeWaitingHosts(served, l.encoder.Encode(served)))
+		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
+
+		// Compare again, because the reload has changed nginx's state.
+		desired.State = l.restoreKeptObjects(state)
 		diff = plan.Diff(l.applied, desired)
 	}
 	l.nextStatus.TooLarge = diff.Delta.TooLarge

@@ -57,8 +57,9 @@ func throttledPortMessage() string {
 func (l *Loop) buildWithUsablePorts(s *snapshot.Snapshot) *compose.Result {
 	l.builtSnapshot = s
 	for {
-		if r := l.checkPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
-			return r
+		built := l.cfg.Builder.Build(s, time.Now())
+		if usable := l.checkPorts(built); usable != nil {
+			return usable
 		}
 	}
 }
@@ -67,15 +68,18 @@ func (l *Loop) buildWithUsablePorts(s *snapshot.Snapshot) *compose.Result {
 // Builder and returns nil, and the caller must build again.
 func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	l.ports.requesters = nil
-	// Check the UDP ports if they have changed. checkUDP reports whether the conflicts have changed too.
-	if l.cfg.Ports != nil && !slices.Equal(l.ports.udp, result.UDPPorts) {
+	if l.cfg.Ports == nil {
+		return result
+	}
+	if !slices.Equal(l.ports.udp, result.UDPPorts) {
 		l.ports.udp = result.UDPPorts
-		if l.checkUDP() {
+		conflictsChanged := l.checkUDP()
+		if conflictsChanged {
 			return nil
 		}
 	}
-	// There is nothing to check if there is no Gateway, and no port is left over from earlier Gateways.
-	if l.cfg.Ports == nil || result.Model.Gateways == nil && len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
+	hasEarlierGatewayPorts := len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) > 0
+	if result.Model.Gateways == nil && !hasEarlierGatewayPorts {
 		return result
 	}
 	// Start with the refusals that this build already knew. Any additional refusal requires another build.
@@ -98,14 +102,19 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 		}
 	}
 	// If all ports are usable, the change needs a reload, which the limit on reloads per namespace may postpone.
-	if storedPortsAreOpen && len(refused) == refusedBefore && l.throttlePortChanges(slices.Concat(added, removed)) {
-		// The reload has to wait, so keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
-		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) }),
-			removed...)
+	mustWait := false
+	if storedPortsAreOpen && len(refused) == refusedBefore {
+		mustWait = l.throttlePortChanges(slices.Concat(added, removed))
+	}
+	if mustWait {
+		// Keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
+		m.Listeners = slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) })
+		m.Listeners = append(m.Listeners, removed...)
 		for _, listener := range added {
-			if !slices.ContainsFunc(m.Listeners, func(open model.Listener) bool {
+			coversListener := func(open model.Listener) bool {
 				return open.Covers(listener.Address) && open.Scheme == listener.Scheme && open.ProxyProtocol == listener.ProxyProtocol
-			}) {
+			}
+			if !slices.ContainsFunc(m.Listeners, coversListener) {
 				refused[listener.Address] = throttledPortMessage()
 			}
 		}
@@ -123,10 +132,10 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 // unavailableReason says why the listener cannot be opened, or returns "". A listener needs no socket of its own if a wildcard
 // listener in `all` covers it. With Layout.Private, nginx opens no public ports at all.
 func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) string {
-	if l.cfg.Ports == nil || l.cfg.Layout.Private ||
-		slices.ContainsFunc(all, func(other model.Listener) bool {
-			return other.Address != listener.Address && other.Covers(listener.Address)
-		}) {
+	isCoveringWildcard := func(other model.Listener) bool {
+		return other.Address != listener.Address && other.Covers(listener.Address)
+	}
+	if l.cfg.Ports == nil || l.cfg.Layout.Private || slices.ContainsFunc(all, isCoveringWildcard) {
 		return ""
 	}
 	return l.checkPort(listener.Address, l.cfg.Ports.Unavailable)
@@ -195,10 +204,13 @@ func subtractGatewayListeners(listeners, others []model.Listener) []model.Listen
 func keepWildcards(wanted, open []model.Listener) []model.Listener {
 	all := slices.Clone(wanted)
 	for _, listener := range open {
-		// Keep a Gateway's wildcard listener if it covers a wanted Gateway listener, but is no longer wanted itself.
-		if listener.OpenedBy != "" && listener.Address.Addr().IsUnspecified() &&
-			slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.OpenedBy != "" && listener.Covers(w.Address) }) &&
-			!slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.Address == listener.Address }) {
+		isGatewayWildcard := listener.OpenedBy != "" && listener.Address.Addr().IsUnspecified()
+		if !isGatewayWildcard {
+			continue
+		}
+		coversWanted := slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.OpenedBy != "" && listener.Covers(w.Address) })
+		isWantedItself := slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.Address == listener.Address })
+		if coversWanted && !isWantedItself {
 			all = append(all, listener)
 		}
 	}
@@ -215,7 +227,9 @@ func (l *Loop) throttlePortChanges(changed []model.Listener) bool {
 		l.ports.requesters = namespaces
 		return false
 	}
-	l.ports.throttled = slices.Compact(slices.Sorted(slices.Values(append(namespaces, l.ports.throttled...))))
+	namespaces = append(namespaces, l.ports.throttled...)
+	slices.Sort(namespaces)
+	l.ports.throttled = slices.Compact(namespaces)
 	return true
 }
 
@@ -231,7 +245,8 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 // retryPostponedChanges runs periodically. It requests a new build if a refused port has become free, if the UDP conflicts have
 // changed, or if a throttled reload may now proceed.
 func (l *Loop) retryPostponedChanges() {
-	if l.checkUDP() {
+	udpConflictsChanged := l.checkUDP()
+	if udpConflictsChanged {
 		l.debounce.noteChange(time.Now())
 	}
 	throttleEnded := len(l.ports.throttled) > 0 && !l.isReloadThrottled(l.ports.throttled)
@@ -246,9 +261,12 @@ func (l *Loop) retryPostponedChanges() {
 	if throttleEnded {
 		l.ports.throttled = nil
 	}
-	// The last condition covers a reload that was postponed for new settings instead of ports.
-	if throttleEnded || len(l.ports.refused) < refusedBefore ||
-		len(l.reloadLimiter.throttled) > 0 && !l.isReloadThrottled(l.reloadLimiter.throttled) {
+	// A reload may also have been postponed for new settings instead of ports.
+	settingsThrottleEnded := func() bool {
+		return len(l.reloadLimiter.throttled) > 0 && !l.isReloadThrottled(l.reloadLimiter.throttled)
+	}
+	portBecameFree := len(l.ports.refused) < refusedBefore
+	if throttleEnded || portBecameFree || settingsThrottleEnded() {
 		l.cfg.Builder.RefusePorts(l.ports.refused)
 		l.debounce.noteChange(time.Now())
 	}
@@ -260,7 +278,8 @@ func listenersFromGateways(all, configured []model.Listener) []model.Listener {
 	for _, listener := range all {
 		withoutHTTP2 := listener
 		withoutHTTP2.HTTP2 = false
-		if listener.OpenedBy != "" || listener.HTTP2 && slices.Contains(configured, withoutHTTP2) {
+		gainedHTTP2 := listener.HTTP2 && slices.Contains(configured, withoutHTTP2)
+		if listener.OpenedBy != "" || gainedHTTP2 {
 			result = append(result, listener)
 		}
 	}

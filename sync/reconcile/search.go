@@ -55,7 +55,10 @@ func (l *Loop) startSearch(ctx context.Context, m *model.Model, p plan.Plan, ful
 	suspects, others := l.splitSuspects(fullConf)
 	test := l.newProfileTester(ctx, m, p.StateBytes, fullConf)
 	searchServers := l.newServerSearch(ctx, m, p.StateBytes, fullConf)
-	go func() { s.done <- searchServers(searchProfiles(suspects, others, test)) }()
+	go func() {
+		profileResult := searchProfiles(suspects, others, test)
+		s.done <- searchServers(profileResult)
+	}()
 	l.search = s
 	l.log.Warn("nginx does not accept the configuration: hosts that need new profiles wait until those at fault are found",
 		"profiles", len(suspects), "err", confErr.Message)
@@ -103,10 +106,12 @@ func (l *Loop) searchSynchronously(
 	suspects, others := l.splitSuspects(fullConf)
 	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
 	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf)
-	return l.rejectFaulty(searchServers(searchProfiles(suspects, others, func(profiles []model.Profile) error {
+	profileResult := searchProfiles(suspects, others, func(profiles []model.Profile) error {
 		l.heartbeats.Add(1) // shows the watchdog that the loop is not stuck
 		return test(profiles)
-	})), confErr)
+	})
+	result := searchServers(profileResult)
+	return l.rejectFaulty(result, confErr)
 }
 
 // rejectFaulty tells the builder to leave out the faulty profiles and servers. It returns errRebuild if there are any, and otherwise
@@ -138,7 +143,9 @@ func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []mode
 	for _, p := range fullConf.ProfileList {
 		name := nginxconf.ProfileName(p)
 		// Profiles maps a name to a hash of the profile's text in nginx.conf. If that text has changed, the profile is a suspect again.
-		if hash, known := l.applied.Config.Profiles[name]; l.validProfiles[name] || known && hash == fullConf.Profiles[name] {
+		hash, known := l.applied.Config.Profiles[name]
+		isRunning := known && hash == fullConf.Profiles[name]
+		if isRunning || l.validProfiles[name] {
 			others = append(others, p)
 		} else {
 			suspects = append(suspects, p)
@@ -248,8 +255,8 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	if len(p.Reload) == 0 {
 		return errSearching
 	}
-	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: handshakes},
-		p.StateBytes, layout)
+	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: handshakes}
+	config, err := renderFor(withoutHosts, p.StateBytes, layout)
 	if err != nil {
 		return err
 	}

@@ -90,7 +90,9 @@ func (k *Updater) Run(ctx context.Context, onReady func()) {
 // refresh updates the table and records the error, if any. A repeated error is logged only once.
 func (k *Updater) refresh() {
 	err := k.convertIfChanged()
-	if before := k.Fault(); err != nil && (before == nil || before.Error() != err.Error()) {
+	before := k.Fault()
+	isRepeated := err != nil && before != nil && before.Error() == err.Error()
+	if err != nil && !isRepeated {
 		k.config.Log.Warn("the GeoIP database cannot be used: the last good one stays in use, if there was one", "err", err)
 	}
 	k.fault.Store(&err)
@@ -102,9 +104,11 @@ func (k *Updater) convertIfChanged() error {
 	if err != nil {
 		return err
 	}
-	if k.lastConverted != nil && os.SameFile(info, k.lastConverted) && info.Size() == k.lastConverted.Size() &&
-		info.ModTime().Equal(k.lastConverted.ModTime()) {
-		return nil
+	if last := k.lastConverted; last != nil {
+		unchanged := os.SameFile(info, last) && info.Size() == last.Size() && info.ModTime().Equal(last.ModTime())
+		if unchanged {
+			return nil
+		}
 	}
 	table, err := Read(path)
 	if err != nil {

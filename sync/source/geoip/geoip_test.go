@@ -19,17 +19,25 @@ import (
 // formatRanges decodes a binary GeoIP table into entries such as "192.0.2.0=DE": the first address of a range, and its country if known.
 // The table's header has the numbers of IPv4 and IPv6 ranges at offsets 4 and 8. All start addresses follow, and then all country codes.
 func formatRanges(table []byte) string {
-	v4Count, v6Count := int(binary.NativeEndian.Uint32(table[4:])), int(binary.NativeEndian.Uint32(table[8:]))
-	starts, codes := table[headerBytes:], table[headerBytes+4*v4Count+16*v6Count:]
+	v4Count := int(binary.NativeEndian.Uint32(table[4:]))
+	v6Count := int(binary.NativeEndian.Uint32(table[8:]))
+	starts := table[headerBytes:]
+	codes := starts[4*v4Count+16*v6Count:]
 	var all []string
 	for i := range v4Count + v6Count {
 		var address []byte
 		// An IPv4 address is one 32-bit word in native byte order, and an IPv6 address is four.
-		for len(address) == 0 || i >= v4Count && len(address) < 16 {
-			address, starts = binary.BigEndian.AppendUint32(address, binary.NativeEndian.Uint32(starts)), starts[4:]
+		words := 1
+		if i >= v4Count {
+			words = 4
+		}
+		for range words {
+			address = binary.BigEndian.AppendUint32(address, binary.NativeEndian.Uint32(starts))
+			starts = starts[4:]
 		}
 		first, _ := netip.AddrFromSlice(address)
-		all = append(all, fmt.Sprintf("%s=%s", first, strings.Trim(string(codes[2*i:2*i+2]), "\x00")))
+		country := strings.Trim(string(codes[2*i:2*i+2]), "\x00")
+		all = append(all, fmt.Sprintf("%s=%s", first, country))
 	}
 	return strings.Join(all, " ")
 }
@@ -41,13 +49,19 @@ func TestBuildTable(t *testing.T) {
 		"2001:db8::/48": "CH", "ffff::/16": "FR",
 	}
 	const want = "0.0.0.0= 192.0.2.0=DE 192.0.2.192=AT 192.0.3.0= 255.255.255.0=FR ::= 2001:db8::=CH 2001:db8:1::= ffff::=FR"
-	for _, layout := range []mmdb.Layout{mmdb.Nested, mmdb.Flat} {
+	for _, layout := range []mmdb.Layout{mmdb.Nested, mmdb.Flat} { // vendors store the country code in two ways
 		table, err := buildTable(mmdb.Database(t, layout, countries))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := formatRanges(table); got != want || !isIntact(table) || isIntact(table[:len(table)-1]) {
-			t.Errorf("the table has\n%s, want\n%s; intact: %t", got, want, isIntact(table))
+		if got := formatRanges(table); got != want {
+			t.Errorf("the table has\n%s, want\n%s", got, want)
+		}
+		if !isIntact(table) {
+			t.Error("the new table counts as damaged")
+		}
+		if isIntact(table[:len(table)-1]) {
+			t.Error("a truncated table counts as intact")
 		}
 	}
 }
@@ -93,13 +107,16 @@ func TestTheLastGoodTableStays(t *testing.T) {
 
 	write([]byte("<html>"))
 	updater = Open(config)
-	if table, _ := os.ReadFile(config.Table); !updater.Ready() || updater.Fault() == nil || !slices.Equal(table, good) {
-		t.Errorf("after a restart with a bad file: ready %t, fault %v, table %q", updater.Ready(), updater.Fault(), table)
+	if !updater.Ready() || updater.Fault() == nil {
+		t.Errorf("after a restart with a bad file: want ready with a fault, got ready %t, fault %v", updater.Ready(), updater.Fault())
+	}
+	if table, _ := os.ReadFile(config.Table); !slices.Equal(table, good) {
+		t.Errorf("the bad file has changed the table to %q", table)
 	}
 
 	config.Database = ""
 	updater = Open(config)
 	if _, err := os.Stat(config.Table); updater.Ready() || err == nil {
-		t.Errorf("with no database configured: ready %t, and the table: %v", updater.Ready(), err)
+		t.Errorf("with no database configured: want not ready and no table, got ready %t, %v", updater.Ready(), err)
 	}
 }

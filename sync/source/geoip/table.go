@@ -44,9 +44,14 @@ func (f *rangeList) add(network netip.Prefix, country countryCode) {
 
 // startRange starts a new range at an address, unless the previous range has the same country and can simply continue.
 func (f *rangeList) startRange(first netip.Addr, country countryCode) {
-	// first is invalid if the previous range reaches the end of the address space.
-	if n := len(f.codes); !first.IsValid() || n > 0 && countryCode(f.codes[n-len(country):]) == country {
+	if !first.IsValid() { // the previous range reaches the end of the address space
 		return
+	}
+	if len(f.codes) > 0 {
+		previous := countryCode(f.codes[len(f.codes)-len(country):])
+		if previous == country {
+			return
+		}
 	}
 	for word := range slices.Chunk(first.AsSlice(), 4) {
 		f.starts = binary.NativeEndian.AppendUint32(f.starts, binary.BigEndian.Uint32(word))
@@ -62,7 +67,8 @@ func buildTable(database []byte) ([]byte, error) {
 	}
 	v4 := rangeList{next: netip.IPv4Unspecified()}
 	v6 := rangeList{next: netip.IPv6Unspecified()}
-	countries, foundCountry := map[uintptr]countryCode{}, false // Cache the countries by record offset, because many networks share a record.
+	countries := map[uintptr]countryCode{} // a cache by record offset, because many networks share a record
+	foundCountry := false
 	for entry := range reader.Networks() {
 		if err := entry.Err(); err != nil {
 			return nil, err
@@ -88,8 +94,9 @@ func buildTable(database []byte) ([]byte, error) {
 	v4.startRange(v4.next, countryCode{})
 	v6.startRange(v6.next, countryCode{})
 	table := []byte(magic)
-	for _, f := range []rangeList{v4, v6} {
-		table = binary.NativeEndian.AppendUint32(table, uint32(len(f.codes)/len(countryCode{})))
+	for _, family := range []rangeList{v4, v6} {
+		rangeCount := len(family.codes) / len(countryCode{})
+		table = binary.NativeEndian.AppendUint32(table, uint32(rangeCount))
 	}
 	table = slices.Concat(table, make([]byte, hashBytes), v4.starts, v6.starts, v4.codes, v6.codes)
 	copy(table[headerBytes-hashBytes:], hashOf(table))

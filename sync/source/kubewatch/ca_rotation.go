@@ -110,7 +110,8 @@ func addsAuthority(bundle, trusted []byte) bool {
 }
 
 func (l loadedKubeconfig) anchor() string {
-	return fmt.Sprintf("%x", sha256.Sum256(slices.Concat([]byte(l.config.Host+"\n"), l.fileCA)))
+	serverAndCA := slices.Concat([]byte(l.config.Host+"\n"), l.fileCA)
+	return fmt.Sprintf("%x", sha256.Sum256(serverAndCA))
 }
 
 // withAuthorities returns a kubeconfig that trusts the learned bundle in addition to the CA in its file.
@@ -133,7 +134,8 @@ func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 	// Detect a rotation only by comparing with an earlier bundle, because some distributions always publish several CAs.
 	if before.Anchor == next.Anchor {
 		next.RotatedUnder = before.RotatedUnder
-		if addsAuthority([]byte(bundle), slices.Concat(file.fileCA, []byte("\n"+before.Bundle))) {
+		trustedBefore := slices.Concat(file.fileCA, []byte("\n"+before.Bundle))
+		if addsAuthority([]byte(bundle), trustedBefore) {
 			next.RotatedUnder = fmt.Sprintf("%x", file.identity)
 		}
 	}
@@ -154,21 +156,26 @@ func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 // followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
 func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 	namespace := OwnNamespace(sess.cluster)
-	// SaveServers is set if this process may save what it learns. Then wait until snapshots come from this session (inUse).
-	if namespace == "" || !s.config.SaveServers || !await(ctx, sess.inUse) {
+	if namespace == "" || !s.config.SaveServers { // SaveServers allows this process to save what it learns.
+		return
+	}
+	sessionInUse := await(ctx, sess.inUse) // Wait until the snapshots come from this session.
+	if !sessionInUse {
 		return
 	}
 	poll := time.NewTicker(s.config.Recheck)
 	defer poll.Stop()
-	for renewing := false; ; {
+	renewing := false
+	for {
 		if bundle, err := ReadAuthorities(ctx, sess.cluster, sess.http, namespace); err != nil {
 			sess.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
 			s.servers.acceptAuthorities(sess.kubeconfig, bundle)
 		}
 		trusted := s.servers.withAuthorities(sess.kubeconfig).config.CAData
-		// sess.cluster is the client configuration that the session started with. Reconnect, once, if a CA was added or removed since.
-		if !renewing && (addsAuthority(trusted, sess.cluster.CAData) || addsAuthority(sess.cluster.CAData, trusted)) {
+		trustedAtStart := sess.cluster.CAData
+		authoritiesChanged := addsAuthority(trusted, trustedAtStart) || addsAuthority(trustedAtStart, trusted)
+		if authoritiesChanged && !renewing {
 			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")
 			sess.requestRenewal(relist)
 			renewing = true

@@ -36,7 +36,11 @@ func TestTokenLifetime(t *testing.T) {
 		"..":                        0,
 		"a.!!.c":                    0,
 	} {
-		if _, got := tokenLifetime(token); got.IsZero() != (want == 0) || want != 0 && got.Unix() != want {
+		_, got := tokenLifetime(token)
+		if want == 0 && !got.IsZero() {
+			t.Errorf("%.60s expires at %v, want no expiry", token, got)
+		}
+		if want != 0 && got.Unix() != want {
 			t.Errorf("%.60s expires at %v, want %d", token, got, want)
 		}
 	}
@@ -47,7 +51,12 @@ func FuzzTokenLifetime(f *testing.F) {
 	f.Add(jwt(`{"exp":1e99}`))
 	f.Add("a.b.c")
 	f.Fuzz(func(t *testing.T, text string) {
-		if _, end := tokenLifetime(text); !end.IsZero() && (end.Unix() < 0 || end.Unix() > 1<<40) {
+		const maxPlausibleSeconds = 1 << 40
+		_, end := tokenLifetime(text)
+		if end.IsZero() {
+			return
+		}
+		if end.Unix() < 0 || end.Unix() > maxPlausibleSeconds {
 			t.Errorf("%s expires at %v", text, end)
 		}
 	})
@@ -94,7 +103,9 @@ func TestWhichCredentialIsExpiring(t *testing.T) {
 		"the token expires first":        {withCertificate(90*day, token(day, 29*day)), "token"},
 	} {
 		got := ""
-		if credential := credentialOf(&c.config); credential.Kind != "" && credential.Expires.Sub(now) <= credential.Notice {
+		credential := credentialOf(&c.config)
+		timeLeft := credential.Expires.Sub(now)
+		if credential.Kind != "" && timeLeft <= credential.Notice { // Notice is how long before the expiry the warnings begin
 			got = credential.Kind
 		}
 		if got != c.want {

@@ -22,8 +22,8 @@ func Installed(ctx context.Context, client kubernetes.Interface, kind snapshot.K
 
 // ServedVersion returns the newest version of a kind that the API server serves, or "" if the kind is not installed.
 func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) string {
-	// The loop assigns each version to the local copy of kind, where isServed reads it.
-	for _, kind.Version = range versionsOf(ctx, client, kind) {
+	for _, version := range versionsOf(ctx, client, kind) {
+		kind.Version = version
 		if !kind.Custom || isServed(ctx, client, kind) {
 			return kind.Version
 		}
@@ -63,13 +63,15 @@ func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Ki
 	hasResource := func(resource string) bool {
 		return slices.ContainsFunc(served.APIResources, func(r metav1.APIResource) bool { return r.Name == resource })
 	}
-	return hasResource(kind.Resource) && (kind.RequiredSibling == "" || hasResource(kind.RequiredSibling))
+	hasSibling := kind.RequiredSibling == "" || hasResource(kind.RequiredSibling)
+	return hasResource(kind.Resource) && hasSibling
 }
 
 func discover(ctx context.Context, client kubernetes.Interface, into runtime.Object, path ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
-	return client.Discovery().RESTClient().Get().AbsPath(append([]string{"/apis"}, path...)...).Do(ctx).Into(into)
+	segments := append([]string{"/apis"}, path...)
+	return client.Discovery().RESTClient().Get().AbsPath(segments...).Do(ctx).Into(into)
 }
 
 // apiGroups caches the cluster's list of API groups. headgate looks for the policies of many other products, and this lets a single
@@ -86,7 +88,11 @@ func (g *apiGroups) lacks(ctx context.Context, client kubernetes.Interface, grou
 	defer g.mu.Unlock()
 	if time.Since(g.fetchedAt) > maxAge {
 		g.list = &metav1.APIGroupList{}
-		if checkReady(ctx, client.Discovery().RESTClient()) != nil || discover(ctx, client, g.list) != nil {
+		err := checkReady(ctx, client.Discovery().RESTClient())
+		if err == nil {
+			err = discover(ctx, client, g.list)
+		}
+		if err != nil {
 			g.list = nil
 		}
 		g.fetchedAt = time.Now()
