@@ -43,7 +43,10 @@ func (a *Adoption) servesClass(name string) bool {
 }
 
 func classIncludes(class config.IngressClass, name string) bool {
-	return class.Name == name || slices.Contains(class.Aliases, name) || name == "" && class.WatchIngressWithoutClass
+	if name == "" && class.WatchIngressWithoutClass {
+		return true
+	}
+	return class.Name == name || slices.Contains(class.Aliases, name)
 }
 
 // adopt decides which objects stay in place. It runs when the routes are final, and before they are written. originals describes the
@@ -53,7 +56,7 @@ func (c *Conversion) adopt(originals map[any]string) {
 	c.adoptClasses()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Includes(r.Source) })
 	c.dropUnusedGateways()
-	c.confirmUncopied()
+	c.confirmUncopied() // records the originals, so that the daemon notices later edits; see inplace_originals.go
 	for _, r := range c.routes {
 		warnIfManaged(r.Source)
 	}
@@ -70,7 +73,8 @@ func (c *Conversion) dropUnusedGateways() {
 	}
 	// A copied Gateway is unused if its original is adopted. A generated Gateway, which has no Source, is unused if no route needs it.
 	unused := func(g *Gateway) bool {
-		return c.Adoption.Includes(g.Source) || g.Source == nil && !slices.Contains(needed, g)
+		generatedAndUnneeded := g.Source == nil && !slices.Contains(needed, g)
+		return c.Adoption.Includes(g.Source) || generatedAndUnneeded
 	}
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.isPortRedirect(r) && slices.ContainsFunc(r.Gateways, unused) })
 	c.gateways = slices.DeleteFunc(c.gateways, unused)
@@ -106,8 +110,9 @@ func reportCopied(o *Object, why string) {
 	o.Get("metadata.name").Note("it is copied, and not served in place, because %s; convert again after each change to it", why)
 }
 
-// needsSeparateAddress reports whether an output Gateway needs its own address. That is the case if the shared addresses serve an
-// adopted class or Gateway that used to have a different address from it.
+// needsSeparateAddress reports whether an output Gateway must stay off the shared addresses, on which the edge hosts serve everything
+// by default. Things that had different addresses in the old gateway must not end up on one, because one of them may have been
+// private.
 func (r *run) needsSeparateAddress(gateway *Manifest) bool {
 	// If an adopted class is served on the shared addresses, only the Gateway with the copies of that class may use them too.
 	if sharing := r.sharesAddresses; sharing != nil {
@@ -116,7 +121,9 @@ func (r *run) needsSeparateAddress(gateway *Manifest) bool {
 	if r.Adoption == nil { // This is not an in-place migration.
 		return false
 	}
-	// The Gateway is kept apart if a Gateway is adopted, or if a class is adopted and the input has several installations. The same goes
-	// if a class has its own address: that address may be private, so the copies of the class must not appear on the shared ones.
-	return len(r.Adoption.Gateways)+len(r.options.InPlace.ClassAddresses) > 0 || len(r.Adoption.Classes) > 0 && len(r.Installations) > 1
+	adoptsGateway := len(r.Adoption.Gateways) > 0
+	adoptsOneOfSeveralInstallations := len(r.Adoption.Classes) > 0 && len(r.Installations) > 1
+	// A class's own address may be private, so the copies of that class must not appear on the shared addresses.
+	classHasOwnAddress := len(r.options.InPlace.ClassAddresses) > 0
+	return adoptsGateway || adoptsOneOfSeveralInstallations || classHasOwnAddress
 }

@@ -17,8 +17,11 @@ import (
 // In an in-place migration, headgate serves the old gateway's Gateways and routes unchanged ("adopts" them) if policies alone can
 // reproduce their behaviour. Otherwise they are copied.
 //
+// For example, an HTTPRoute with a foreign basic authentication policy stays, and headgate.yaml attaches an EdgePolicy to it.
+// An HTTPRoute that needs an additional CORS filter must be copied, and so must its Gateway and that Gateway's other routes.
+
 // describeGatewayAPI serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
-// the original needs only policies, and can be served in place.
+// the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
 func (c *Conversion) describeGatewayAPI() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
@@ -55,8 +58,8 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 	}
 	maps.DeleteFunc(copyReasons, func(_ *Gateway, why string) bool { return why == "" })
 	// If a route has one copied Gateway, all its Gateways must be copied. Repeat until nothing changes.
-	for previousCount := -1; previousCount != len(copyReasons); {
-		previousCount = len(copyReasons)
+	for grew := true; grew; {
+		countBefore := len(copyReasons)
 		for _, r := range c.routes {
 			if !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool { return copyReasons[g] != "" }) {
 				continue
@@ -67,6 +70,7 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 				}
 			}
 		}
+		grew = len(copyReasons) > countBefore
 	}
 	for _, g := range candidates {
 		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
@@ -90,8 +94,7 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
 	}
-	// g.checks is the gateway-wide access control, and a check is complete if it covers all hosts. None of that matters for a Closed
-	// Gateway, which rejects all requests anyway.
+	// g.checks is the gateway-wide access control. It does not matter for a Closed Gateway, which rejects all requests anyway.
 	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.complete }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
@@ -161,7 +164,9 @@ func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding
 	for _, k := range c.product.Kinds {
 		for _, o := range c.Objects(k.Kind) {
 			for _, t := range c.Targets(o) {
-				if t.Gateway != nil && t.Gateway.Source == target || t.Route != nil && t.Route.Source == target {
+				targetsGateway := t.Gateway != nil && t.Gateway.Source == target
+				targetsRoute := t.Route != nil && t.Route.Source == target
+				if targetsGateway || targetsRoute {
 					findings = append(findings, foreign.OfPolicy(foreignPolicy(o), keyOf(target), t.Section))
 				}
 			}
@@ -217,11 +222,14 @@ func (c *Conversion) adoptRoute(r *Route) {
 	}
 	// Policies that all rules have go onto the route, so that they also cover a rule that is added later. That is skipped if a rule gets
 	// its policies through its filters.
-	common := slices.DeleteFunc(r.policiesOf(r.Rules[0]), func(p *Policy) bool {
-		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool {
-			return !slices.Contains(r.policiesOf(rule), p) || len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule)
-		})
-	})
+	common := r.policiesOf(r.Rules[0])
+	for _, rule := range r.Rules {
+		rulePolicies := r.policiesOf(rule)
+		common = slices.DeleteFunc(common, func(p *Policy) bool { return !slices.Contains(rulePolicies, p) })
+		if len(common) > 0 && len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule) {
+			common = nil
+		}
+	}
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})
 	for _, rule := range r.Rules {
 		rulePolicies := slices.DeleteFunc(r.policiesOf(rule), func(p *Policy) bool { return slices.Contains(common, p) })

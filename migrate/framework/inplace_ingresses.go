@@ -20,12 +20,15 @@ const unusedPrefix = "ingress.headgate.io"
 
 // classPlan decides which Ingresses of one installation of the old gateway headgate can serve unchanged ("in place", or "adopted").
 // The others are copied, which means converted to HTTPRoutes. A "check" is a piece of access control.
+//
+// For example, an Ingress with a basic authentication middleware stays in place, and headgate.yaml attaches an EdgePolicy to it. An
+// Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
 type classPlan struct {
 	*Conversion
 	installation *Installation
 	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
 	gateway   *Gateway
-	names     []string     // the names of the Ingress class; all but the first become aliases
+	names     []string     // all but the first become aliases
 	addresses []netip.Addr // from --class-address; empty if the class uses the shared addresses
 	ingresses []*Object
 	// copyReasons says why an Ingress cannot be served in place.
@@ -65,7 +68,8 @@ func (c *Conversion) adoptClasses() {
 // Ingress that is added later, whereas in headgate a specific hostname always wins.
 func (p *classPlan) reportProtectedCatchAlls() {
 	for _, r := range p.routes {
-		if r.Installation == p.installation && r.IsHTTP() && len(r.Hostnames) == 0 && slices.ContainsFunc(r.Rules, r.restrictsAccess) {
+		isCatchAll := r.IsHTTP() && len(r.Hostnames) == 0
+		if r.Installation == p.installation && isCatchAll && slices.ContainsFunc(r.Rules, r.restrictsAccess) {
 			p.requireReview(p.installation.From, "%s protects its paths on every host, but headgate does not apply it to an Ingress that "+
 				"is added later; attach a policy to the class instead, or protect such an Ingress itself", r.Source)
 		}
@@ -90,10 +94,14 @@ func (c *Conversion) planClass(installation *Installation) *classPlan {
 	for _, name := range p.names {
 		p.addresses = append(p.addresses, c.options.InPlace.ClassAddresses[name]...)
 	}
-	// Pick the main Gateway: the generated one (no Source) with the shortest label that asks for no client certificates (no Spec.TLS).
-	// Others exist, for example, for an internal load balancer.
+	// Pick the main Gateway. Secondary Gateways have a longer label, such as "internal" for an internal load balancer.
 	for _, g := range installation.Gateways {
-		if g.Source == nil && g.Spec.TLS == nil && (p.gateway == nil || len(g.label) < len(p.gateway.label)) {
+		isGenerated := g.Source == nil
+		asksForClientCertificates := g.Spec.TLS != nil
+		if !isGenerated || asksForClientCertificates {
+			continue
+		}
+		if p.gateway == nil || len(g.label) < len(p.gateway.label) {
 			p.gateway = g
 		}
 	}
@@ -107,7 +115,8 @@ func (p *classPlan) whyNotAdopted() string {
 	}
 	for _, other := range p.installations {
 		for _, name := range p.names {
-			if other != p.installation && slices.Contains(other.Scope.Classes, name) || p.Adoption.servesClass(name) {
+			servedByOther := other != p.installation && slices.Contains(other.Scope.Classes, name)
+			if servedByOther || p.Adoption.servesClass(name) {
 				return "another installation serves that class, too"
 			}
 		}
@@ -117,13 +126,16 @@ func (p *classPlan) whyNotAdopted() string {
 		return p.installation.WhyPrivateByDefault
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
+	}
 	// A Closed Gateway rejects all requests, so an unconverted check does no harm there.
-	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool {
-		return k.Policy == nil || k.failedToConvert()
-	}):
+	isUnconverted := func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }
+	if !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, isUnconverted) {
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
-	// The class would get the shared addresses, although it is not the only gateway. Only a secondary Gateway has a label.
-	case len(p.addresses) == 0 && (p.gateway.label != "" || len(p.installations) > 1 || len(p.Products) > 1):
+	}
+	usesSharedAddresses := len(p.addresses) == 0
+	isSecondaryGateway := p.gateway.label != ""
+	severalGateways := isSecondaryGateway || len(p.installations) > 1 || len(p.Products) > 1
+	if usesSharedAddresses && severalGateways {
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
 			"give --class-address %s=ADDRESS", p.names[0])
 	}
@@ -135,15 +147,16 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 	if c.redirects != "" { // an earlier product has chosen
 		return c.redirects
 	}
-	fewest := -1
-	for _, mode := range []redirectMode{redirectNever, redirectWithTLS, redirectAlways} {
+	var fewest int
+	for i, mode := range []redirectMode{redirectNever, redirectWithTLS, redirectAlways} {
 		count := 0
 		for _, p := range plans {
 			count += len(p.findCopies(mode))
 		}
 		// In a tie, follow the installation, so that an Ingress that is added later is redirected as it would have been.
 		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
-		if fewest < 0 || count < fewest || count == fewest && matchesInstallation {
+		winsTie := count == fewest && matchesInstallation
+		if i == 0 || count < fewest || winsTie {
 			fewest = count
 			c.redirects = mode
 		}
@@ -168,8 +181,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	}
 	// A host is served either by Ingresses or by routes, so all Ingresses that share a host with a copy must be copied too. That can
 	// spread through their other hosts, so repeat until nothing changes.
-	for previousCount := -1; previousCount != len(copied); {
-		previousCount = len(copied)
+	for grew := true; grew; {
+		countBefore := len(copied)
 		taken := p.hostsOfCopies(copied)
 		for _, o := range p.ingresses {
 			for _, host := range p.hostsOfIngress(o) {
@@ -178,6 +191,7 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 				}
 			}
 		}
+		grew = len(copied) > countBefore
 	}
 	return copied
 }
@@ -200,9 +214,11 @@ func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object 
 	var redirects []*Route
 	for _, r := range p.routes {
 		inPlace := slices.Contains(p.ingresses, r.Source) && copied[r.Source] == ""
+		matchesByHostname := r.IsHTTP() || r.Kind == "TLSRoute"
+		if inPlace || !matchesByHostname || !slices.Contains(r.Gateways, p.gateway) {
+			continue
+		}
 		switch {
-		// Ignore the routes that are not copied, that belong to another Gateway, or that do not match by hostname (TCP and UDP).
-		case inPlace, !slices.Contains(r.Gateways, p.gateway), !r.IsHTTP() && r.Kind != "TLSRoute":
 		case p.isPortRedirect(r):
 			redirects = append(redirects, r)
 		case len(r.Hostnames) == 0:
@@ -227,7 +243,6 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if p.servesIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
-	// lacking lists the objects that reach a backend without the check.
 	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.lacking, o) }) {
 		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
 	}
@@ -264,14 +279,19 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 	if r.Kind != "" && r.Kind != "HTTPRoute" {
 		return "it needs a " + r.Kind
 	}
-	for _, l := range r.On {
+	for _, l := range r.On { // the listeners that the route needs
+		standardPort := 80
+		if l.IsHTTPS() {
+			standardPort = 443
+		}
+		hasOwnCertificate := l.Secret.Name != "" && l.Secret != p.gateway.DefaultCertificate
+		lacksCertificate := func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }
 		switch {
 		case l.Gateway != p.gateway.label:
 			return "it needs another address than the rest of its class, for client certificates or for a separate load balancer"
-		case l.Port != 80 && !l.IsHTTPS(), l.Port != 443 && l.IsHTTPS():
+		case l.Port != standardPort:
 			return fmt.Sprintf("it is served on port %d, and an Ingress would be served on the ports 80 and 443", l.Port)
-		case l.Secret.Name == "", l.Secret == p.gateway.DefaultCertificate: // The listener needs no certificate of its own.
-		case slices.ContainsFunc(r.Hostnames, func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }):
+		case hasOwnCertificate && slices.ContainsFunc(r.Hostnames, lacksCertificate):
 			return fmt.Sprintf("it uses the certificate in Secret %s, which no Ingress names for its host", l.Secret)
 		}
 	}
@@ -309,8 +329,10 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 		}
 	}
 	key := serviceOf(r, &rule.BackendRefs[0].BackendObjectReference)
-	// p.Services has an entry if the migration must edit the Service.
-	if service := p.Find("Service", key.Namespace, key.Name); p.Services[key] != nil || service != nil && hasAccessControl(service) {
+	service := p.Find("Service", key.Namespace, key.Name)
+	serviceNeedsEdit := p.Services[key] != nil
+	serviceRestrictsAccess := service != nil && hasAccessControl(service)
+	if serviceNeedsEdit || serviceRestrictsAccess {
 		return fmt.Sprintf("Service %s needs another protocol or has settings for %s", key, p.product.Name)
 	}
 	return ""
@@ -384,13 +406,18 @@ func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
 	if mode == redirectAlways {
 		c.Set(from, "ingressDefaults.forceSSLRedirect", "true")
 	}
-	settings := "ingressDefaults.preserveTrailingSlash=true hsts.enabled=false ingressDefaults.proxyRequestBuffering=false"
-	for pair := range strings.FieldsSeq(settings) {
+	for _, pair := range []string{
+		"ingressDefaults.preserveTrailingSlash=true", "hsts.enabled=false", "ingressDefaults.proxyRequestBuffering=false",
+	} {
 		key, value, _ := strings.Cut(pair, "=")
 		c.Set(from, key, value)
 	}
 	// The converters set the old gateway's body limit for HTTPRoutes. Ingresses have a separate key, so copy the value.
-	c.Set(from, "maxBodySize", cmp.Or(c.settings["httpRouteMaxBodySize"], &settingRequest{values: []string{"0"}}).values...)
+	maxBodySize := []string{"0"} // no limit
+	if setting := c.settings["httpRouteMaxBodySize"]; setting != nil {
+		maxBodySize = setting.values
+	}
+	c.Set(from, "maxBodySize", maxBodySize...)
 	if !c.servesIngressNginx() {
 		c.Set(from, "annotationsPrefix", unusedPrefix)
 	}

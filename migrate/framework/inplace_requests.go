@@ -12,7 +12,7 @@ import (
 
 // This file decides whether headgate can serve an Ingress of the old gateway unchanged ("in place"). It routes sample requests both
 // ways, and compares the results.
-//
+
 // redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
 
@@ -70,16 +70,21 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 		// neighbors are the paths that all Ingresses of the class have on this host.
 		var neighbors []ingressPath
 		for _, other := range p.ingresses {
-			neighbors = append(neighbors, slices.DeleteFunc(pathsOf(other), func(path ingressPath) bool { return path.host != ownPath.host })...)
+			onSameHost := slices.DeleteFunc(pathsOf(other), func(path ingressPath) bool { return path.host != ownPath.host })
+			neighbors = append(neighbors, onSameHost...)
 		}
-		redirects := mode == redirectAlways || mode == redirectWithTLS && len(p.secretsFor(ownPath.host)) > 0
+		redirects := mode == redirectAlways
+		if mode == redirectWithTLS {
+			redirects = len(p.secretsFor(ownPath.host)) > 0
+		}
 		for _, path := range p.samplePaths(ownPath.host, neighbors) {
 			inHeadgate := chooseIngressPath(neighbors, path)
 			plain := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
 			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
 			oldRoute := cmp.Or(secure.route, plain.route)
-			if inHeadgate.ingress == nil && oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != o {
+			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != o
+			if inHeadgate.ingress == nil && wentToOtherObject {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
 			if inHeadgate.ingress != o && !plain.comesFrom(o) && !secure.comesFrom(o) {
@@ -101,7 +106,7 @@ type sample struct {
 	redirected bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
-// compareSchemes compares a sample with the old gateway's rules for HTTP (plain) and for HTTPS (secure).
+// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS.
 func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure matchedRule) {
 	servedPlain := plain.rule != nil && !redirectsToHTTPS(plain.rule)
 	switch {
@@ -130,21 +135,29 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure m
 // compareBackends compares the backend and the policies that a sample gets in headgate with those of the old gateway's rule (before).
 func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
-	samePolicies := before.rule != nil && s.inHeadgate.ingress != nil &&
+	servedBefore := before.rule != nil
+	servedNow := s.inHeadgate.ingress != nil
+	if !servedBefore && !servedNow { // Both return 404.
+		return
+	}
+	samePolicies := servedBefore && servedNow &&
 		before.route.policySignature(before.rule) == p.ingressPolicySignature(s.inHeadgate.ingress)
+	if samePolicies && before.leadsTo(s.inHeadgate) { // Nothing changes.
+		return
+	}
+	admitsNoNewClient := samePolicies || !servedNow
+	isPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path // such as /app for the prefix /app/
 	switch {
-	case before.rule == nil && s.inHeadgate.ingress == nil: // Both return 404.
-	case samePolicies && before.leadsTo(s.inHeadgate): // Nothing changes.
-	case before.rule == nil && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path: // such as /app for the prefix /app/
+	case !servedBefore && isPrefixWithoutSlash:
 		result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
-	case before.rule == nil:
+	case !servedBefore:
 		result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
-	case (samePolicies || s.inHeadgate.ingress == nil) && before.continuesSegment(s.path):
+	case admitsNoNewClient && before.continuesSegment(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
-	case samePolicies && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path:
+	case samePolicies && isPrefixWithoutSlash:
 		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.inHeadgate.path)] = true
-	case samePolicies || s.inHeadgate.ingress == nil:
+	case admitsNoNewClient:
 		result.conflict = fmt.Sprintf("headgate would not send %s to the same backend", request)
 	default:
 		result.conflict = fmt.Sprintf("headgate would not apply the same policies to %s", request)
@@ -178,7 +191,8 @@ func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 			samples = append(samples, base, base+"/", base+"/~", base+"~", "/~"+base)
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(samples)))
+	slices.Sort(samples)
+	return slices.Compact(samples)
 }
 
 // chooseIngressPath prefers an exact path, and then the longest prefix. It returns the zero value if no path matches.
@@ -201,11 +215,14 @@ func hasPathPrefix(request, prefix string) bool {
 // chooseRule returns the converted rule for a GET request without special headers. As in headgate, the most specific hostname goes
 // first. Among its rules, an exact path goes before a pattern, a pattern before a prefix, and a longer one before a shorter one.
 func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
+	isIngressListener := func(l Listener) bool {
+		onIngressPort := l.Port == 80 || l.Port == 443
+		return onIngressPort && l.Protocol == protocol
+	}
 	var bestRank []int
 	for _, r := range p.gateway.routes {
 		hostRank, serves := rankHost(r.Hostnames, host)
-		// r.On lists the listeners of the route. Only the ports 80 and 443 count, because Ingresses are served there.
-		if !serves || !slices.ContainsFunc(r.On, func(l Listener) bool { return l.Protocol == protocol && (l.Port == 80 || l.Port == 443) }) {
+		if !serves || !slices.ContainsFunc(r.On, isIngressListener) { // r.On lists the listeners of the route
 			continue
 		}
 		for _, rule := range r.Rules {
@@ -230,7 +247,9 @@ func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path strin
 // hostnames serves every host, with rank 0.
 func rankHost(hostnames []string, host string) (rank int, serves bool) {
 	for _, name := range hostnames {
-		if suffix, isWildcard := strings.CutPrefix(name, "*"); name == host || isWildcard && strings.HasSuffix(host, suffix) {
+		suffix, isWildcard := strings.CutPrefix(name, "*")
+		wildcardMatches := isWildcard && strings.HasSuffix(host, suffix)
+		if name == host || wildcardMatches {
 			rank = max(rank, 1+len(suffix))
 		}
 	}
@@ -239,7 +258,8 @@ func rankHost(hostnames []string, host string) (rank int, serves bool) {
 
 // rankMatch reports whether a plain GET request matches. The rank is 2 for an exact path, 1 for a regex and 0 for a prefix.
 func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool) {
-	if m.Method != nil && *m.Method != gatewayv1.HTTPMethodGet || len(m.Headers)+len(m.QueryParams) > 0 {
+	needsOtherMethod := m.Method != nil && *m.Method != gatewayv1.HTTPMethodGet
+	if needsOtherMethod || len(m.Headers) > 0 || len(m.QueryParams) > 0 {
 		return 0, false
 	}
 	kind, value := PathOf(m)
@@ -278,7 +298,10 @@ func redirectsToHTTPS(rule *Rule) bool {
 		return false
 	}
 	to := rule.Filters[0].RequestRedirect
-	return to.Scheme != nil && *to.Scheme == "https" && to.Hostname == nil && to.Path == nil && (to.Port == nil || *to.Port == 443)
+	toHTTPS := to.Scheme != nil && *to.Scheme == "https"
+	keepsHostAndPath := to.Hostname == nil && to.Path == nil
+	toDefaultPort := to.Port == nil || *to.Port == 443
+	return toHTTPS && keepsHostAndPath && toDefaultPort
 }
 
 // policySignature returns a text that is equal for two rules if they have the same policies, compared by pointer, and if either both

@@ -52,10 +52,9 @@ func (c *Conversion) detachCertificates(ingress *Object) {
 
 // planMissingIssuer adds a manual step if an Ingress uses an issuer that is not in the input, so that its solvers cannot be checked.
 func (c *Conversion) planMissingIssuer(ingress *Object) {
-	// Each pair is a kind of issuer, and the annotation that names an issuer of that kind.
-	for _, pair := range [][2]string{{"ClusterIssuer", "cluster-issuer"}, {"Issuer", "issuer"}} {
-		kind := pair[0]
-		name := ingress.Annotation(certManagerPrefix + pair[1]).peekText()
+	for _, issuer := range []struct{ kind, annotation string }{{"ClusterIssuer", "cluster-issuer"}, {"Issuer", "issuer"}} {
+		kind := issuer.kind
+		name := ingress.Annotation(certManagerPrefix + issuer.annotation).peekText()
 		if name != "" && c.Find(kind, ingress.Namespace, name) == nil {
 			c.Step(fmt.Sprintf("%s %s is not in the input. If it has an HTTP-01 solver for the Ingress class of %s, change that to "+
 				"'class: %s' when you move the clients. Otherwise its certificates are no longer renewed.",
@@ -67,8 +66,14 @@ func (c *Conversion) planMissingIssuer(ingress *Object) {
 // planIngressSolver handles a solver that creates an Ingress for each challenge. pointer is the solver's JSON pointer in the issuer.
 func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer string) {
 	class := cmp.Or(solver.Key("ingressClassName").peekText(), solver.Key("class").peekText())
-	// Skip a solver of another type or for another controller's class. There is also nothing to do if the old gateway serves nothing.
-	if owns, _ := c.ownsClass("IngressClass", class); !solver.Exists() || class != "" && !owns || len(c.Ingresses())+len(c.routes) == 0 {
+	if !solver.Exists() { // The solver is of another type.
+		return
+	}
+	ownsClass, _ := c.ownsClass("IngressClass", class)
+	if class != "" && !ownsClass { // The solver is for another controller.
+		return
+	}
+	if len(c.Ingresses()) == 0 && len(c.routes) == 0 { // The old gateway serves nothing.
 		return
 	}
 	for _, in := range c.installationsOf(class) {
@@ -94,7 +99,8 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 		for _, in := range c.installations {
 			for _, g := range in.Gateways {
 				// If the solver names the original Gateway (g.Source), point it to the copy, which has another name.
-				if g.Source != nil && g.Source.Name == ref.Key("name").peekText() && cmp.Or(namespace, g.Namespace) == g.Namespace {
+				namespaceMatches := namespace == "" || namespace == g.Namespace
+				if namespaceMatches && g.Source != nil && g.Source.Name == ref.Key("name").peekText() {
 					in.addIssuer(issuer)
 					c.planSolver(issuer, fmt.Sprintf("%s/parentRefs/%d/name", pointer, i), g.Name)
 				}

@@ -67,7 +67,8 @@ func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string,
 		id.group = group
 	}
 	var isNew bool
-	if id.name, isNew = c.reserveName(id, body); isNew {
+	id.name, isNew = c.reserveName(id, body)
+	if isNew {
 		m := newManifest(from, apiVersion, id, body)
 		m.Labels = Field{value: m.Body["labels"]}.TextMap()
 		delete(m.Body, "labels")
@@ -87,13 +88,15 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 		maxLength = 50 // A Service's name is a DNS label of at most 63 characters.
 		wanted.name = strings.ReplaceAll(wanted.name, ".", "-")
 	}
-	wanted.name = cmp.Or(strings.Trim(wanted.name[:min(len(wanted.name), maxLength)], ".-"), "converted")
+	truncated := wanted.name[:min(len(wanted.name), maxLength)]
+	wanted.name = cmp.Or(strings.Trim(truncated, ".-"), "converted")
 	if r.in.objects[wanted] != nil {
 		wanted.name += copySuffix
 	}
 	// Try name, name-2, name-3 and so on. r.names holds the content of each reserved name as JSON.
 	text := report.Compact(content)
-	for n, id := 2, wanted; ; n++ {
+	id := wanted
+	for n := 2; ; n++ {
 		reservedContent, taken := r.names[id]
 		if taken && content != nil && reservedContent == text {
 			return id.name, false
@@ -127,8 +130,14 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 		if source.Kind == "Ingress" && isForCertManager(name) { // cert-manager does not read it on a route
 			continue
 		}
-		// The annotations of the old product have been converted. Those of third products are dropped too, except on a Gateway.
-		if !isOwnershipMarker(name) && !hasAnyPrefix(name, c.product.Annotations) && (source.Kind == "Gateway" || productOf(name) == nil) {
+		if isOwnershipMarker(name) {
+			continue
+		}
+		if hasAnyPrefix(name, c.product.Annotations) { // The annotations of the old product have been converted.
+			continue
+		}
+		// The annotations of any other gateway product are kept only on a Gateway.
+		if source.Kind == "Gateway" || productOf(name) == nil {
 			m.Annotations[name] = source.Annotation(name).peekText()
 		}
 	}
@@ -138,7 +147,7 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 // annotation restricts access.
 func productOf(annotation string) (found *snapshot.Product) {
 	for _, p := range snapshot.Products() {
-		// Annotations and Snippets list the product's annotations that can restrict access.
+		// These two lists hold the product's annotations that can restrict access.
 		if p.Has(p.Annotations, annotation) || p.Has(p.Snippets, annotation) {
 			return &p
 		}
@@ -176,8 +185,10 @@ func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) st
 	}
 	// Another namespace may use an EdgePolicy only if shareWith lists it.
 	if spec, ok := p.manifest.Body["spec"].(Map); ok {
-		shared := append(Field{value: ToMap(spec)["shareWith"]}.Texts(), namespace)
-		spec["shareWith"] = slices.Compact(slices.Sorted(slices.Values(shared)))
+		shareWith := Field{value: ToMap(spec)["shareWith"]}
+		namespaces := append(shareWith.Texts(), namespace)
+		slices.Sort(namespaces)
+		spec["shareWith"] = slices.Compact(namespaces)
 	}
 	return p.Namespace + "/" + p.manifest.Name
 }
@@ -201,13 +212,13 @@ func (m *Manifest) appendToAnnotation(annotation, entry string) {
 func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object
-		if o == nil {
+		if o == nil || o.Namespace != m.Namespace { // An entry has no namespace, so it can name only objects beside m.
 			continue
 		}
 		_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
-		// An entry has no namespace, so it can name only objects beside m. kindOf is nil for the policies of a third product.
-		if isPolicy && o.Namespace == m.Namespace && c.kindOf(o) != nil ||
-			o.Kind == "Service" && o.Namespace == m.Namespace && hasAccessControl(o) {
+		isPolicyOfProduct := isPolicy && c.kindOf(o) != nil
+		isProtectedService := o.Kind == "Service" && hasAccessControl(o)
+		if isPolicyOfProduct || isProtectedService {
 			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
 		}
 	}

@@ -57,8 +57,11 @@ func (c *Conversion) dropRefusedListeners() {
 				isHTTPListener := schemeOf(l.Protocol) != "" && l.Protocol != gatewayv1.TLSProtocolType
 				return !Attaches(ref, l) || r.IsHTTP() != isHTTPListener
 			})
-			if len(listeners) > 0 &&
-				len(slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })) == 0 {
+			if len(listeners) == 0 {
+				continue
+			}
+			usable := slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })
+			if len(usable) == 0 {
 				r.Parents = slices.Delete(slices.Clone(r.Parents), i, i+1)
 				r.Gateways = slices.Delete(slices.Clone(r.Gateways), i, i+1)
 			}
@@ -90,19 +93,23 @@ func (r *run) withoutRefused(source *Object, listeners []gatewayv1.Listener) (ke
 
 // Attaches reports whether a reference to a Gateway includes one of its listeners.
 func Attaches(ref gatewayv1.ParentReference, l gatewayv1.Listener) bool {
-	return *cmp.Or(ref.SectionName, &l.Name) == l.Name && *cmp.Or(ref.Port, &l.Port) == l.Port
+	nameMatches := ref.SectionName == nil || *ref.SectionName == l.Name
+	portMatches := ref.Port == nil || *ref.Port == l.Port
+	return nameMatches && portMatches
 }
 
 // whyOwnAddress explains why a Gateway or ListenerSet needs its own address, or returns "". It does if the edge hosts use one of its
 // ports for something else.
 func (r *run) whyOwnAddress(m *Manifest) string {
-	for _, f := range (Field{value: m.Body["spec"]}).Key("listeners").Items() {
+	spec := Field{value: m.Body["spec"]}
+	for _, f := range spec.Key("listeners").Items() {
 		port := f.Key("port").Int()
 		protocol := gatewayv1.ProtocolType(f.Key("protocol").Text())
 		setting := r.reservedBy(port)
 		for _, l := range r.options.Listeners {
 			// The port conflicts if the host listens on it with another scheme. A UDP listener conflicts only with HTTP/3.
-			if int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) && (protocol != gatewayv1.UDPProtocolType || l.HTTP3) {
+			sameTransport := protocol != gatewayv1.UDPProtocolType || l.HTTP3
+			if sameTransport && int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) {
 				setting = "listeners." + string(l.Scheme)
 			}
 		}

@@ -29,15 +29,16 @@ func (c *Conversion) expandStringPrefixes() {
 			for i := range extra.Matches {
 				extra.Matches[i].Path = Regex(pattern).Path
 			}
-			outcome := "go to other rules"
 			if obstacle == "" {
 				added[rule] = extra
 				continue
-			} else if r.restrictsAccess(rule) {
+			}
+			outcome := "go to other rules"
+			if r.restrictsAccess(rule) {
 				outcome = "get 404"
 				added[rule] = extra
-				extra.Policies = append(slices.Clone(rule.Policies),
-					c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
+				notFound := c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}})
+				extra.Policies = append(slices.Clone(rule.Policies), notFound)
 			}
 			c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
 		}
@@ -71,14 +72,18 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 	var exclusions, otherRegexes []string
 	c.eachCompetingMatch(r, func(other *Route, otherRule *Rule, m gatewayv1.HTTPRouteMatch) {
 		path := *m.Path.Value
-		rest, continues := strings.CutPrefix(path, prefix)
-		switch {
-		case *m.Path.Type == gatewayv1.PathMatchRegularExpression:
+		if *m.Path.Type == gatewayv1.PathMatchRegularExpression {
 			otherRegexes = append(otherRegexes, path)
-		// The regex takes no requests from this match.
-		case *m.Path.Type == gatewayv1.PathMatchExact || !continues || rest == "" || rest[0] == '/':
+			return
+		}
+		if *m.Path.Type == gatewayv1.PathMatchExact || !extendsLastSegment(path, prefix) {
+			return // The regex takes no requests from this match.
+		}
+		rest := strings.TrimPrefix(path, prefix)
+		hasConditions := m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
+		switch {
 		// The longer prefix takes only some of its requests, which a regex on the path cannot express.
-		case m.Method != nil || len(m.Headers)+len(m.QueryParams) > 0 || !slices.Equal(r.Hostnames, other.Hostnames):
+		case hasConditions || !slices.Equal(r.Hostnames, other.Hostnames):
 			obstacle = "some requests for " + path + " belong to another rule"
 		case otherRule.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.
 			exclusions = append(exclusions, regexp.QuoteMeta(rest))
@@ -87,7 +92,8 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		}
 	})
 	pattern = regexp.QuoteMeta(prefix)
-	if slices.Sort(exclusions); len(exclusions) > 0 {
+	if len(exclusions) > 0 {
+		slices.Sort(exclusions)
 		// A negative lookahead leaves longer prefixes, such as /administrator, to their own rules.
 		pattern += "(?!" + strings.Join(slices.Compact(exclusions), "|") + ")"
 	}
@@ -95,8 +101,8 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 	// The new regex would take requests from another regex that is not longer, and that may match the same paths.
 	for _, otherRegex := range otherRegexes {
 		literal := LiteralPrefix(otherRegex)
-		if len(otherRegex) <= len(pattern) &&
-			(strings.HasPrefix(prefix, literal) || strings.HasPrefix(literal, prefix) && literal[len(prefix)] != '/') {
+		mayOverlap := strings.HasPrefix(prefix, literal) || extendsLastSegment(literal, prefix)
+		if mayOverlap && len(otherRegex) <= len(pattern) {
 			obstacle = "a pattern for them would go before " + otherRegex
 		}
 	}
@@ -106,14 +112,22 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 	return pattern, obstacle
 }
 
+// extendsLastSegment is true for the path /administrator and the prefix /admin, but not for the paths /admin and /admin/users.
+func extendsLastSegment(path, prefix string) bool {
+	rest, found := strings.CutPrefix(path, prefix)
+	return found && rest != "" && rest[0] != '/'
+}
+
 // eachCompetingMatch visits the path matches of all routes that share a Gateway and a hostname with r.
 func (c *Conversion) eachCompetingMatch(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
 	for _, other := range c.routes {
-		// Two routes without any hostnames also count as sharing one.
-		if !slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) }) ||
-			len(r.Hostnames)+len(other.Hostnames) > 0 && !slices.ContainsFunc(other.Hostnames, func(host string) bool {
-				return slices.Contains(r.Hostnames, host)
-			}) {
+		sharesGateway := slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) })
+		if !sharesGateway {
+			continue
+		}
+		sharesHostname := slices.ContainsFunc(other.Hostnames, func(host string) bool { return slices.Contains(r.Hostnames, host) })
+		bothCatchAll := len(r.Hostnames) == 0 && len(other.Hostnames) == 0
+		if !sharesHostname && !bothCatchAll {
 			continue
 		}
 		for _, rule := range other.Rules {
