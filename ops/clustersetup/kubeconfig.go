@@ -36,7 +36,8 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	}
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(lifetime.Seconds()))}}
 	if host != "" {
-		if request.Spec.BoundObjectRef, err = c.bindToHost(ctx, account, host); err != nil {
+		request.Spec.BoundObjectRef, err = c.bindToHost(ctx, account, host)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -95,7 +96,10 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 		}
 	}
 	// Fetch the cluster's CA if the administrator's kubeconfig has none, or has the CA of Rancher's proxy.
-	if changed := cluster.Server != adminServer.String(); admin.Insecure || changed && (rancher || len(admin.CAData) == 0) {
+	serverChanged := cluster.Server != adminServer.String()
+	lacksClusterCA := rancher || len(admin.CAData) == 0
+	newServerNeedsCA := serverChanged && lacksClusterCA
+	if admin.Insecure || newServerNeedsCA {
 		cluster.CertificateAuthorityData, err = c.rootCA(ctx)
 	}
 	return cluster, err
@@ -103,7 +107,10 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 
 func isLoopback(server *url.URL) bool {
 	address, err := netip.ParseAddr(server.Hostname())
-	return server.Hostname() == "localhost" || err == nil && (address.IsLoopback() || address.IsUnspecified())
+	if err != nil {
+		return server.Hostname() == "localhost"
+	}
+	return address.IsLoopback() || address.IsUnspecified()
 }
 
 // rootCA returns the CA with which pods verify the API servers.

@@ -107,9 +107,13 @@ func subtract(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 
 // allows reports whether rule lists a verb for the single resource of target. A rule without names applies to all names.
 func allows(rule, target rbacv1.PolicyRule, verb string) bool {
-	unlisted := func(name string) bool { return !slices.Contains(rule.ResourceNames, name) }
-	coversNames := len(rule.ResourceNames) == 0 || len(target.ResourceNames) > 0 && !slices.ContainsFunc(target.ResourceNames, unlisted)
-	return coversNames && slices.Contains(rule.Verbs, verb) &&
+	if len(rule.ResourceNames) > 0 {
+		unlisted := func(name string) bool { return !slices.Contains(rule.ResourceNames, name) }
+		if len(target.ResourceNames) == 0 || slices.ContainsFunc(target.ResourceNames, unlisted) {
+			return false
+		}
+	}
+	return slices.Contains(rule.Verbs, verb) &&
 		slices.Contains(rule.APIGroups, target.APIGroups[0]) && slices.Contains(rule.Resources, target.Resources[0])
 }
 
@@ -204,7 +208,8 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 			err = c.rewrite(ctx, g.binding, rbacFields{Subjects: g.otherSubjects})
 			name += ": the ServiceAccount"
 		} else {
-			err = objectError("delete", g.binding, c.resourceOf(g.binding).Delete(ctx, g.binding.GetName(), metav1.DeleteOptions{}))
+			err = c.resourceOf(g.binding).Delete(ctx, g.binding.GetName(), metav1.DeleteOptions{})
+			err = objectError("delete", g.binding, err)
 		}
 		if err != nil {
 			return err
@@ -218,9 +223,11 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 // the whole cluster.
 func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string, error) {
 	grants, err := c.grantsOf(ctx, account)
-	// The account reads the whole cluster if it may read all Secrets. If Secrets are granted by namespace, which the empty NoSecretsRole
-	// marks, the cluster-wide ReadRole shows that instead.
-	if bindsRole(grants, account.SecretsRole()) || bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole()) {
+	// In either of these cases, the account reads the whole cluster. NoSecretsRole is an empty role, which only marks that Secrets are
+	// granted by namespace.
+	readsAllSecrets := bindsRole(grants, account.SecretsRole())
+	readsAllButSecrets := bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole())
+	if readsAllSecrets || readsAllButSecrets {
 		return nil, nil
 	}
 	var namespaces []string

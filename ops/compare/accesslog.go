@@ -35,14 +35,18 @@ func (p *Plan) FromLog(name string, log io.Reader) error {
 	lines.Buffer(nil, maxLogLine)
 	skippedByReason := map[string]int{}
 	for lines.Scan() {
-		if line := strings.TrimSpace(lines.Text()); line != "" {
-			skippedByReason[p.addLine(line)]++
+		line := strings.TrimSpace(lines.Text())
+		if line == "" {
+			continue
+		}
+		skipReason := p.addLine(line)
+		if skipReason != "" {
+			skippedByReason[skipReason]++
 		}
 	}
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
-	delete(skippedByReason, "") // "" has counted the lines that were used.
 	for _, why := range slices.Sorted(maps.Keys(skippedByReason)) {
 		p.Note("%s: lines left out %s: %d", name, why, skippedByReason[why])
 	}
@@ -121,11 +125,14 @@ type logEntry struct{ method, target, scheme, host, upstream string }
 
 var (
 	// textLine matches the combined log format, optionally with the host in front and ingress-nginx's extra fields at the end. It
-	// captures host, method, target and upstream. The line may have any prefix, such as the one from `kubectl logs`.
+	// captures host, method, target and upstream. The line may have any prefix, such as the one from `kubectl logs`. For example:
+	//
+	//	shop.test 192.0.2.1 - - [01/Jan/2025:10:00:00 +0000] "GET /cart HTTP/1.1" 200 512 "-" "curl" 80 0.004 [shop-web-80]
 	textLine = regexp.MustCompile(`(?:^([A-Za-z][\w.-]*(?::\d+)?) )?\S+ \S+ \S+ \[[^\]]+\] "([A-Z]+) (\S+)(?: HTTP/[\d.]+)?" \d{3} ` +
 		`(?:\S+ "[^"]*" "[^"]*" \d+ [\d.]+ \[-?([^\]]*)\])?`)
 	// escapedByte matches nginx's notation for a byte that is not printable ASCII.
 	escapedByte = regexp.MustCompile(`\\x([0-9A-Fa-f]{2})`)
+	// validTarget matches a path without spaces and control characters.
 	validTarget = regexp.MustCompile(`^/[^\x00-\x20\x7f]*$`)
 )
 
@@ -148,7 +155,8 @@ func parseLine(line string) (e logEntry, ok bool) {
 	if e.host == "_" { // the name of nginx's catch-all server
 		e.host = ""
 	}
-	return e, e.method != "" && validTarget.MatchString(e.target) && (e.host == "" || hostName.MatchString(e.host))
+	validHost := e.host == "" || hostName.MatchString(e.host)
+	return e, e.method != "" && validTarget.MatchString(e.target) && validHost
 }
 
 // parseJSON parses a JSON log line. It accepts headgate's keys, the keys from ingress-nginx's manual, and the names of nginx's variables.
@@ -165,7 +173,8 @@ func parseJSON(line string) logEntry {
 		}
 		return ""
 	}
-	if inner, ok := parseLine(strings.TrimSpace(first("log", "line", "message"))); ok {
+	wrappedLine := strings.TrimSpace(first("log", "line", "message"))
+	if inner, ok := parseLine(wrappedLine); ok {
 		return inner // Docker and log shippers wrap the line
 	}
 	e := logEntry{

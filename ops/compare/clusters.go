@@ -27,10 +27,14 @@ func (r *runner) selectsCluster(ctx context.Context, req request, status int) bo
 func untestedObjects(requests []request, verdicts []*verdict) []string {
 	tested := map[string]bool{}
 	for i, v := range verdicts {
-		if object := requests[i].object; v != nil && object != "" {
-			// A request counts if it found a difference, or if it got a response (status) that depended on the selected cluster.
-			tested[object] = tested[object] || len(v.findings) > 0 || v.status != 0 && !v.unselected
+		object := requests[i].object
+		if v == nil || object == "" { // The request was not compared, or belongs to no known object.
+			continue
 		}
+		foundDifference := len(v.findings) > 0
+		responseDependedOnCluster := v.status != 0 && !v.unselected
+		tested[object] = tested[object] || foundDifference || responseDependedOnCluster
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(tested)), func(object string) bool { return tested[object] })
+	objects := slices.Sorted(maps.Keys(tested))
+	return slices.DeleteFunc(objects, func(object string) bool { return tested[object] })
 }

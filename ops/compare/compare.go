@@ -82,7 +82,7 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 	for _, scheme := range []string{schemeHTTP, schemeHTTPS} {
 		switch {
-		case !slices.ContainsFunc(p.requests, func(r request) bool { return r.scheme == scheme }):
+		case !slices.ContainsFunc(p.requests, func(r request) bool { return r.scheme == scheme }): // No request uses this scheme.
 		case a.port(scheme) == 0 || b.port(scheme) == 0:
 			p.Note("%s is not compared, because an address has no port for it", scheme)
 		default:
@@ -115,7 +115,9 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 			for i := range next {
 				v := r.compareOne(ctx, requests[i])
 				// When two clusters are compared, a response proves nothing if the choice of the cluster had no effect on it.
-				v.unselected = r.NewCluster != "" && v.status != 0 && !r.selectsCluster(ctx, requests[i], v.status)
+				if r.NewCluster != "" && v.status != 0 {
+					v.unselected = !r.selectsCluster(ctx, requests[i], v.status)
+				}
 				if ctx.Err() != nil {
 					continue
 				}
@@ -147,8 +149,12 @@ func (r *runner) compareOne(ctx context.Context, req request) verdict {
 		oldResponses = append(oldResponses, r.send(ctx, r.oldGateway, req))
 		v := compareResponses(oldResponses, newResponses)
 		// Recheck only an uncertain difference that is not ignored, and only for methods without side effects.
-		if !v.needsRecheck || round == maxRechecks || req.method != http.MethodGet && req.method != http.MethodHead ||
-			!slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) }) {
+		if !v.needsRecheck || round == maxRechecks {
+			return v
+		}
+		safeMethod := req.method == http.MethodGet || req.method == http.MethodHead
+		hasRelevantFinding := slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) })
+		if !safeMethod || !hasRelevantFinding {
 			return v
 		}
 	}

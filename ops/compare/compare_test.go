@@ -52,7 +52,8 @@ func selfSigned(t *testing.T, name string) tls.Certificate {
 func startGateway(t *testing.T, handler http.HandlerFunc, names ...string) Address {
 	httpServer, httpsServer := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
 	// Discard the handshake errors that the port probe causes.
-	httpsServer.TLS, httpsServer.Config.ErrorLog = &tls.Config{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	httpsServer.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	httpsServer.TLS = &tls.Config{}
 	for _, name := range names {
 		httpsServer.TLS.Certificates = append(httpsServer.TLS.Certificates, selfSigned(t, name))
 	}
@@ -126,23 +127,23 @@ func TestReportedDifferences(t *testing.T) {
 		before, after http.HandlerFunc
 		want          string
 	}{
-		"the product's own headers":    {withHeaders("Server: a", "X-Request-Id: 1"), withHeaders("Server: b", "Via: c"), ""},
-		"only the status is reported":  {withHeaders("X-Team: a"), reply(503, "busy"), "status 200 -> 503"},
-		"no answer":                    {ok, hangUp, "no-answer 200 -> connection closed"},
-		"a status that the old has":    {roundRobin(ok, reply(429, "")), ok, ""},
-		"a status that the old lacks":  {roundRobin(ok, reply(429, "")), reply(404, ""), "status 200 -> 404"},
-		"a body":                       {bodyA, bodyB, "body"},
-		"a random body":                {reply(200, "RANDOM"), reply(200, "RANDOM"), ""},
-		"another pod of the old":       {roundRobin(bodyA, bodyA, bodyB), bodyB, ""},
-		"another pod of the new":       {bodyA, roundRobin(bodyB, bodyA), ""},
-		"built-in pages":               {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
-		"headgate's page":              {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
-		"the header of Traefik's page": {reply(404, "404 page not found\n", nosniff), reply(404, "404 Not Found\n"), ""},
-		"that header of a backend":     {withHeaders(nosniff), ok, "header X-Content-Type-Options"},
-		"the challenge on a page":      {reply(401, "", "WWW-Authenticate: Basic"), reply(401, ""), "header Www-Authenticate"},
-		"HSTS over http":               {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
-		"a redirect without a path":    {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
-		"the page of an application":   {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
+		"the product's own headers":                   {withHeaders("Server: a", "X-Request-Id: 1"), withHeaders("Server: b", "Via: c"), ""},
+		"only the status is reported":                 {withHeaders("X-Team: a"), reply(503, "busy"), "status 200 -> 503"},
+		"no answer":                                   {ok, hangUp, "no-answer 200 -> connection closed"},
+		"a status that the old gateway also returns":  {roundRobin(ok, reply(429, "")), ok, ""},
+		"a status that the old gateway never returns": {roundRobin(ok, reply(429, "")), reply(404, ""), "status 200 -> 404"},
+		"a body":                        {bodyA, bodyB, "body"},
+		"a random body":                 {reply(200, "RANDOM"), reply(200, "RANDOM"), ""},
+		"the old gateway's pods differ": {roundRobin(bodyA, bodyA, bodyB), bodyB, ""},
+		"the new gateway's pods differ": {bodyA, roundRobin(bodyB, bodyA), ""},
+		"built-in pages":                {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
+		"headgate's page":               {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
+		"the header of Traefik's page":  {reply(404, "404 page not found\n", nosniff), reply(404, "404 Not Found\n"), ""},
+		"nosniff from a backend":        {withHeaders(nosniff), ok, "header X-Content-Type-Options"},
+		"the challenge on a page":       {reply(401, "", "WWW-Authenticate: Basic"), reply(401, ""), "header Www-Authenticate"},
+		"HSTS over http":                {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
+		"a redirect without a path":     {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
+		"the page of an application":    {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
 		"headers": {
 			withHeaders("X-Team: a", "X-Frame-Options: DENY"), withHeaders("X-Team: b", "Vary: Origin"),
 			"header Vary; header X-Frame-Options; header X-Team",
@@ -157,14 +158,21 @@ func TestReportedDifferences(t *testing.T) {
 		"a relative redirect":        {redirectTo("http://shop.test:80/login"), redirectTo("login"), ""},
 		"another redirect":           {redirectTo("/login?a=1"), redirectTo("/signin?b=1"), "redirect"},
 		"a random parameter":         {redirectTo("/login?state=RANDOM&rd=%2Fa"), redirectTo("/login?state=RANDOM&rd=/a"), ""},
-		"a parameter beside it": {
+		"a changed parameter beside a random one": {
 			redirectTo("/login?state=RANDOM&rd=a"), redirectTo("/login?state=RANDOM&rd=b"), "redirect parameter rd=…",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := runComparison(t, testOptions(startGateway(t, c.before), startGateway(t, c.after)), get(schemeHTTP, "/"))
-			if got := differenceTitles(r); got != c.want || r.Alike+r.Different != 1 || (r.Alike == 1) != (c.want == "") {
-				t.Errorf("%q, want %q: %+v", got, c.want, r)
+			if got := differenceTitles(r); got != c.want {
+				t.Errorf("got the differences %q, want %q: %+v", got, c.want, r)
+			}
+			wantAlike, wantDifferent := 1, 0
+			if c.want != "" {
+				wantAlike, wantDifferent = 0, 1
+			}
+			if r.Alike != wantAlike || r.Different != wantDifferent {
+				t.Errorf("want %d alike and %d different requests: %+v", wantAlike, wantDifferent, r)
 			}
 		})
 	}
@@ -249,9 +257,17 @@ func TestNoSecretIsReported(t *testing.T) {
 		o.Header = http.Header{"Cookie": {"a=SECRETone; b=SECRETtwo"}}
 		r := runComparison(t, o, get(schemeHTTP, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
 		text, err := json.Marshal(r)
-		if err != nil || r.Different != 1 || strings.Contains(strings.ToUpper(string(text)), "SECRET") ||
-			!strings.Contains(string(text), "/x?token=…") {
-			t.Errorf("%s, %v", text, err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Different != 1 {
+			t.Errorf("want one different request: %s", text)
+		}
+		if strings.Contains(strings.ToUpper(string(text)), "SECRET") {
+			t.Errorf("the report contains a secret: %s", text)
+		}
+		if !strings.Contains(string(text), "/x?token=…") {
+			t.Errorf("want the request with its query values hidden: %s", text)
 		}
 	}
 }
@@ -282,25 +298,32 @@ func TestDifferentAndClosedPorts(t *testing.T) {
 	}
 	before, after := redirecting(), redirecting()
 	closed := closedPort(t)
-	if r := runComparison(t, testOptions(before, after), get("", "/")); r.Alike != 2 {
-		t.Errorf("each redirects to its own port: %+v", r)
+	httpClosed := Address{Host: after.Host, HTTP: closed, HTTPS: after.HTTPS}
+	onlyHTTPS := Address{Host: after.Host, HTTPS: after.HTTPS}
+	allClosed := Address{Host: after.Host, HTTP: closed, HTTPS: closed}
+
+	report := runComparison(t, testOptions(before, after), get("", "/"))
+	if report.Alike != 2 {
+		t.Errorf("redirects to each gateway's own port must be alike for both schemes: %+v", report)
 	}
-	if r := runComparison(t, testOptions(before, Address{after.Host, closed, after.HTTPS}),
-		get("", "/")); differenceTitles(r) != "no-answer 308 -> connection refused" {
-		t.Errorf("one port is closed: %+v", r)
+	report = runComparison(t, testOptions(before, httpClosed), get("", "/"))
+	if differenceTitles(report) != "no-answer 308 -> connection refused" {
+		t.Errorf("want the closed port reported as a difference: %+v", report)
 	}
-	if r := runComparison(t, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS}), get("", "/")); r.Requests != 1 ||
-		len(r.Notes) != 1 {
-		t.Errorf("one scheme: %+v", r)
+	report = runComparison(t, testOptions(before, onlyHTTPS), get("", "/"))
+	if report.Requests != 1 || len(report.Notes) != 1 {
+		t.Errorf("want one request for HTTPS, and one note about HTTP: %+v", report)
 	}
-	p := &Plan{}
-	p.add(get(schemeHTTP, "/"))
-	if _, err := Run(t.Context(), p, testOptions(before, Address{after.Host, closed, closed})); err == nil ||
-		!strings.HasPrefix(err.Error(), "the new gateway") {
-		t.Errorf("all ports are closed: %v", err)
+
+	httpPlan := &Plan{}
+	httpPlan.add(get(schemeHTTP, "/"))
+	_, err := Run(t.Context(), httpPlan, testOptions(before, allClosed))
+	if err == nil || !strings.HasPrefix(err.Error(), "the new gateway") {
+		t.Errorf("with all ports closed, want an error about the new gateway, got %v", err)
 	}
-	if _, err := Run(t.Context(), p, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS})); !errors.Is(err, ErrNoCommonScheme) {
-		t.Errorf("no common scheme: %v", err)
+	_, err = Run(t.Context(), httpPlan, testOptions(before, onlyHTTPS))
+	if !errors.Is(err, ErrNoCommonScheme) {
+		t.Errorf("want ErrNoCommonScheme, got %v", err)
 	}
 }
 
@@ -323,8 +346,14 @@ func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 		defer cancel()
 		requests := slices.Repeat([]request{get(schemeHTTP, "/")}, 1000)
 		report := summarize(requests, r.compareAll(ctx, requests), nil)
-		if sent := wire.requests.Load(); sent != 200 || done == 0 || report.Requests != done || report.Unanswered != done {
-			t.Errorf("%d requests in 10 s, progress %d: %+v", sent, done, report)
+		if sent := wire.requests.Load(); sent != 20*10 {
+			t.Errorf("sent %d requests, want 20 per second for 10 s", sent)
+		}
+		if done == 0 {
+			t.Error("no progress was reported")
+		}
+		if report.Requests != done || report.Unanswered != done {
+			t.Errorf("want all %d finished requests reported as unanswered: %+v", done, report)
 		}
 	})
 }
@@ -367,7 +396,7 @@ func TestParseIgnore(t *testing.T) {
 		"body": true, "cookie:id": true, "header": true, "headers": false, "header:": false, "status:404": false,
 	} {
 		if _, err := ParseIgnore([]string{word}); (err == nil) != valid {
-			t.Errorf("%s: %v", word, err)
+			t.Errorf("%s: got the error %v, want valid = %t", word, err, valid)
 		}
 	}
 }

@@ -88,18 +88,25 @@ type Ignore []aspect
 func ParseIgnore(words []string) (Ignore, error) {
 	var list Ignore
 	for _, word := range words {
-		name, subject, named := strings.Cut(word, ":")
-		if cause := Cause(name); !slices.Contains(Causes(), cause) || named && (subject == "" || cause != Header && cause != Cookie) {
+		name, subject, hasSubject := strings.Cut(word, ":")
+		cause := Cause(name)
+		valid := slices.Contains(Causes(), cause)
+		if hasSubject {
+			takesSubject := cause == Header || cause == Cookie
+			valid = takesSubject && subject != ""
+		}
+		if !valid {
 			return nil, fmt.Errorf("%q is not a cause: write header:NAME, cookie:NAME, or one of %v", word, Causes())
 		}
-		list = append(list, aspect{Cause(name), subject})
+		list = append(list, aspect{cause, subject})
 	}
 	return list, nil
 }
 
 func (list Ignore) has(a aspect) bool {
-	return slices.ContainsFunc(list, func(i aspect) bool {
-		return i.cause == a.cause && (i.subject == "" || strings.EqualFold(i.subject, a.subject))
+	return slices.ContainsFunc(list, func(ignored aspect) bool {
+		subjectMatches := ignored.subject == "" || strings.EqualFold(ignored.subject, a.subject)
+		return ignored.cause == a.cause && subjectMatches
 	})
 }
 

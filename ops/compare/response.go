@@ -50,10 +50,15 @@ var (
 			`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
 	// secretHeaders are compared, but their values are not shown.
 	secretHeaders = regexp.MustCompile(`authorization|^x-.*auth|cookie|token|secret|session|key|passw|jwt|csrf|xsrf|signature|query|args`)
-	// builtInPage is the error page of nginx, HAProxy, headgate, Traefik, Envoy, or the default backend of ingress-nginx.
-	builtInPage = regexp.MustCompile(
-		`^(?s:<html>\s*<head><title>\d{3} [^<]*</title></head>\s*<body[^>]*>\s*<center><h1>.*|<html><body><h1>\d{3} .{0,200}|` +
-			`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|404 page not found|default backend - 404|no healthy upstream|no available server|)\s*$`)
+	// builtInPage matches an empty body, and the error pages that gateways generate themselves.
+	builtInPage = regexp.MustCompile(`^(?s:` +
+		`<html>\s*<head><title>\d{3} [^<]*</title></head>\s*<body[^>]*>\s*<center><h1>.*|` + // nginx
+		`<html><body><h1>\d{3} .{0,200}|` + // HAProxy
+		`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|` + // headgate, as in "404 Not Found"
+		`404 page not found|no available server|` + // Traefik
+		`default backend - 404|` + // ingress-nginx
+		`no healthy upstream|` + // Envoy
+		`)\s*$`)
 )
 
 // factCollector collects the facts of one response.
@@ -96,7 +101,8 @@ func (in *factCollector) addCookies(lines []string) {
 		pair, rest, _ := strings.Cut(line, ";")
 		name, content, _ := strings.Cut(pair, "=")
 		// A cookie without a name, possibly with base64 padding, consists only of its secret value.
-		if strings.Trim(content, "=") == "" && content != "" || !strings.Contains(pair, "=") {
+		onlyPadding := content != "" && strings.Trim(content, "=") == ""
+		if onlyPadding || !strings.Contains(pair, "=") {
 			name = hidden
 			content = pair
 		}
@@ -135,8 +141,9 @@ func normalizeLocation(location string, r request, gatewayAddress Address) strin
 	}
 	defaults := Address{HTTP: 80, HTTPS: 443}
 	port := u.Port()
-	if port == strconv.Itoa(int(defaults.port(u.Scheme))) ||
-		port == strconv.Itoa(int(gatewayAddress.port(u.Scheme))) && u.Hostname() == r.host {
+	isDefaultPort := port == strconv.Itoa(int(defaults.port(u.Scheme)))
+	isGatewayPort := port == strconv.Itoa(int(gatewayAddress.port(u.Scheme))) && u.Hostname() == r.host
+	if isDefaultPort || isGatewayPort {
 		u.Host = strings.TrimSuffix(u.Host, ":"+port)
 	}
 	u.Path = cmp.Or(u.Path, "/") // RFC 3986 section 6.2.3
@@ -155,7 +162,9 @@ func (in *factCollector) addRedirect(location string) {
 		if err != nil {
 			decoded = p.value
 		}
-		values["parameter "+strings.TrimPrefix(p.name+"="+hidden, "=")] += decoded + "&"
+		// The label is "state=…", for example, or only "…" if the parameter has no name.
+		label := strings.TrimPrefix(p.name+"="+hidden, "=")
+		values["parameter "+label] += decoded + "&"
 	}
 	if fragment != "" {
 		values["fragment"] = fragment
@@ -173,13 +182,18 @@ func (in *factCollector) addBody(response *http.Response) {
 	content, err := io.ReadAll(io.LimitReader(response.Body, maxBodyBytes))
 	text := fmt.Sprintf("%d bytes", len(content))
 	digest := fmt.Sprintf("%x", sha256.Sum256(content))
-	switch status := response.StatusCode; {
+	status := response.StatusCode
+	isRedirect := status/100 == 3 && response.Header.Get("Location") != ""
+	isGatewayErrorPage := false
+	if status >= 400 {
+		isGatewayErrorPage = builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)
+	}
+	switch {
 	case err != nil:
 		text = "incomplete: " + describeFailure(err)
 		digest = "incomplete"
-	case status/100 == 3 && response.Header.Get("Location") != "",
-		status >= 400 && (builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)):
-		text, digest = builtIn, builtIn // a redirect, or a gateway's own error page
+	case isRedirect || isGatewayErrorPage:
+		text, digest = builtIn, builtIn
 	case response.Uncompressed:
 		response.Header.Set("Content-Encoding", "gzip") // the transport has removed it
 	}

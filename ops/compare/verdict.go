@@ -33,9 +33,8 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	// The new certificate differs if none of the old gateway's responses had it.
 	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
 		newCertificate := newResponses[0].certificate
-		if !slices.ContainsFunc(oldResponses, func(a responseSummary) bool {
-			return responded(a) && a.certificate.value == newCertificate.value
-		}) {
+		hasNewCertificate := func(a responseSummary) bool { return responded(a) && a.certificate.value == newCertificate.value }
+		if !slices.ContainsFunc(oldResponses, hasNewCertificate) {
 			v.add(aspect{Certificate, ""}, oldResponses[i].certificate.shown, newCertificate.shown)
 		}
 	}
@@ -73,10 +72,16 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 		lacks := func(a responseSummary) bool { return a.facts[part].value == "" }
 		// A header whose value varies is noise, unless the new gateway does not send it at all.
 		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacks)
+		// These two headers belong to a gateway's built-in error page, which is not compared. Traefik sends the second with its 404.
+		eitherBuiltIn := oldResponses[0].hasBuiltInPage() || newResponses[0].hasBuiltInPage()
+		bothBuiltIn := oldResponses[0].hasBuiltInPage() && newResponses[0].hasBuiltInPage()
+		if eitherBuiltIn && part == (aspect{Header, "Content-Type"}) {
+			continue
+		}
+		if bothBuiltIn && part == (aspect{Header, "X-Content-Type-Options"}) {
+			continue
+		}
 		switch {
-		case part == aspect{Header, "Content-Type"} && (oldResponses[0].hasBuiltInPage() || newResponses[0].hasBuiltInPage()):
-		case part == aspect{Header, "X-Content-Type-Options"} && oldResponses[0].hasBuiltInPage() && newResponses[0].hasBuiltInPage():
-			// These two headers belong to a gateway's built-in error page, which is not compared. Traefik sends the second with its 404.
 		case slices.ContainsFunc(oldResponses, differs) && !lost:
 			v.noise = append(v.noise, part)
 		case part.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
@@ -84,7 +89,9 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 		case !slices.ContainsFunc(newResponses, same):
 			v.add(part, before.shown, after.shown)
 			// Two different values may be chance, but a value that one side lacks is not rechecked.
-			v.needsRecheck = v.needsRecheck || before.value != "" && after.value != ""
+			if before.value != "" && after.value != "" {
+				v.needsRecheck = true
+			}
 		}
 	}
 }

@@ -69,7 +69,11 @@ func displayName(pointer string) (kind, name string) {
 		return portKind, address
 	}
 	// The key of a host can include a listener or an Ingress class. Show such a key in its readable form.
-	if host := model.ParseHostKey(name); kind == hostKind && host.Listener != "" || (kind == hostKind || kind == sniKind) && host.Class != "" {
+	host := model.ParseHostKey(name)
+	namesHost := kind == hostKind || kind == sniKind
+	hasListener := kind == hostKind && host.Listener != ""
+	hasClass := namesHost && host.Class != ""
+	if hasListener || hasClass {
 		name = host.String()
 	}
 	if name == "" {
@@ -113,9 +117,12 @@ func diffParts(before, after []luastate.Part) []string {
 		}
 	}
 	for _, part := range before {
-		if _, gone := unmatched[part.Name]; gone && part.Name == "" {
+		if _, gone := unmatched[part.Name]; !gone {
+			continue
+		}
+		if part.Name == "" {
 			lines = append(lines, formatSettingLines(part.Settings, nil)...)
-		} else if gone {
+		} else {
 			lines = append(lines, formatPart("-", part))
 		}
 	}
