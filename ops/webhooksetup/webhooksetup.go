@@ -85,14 +85,17 @@ func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, 
 	c := &Cluster{name: name}
 	config.Timeout = requestTimeout
 	config.WarningHandler = warningHandler{c}
-	if c.client, err = kubernetes.NewForConfig(config); err != nil {
+	c.client, err = kubernetes.NewForConfig(config)
+	if err != nil {
 		return nil, fmt.Errorf("use the kubeconfig: %w", err)
 	}
-	if c.secret, err = nilIfNotFound(c.client.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
+	secrets := c.client.CoreV1().Secrets(name.Namespace)
+	c.secret, err = nilIfNotFound(secrets.Get(ctx, name.Name, metav1.GetOptions{}))
+	if err != nil {
 		return nil, fmt.Errorf("read Secret %s: %w", name, err)
 	}
-	c.registration, err = nilIfNotFound(c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Get(ctx,
-		name.Name, metav1.GetOptions{}))
+	registrations := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
+	c.registration, err = nilIfNotFound(registrations.Get(ctx, name.Name, metav1.GetOptions{}))
 	if err != nil {
 		return nil, fmt.Errorf("read the registration, which takes an administrator's kubeconfig: %w", err)
 	}
@@ -235,7 +238,8 @@ func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, er
 		return Status{}, ErrNotInstalled
 	}
 	s := Status{Address: keys.Address, FailurePolicy: c.Policy(), CAExpiry: keys.Expiry()}
-	for deadline := time.Now().Add(maxWait); ; {
+	deadline := time.Now().Add(maxWait)
+	for {
 		s.Problem = c.probe(ctx, keys)
 		if s.Problem == "" || time.Now().After(deadline) {
 			return s, nil

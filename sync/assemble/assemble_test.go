@@ -22,10 +22,13 @@ import (
 	"headgate/sync/nginx/defaultcert"
 )
 
+// newTestConfig returns the default configuration with temporary folders. A Managed proxy is an nginx that the daemon starts itself,
+// whereas an External proxy is started by systemd.
 func newTestConfig(t *testing.T) config.Config {
 	t.Helper()
 	c := config.Default()
-	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
+	c.StateDir = filepath.Join(t.TempDir(), "state")
+	c.RuntimeDir = filepath.Join(t.TempDir(), "run")
 	c.Proxy.Mode = config.Managed
 	return c
 }
@@ -86,15 +89,26 @@ func TestTheLongestRuntimeDirRenders(t *testing.T) {
 
 func TestBuildOptions(t *testing.T) {
 	c := newTestConfig(t)
-	c.TakeOverIngressNginx, c.WatchIngressWithoutClass, c.SSLRedirect = true, true, false
-	c.Upstreams.AllowLoopback, c.MaxBodySize = true, 8*config.MiB
+	c.TakeOverIngressNginx = true
+	c.WatchIngressWithoutClass = true
+	c.SSLRedirect = false
+	c.Upstreams.AllowLoopback = true
+	c.MaxBodySize = 8 * config.MiB
 	options := BuildOptions(c)
 	source := options.Sources[0].(ingress.Source)
-	if !source.TakeOver || !source.WatchWithoutClass || source.SSLRedirect || !options.AllowLoopback || options.DefaultMaxBodyBytes != 8<<20 ||
-		options.ProfileName == nil ||
-		source.IngressClass != "headgate" || !slices.Equal(source.ControllerNames, []string{"headgate.io/ingress"}) {
-		t.Errorf("options %+v", options)
+	if !source.TakeOver || !source.WatchWithoutClass || source.SSLRedirect {
+		t.Errorf("source %+v, want TakeOver and WatchWithoutClass, but no SSLRedirect", source)
 	}
+	if source.IngressClass != "headgate" || !slices.Equal(source.ControllerNames, []string{"headgate.io/ingress"}) {
+		t.Errorf("source %+v, want the default class and controller name", source)
+	}
+	if !options.AllowLoopback || options.DefaultMaxBodyBytes != 8<<20 {
+		t.Errorf("options %+v, want AllowLoopback and a body limit of 8 MiB", options)
+	}
+	if options.ProfileName == nil {
+		t.Error("ProfileName is not set")
+	}
+	// By default there are two HTTP and then two HTTPS listeners, for IPv4 and IPv6. Only HTTPS has HTTP/2.
 	if len(options.Listeners) != 4 || options.Listeners[0].HTTP2 || !options.Listeners[3].HTTP2 {
 		t.Errorf("listeners %+v", options.Listeners)
 	}
@@ -122,8 +136,11 @@ func TestLookupWorkerAccount(t *testing.T) {
 		c.Proxy.User = "nobody"
 	}
 	worker, err := LookupWorkerAccount(c)
-	if err != nil || worker.User == "" || worker.Group == "" || worker.UID == 0 {
-		t.Errorf("detected %+v, %v", worker, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if worker.User == "" || worker.Group == "" || worker.UID == 0 {
+		t.Errorf("detected %+v, want a user other than root, and a group", worker)
 	}
 	c.Proxy.User = "no-such-user"
 	if _, err := LookupWorkerAccount(c); err == nil || !strings.Contains(err.Error(), `no user "no-such-user"`) {
@@ -258,10 +275,14 @@ func TestUpstreamDefaults(t *testing.T) {
 		t.Errorf("default profile %+v", p)
 	}
 	upstreams := &c.Upstreams
-	upstreams.LoadBalance, upstreams.ServiceUpstream, upstreams.RetryBudget = "p2c", true, "5%"
-	upstreams.EjectFailures, upstreams.EjectTime = 9, config.Duration(time.Second)
-	upstreams.NextUpstream, upstreams.NextUpstreamTries, upstreams.NextUpstreamTimeout = "error http_503 non_idempotent", 0,
-		config.Duration(4*time.Second)
+	upstreams.LoadBalance = "p2c"
+	upstreams.ServiceUpstream = true
+	upstreams.RetryBudget = "5%"
+	upstreams.EjectFailures = 9
+	upstreams.EjectTime = config.Duration(time.Second)
+	upstreams.NextUpstream = "error http_503 non_idempotent"
+	upstreams.NextUpstreamTries = 0
+	upstreams.NextUpstreamTimeout = config.Duration(4 * time.Second)
 	upstreams.ReadTimeout = config.Duration(time.Hour)
 	want := compose.Defaults{
 		Algorithm: model.PowerOfTwo, ServiceUpstream: true, Budget: model.RetryBudget{Percent: 5},
@@ -272,9 +293,9 @@ func TestUpstreamDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	if p := BuildOptions(c).
-		Settings.DefaultProfile; p != (model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}) {
-		t.Errorf("profile %+v", p)
+	wantProfile := model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}
+	if got := BuildOptions(c).Settings.DefaultProfile; got != wantProfile {
+		t.Errorf("profile %+v, want %+v", got, wantProfile)
 	}
 	if BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is on by default")

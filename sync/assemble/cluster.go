@@ -35,11 +35,14 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 			errs = append(errs, e)
 		}
 	}
+	kubeconfigUsable := h.Kubeconfig == ""
+	canReadAll := h.Healthy && len(h.Forbidden) == 0
+	connectionWorks := canReadAll && h.Synced && h.LastError == ""
 	source := admin.Source{
-		Kind: "cluster", Detail: kubeconfig, Healthy: h.Healthy && len(h.Forbidden) == 0 && h.Kubeconfig == "",
+		Kind: "cluster", Detail: kubeconfig, Healthy: canReadAll && kubeconfigUsable,
 		Since: h.Since, Error: strings.Join(errs, "; "), APIServer: withoutPassword(h.Server), MissingPermissions: h.MissingPermissions,
 		// The kubeconfig on disk is unusable, but the connection that was made with the previous one still works fully.
-		PreviousKubeconfig: h.Kubeconfig != "" && h.Synced && h.Healthy && h.LastError == "" && len(h.Forbidden) == 0,
+		PreviousKubeconfig: !kubeconfigUsable && connectionWorks,
 		CARotated:          h.CARotated,
 	}
 	for _, server := range h.OtherServers {

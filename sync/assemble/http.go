@@ -98,7 +98,9 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 func defaultProfile(c config.Config) model.Profile {
 	p := retryProfile(c.Upstreams)
 	// Read the annotations of an imaginary Ingress that has none, which yields the defaults. The package "all" knows every annotation.
-	if values, _ := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
+	reader := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations())
+	values, _ := reader.Read(nil)
+	if values.Proxying != nil {
 		compose.ApplyProxySettings(&p, values.Proxying)
 	}
 	// The default profile always buffers request bodies. The proxy recognises a profile that streams them by its name, and the default

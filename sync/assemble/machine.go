@@ -36,7 +36,8 @@ func defaultWorkerUsers() []string { return []string{"www-data", "nginx", "nobod
 // If the daemon is not root, the result is the zero value, unless proxy.user is set and the proxy is external. An external proxy is
 // started by systemd, and a managed proxy by the daemon.
 func LookupWorkerAccount(c config.Config) (Account, error) {
-	if os.Geteuid() != 0 && (c.Proxy.Mode == config.Managed || c.Proxy.User == "") {
+	namesExternalUser := c.Proxy.Mode != config.Managed && c.Proxy.User != ""
+	if os.Geteuid() != 0 && !namesExternalUser {
 		return Account{}, nil
 	}
 	names := defaultWorkerUsers()
@@ -120,8 +121,11 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 func makeGroupWritable(path string) error {
 	const groupRWX = 0o070
 	info, err := os.Stat(path)
-	if err != nil || info.Mode()&fs.ModeSetgid == 0 || info.Mode()&groupRWX == groupRWX {
+	if err != nil {
 		return err
+	}
+	if info.Mode()&fs.ModeSetgid == 0 || info.Mode()&groupRWX == groupRWX {
+		return nil
 	}
 	err = os.Chmod(path, info.Mode()|groupRWX)
 	if errors.Is(err, fs.ErrPermission) {
@@ -189,7 +193,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 		return m, err
 	}
 	if c.Proxy.Mode == config.Managed {
-		// Bodies that stay in memory are not fatal, because nginx still works.
+		// PlaceBodies prepares the folder for buffered request bodies. If that folder is in memory instead of on disk, nginx still works.
 		if err := PlaceBodies(p, m.Worker); err != nil && !errors.Is(err, ErrBodiesInMemory) {
 			return m, err
 		}
@@ -206,7 +210,9 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 	m.LuaCPath = installation.LuaCPath
 	m.Version = installation.Version
 	m.CAPaths = strings.Trim(os.Getenv("SSL_CERT_FILE")+":"+os.Getenv("SSL_CERT_DIR"), ":")
-	m.LuaDir, m.LuaBuild, m.OpenFiles = lua.Dir(p.Lua), lua.Build(), OpenFilesLimit(c)
+	m.LuaDir = lua.Dir(p.Lua)
+	m.LuaBuild = lua.Build()
+	m.OpenFiles = OpenFilesLimit(c)
 	return m, nil
 }
 
@@ -226,7 +232,7 @@ func OpenFilesLimit(c config.Config) int {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return 0
 	}
-	return int(min(uint64(WantedFiles(c)), limit.Max)) // config keeps it positive, and the wanted number fits
+	return int(min(uint64(WantedFiles(c)), limit.Max)) // the conversions cannot overflow, because WantedFiles is a positive int
 }
 
 // WantedFiles returns how many file descriptors a fully loaded worker needs. Each connection needs two: client and upstream.

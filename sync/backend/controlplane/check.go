@@ -27,7 +27,10 @@ func (r checkResult) accessDenied() bool {
 
 // alive reports that the check succeeded, or failed only because the response was late.
 func (r checkResult) alive() bool {
-	return r.connected && (r.err == nil || errors.Is(r.err, errSlow))
+	if !r.connected {
+		return false
+	}
+	return r.err == nil || errors.Is(r.err, errSlow)
 }
 
 func (r checkResult) String() string {
@@ -54,8 +57,9 @@ func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResu
 	if r.authenticated && r.accessDenied() {
 		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
 	}
-	alive := r.status == http.StatusOK || r.accessDenied() && !mustBeReady
-	if r.status != 0 && !alive {
+	toleratedDenial := r.accessDenied() && !mustBeReady
+	acceptable := r.status == http.StatusOK || toleratedDenial
+	if r.status != 0 && !acceptable {
 		r.err = fmt.Errorf("/readyz returns %d", r.status)
 	}
 	return r
@@ -66,9 +70,11 @@ func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (creds *credentials, 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for other, r := range b.results {
-		provenValid = provenValid || other != endpoint && r.authenticated && r.status == http.StatusOK
+		if other != endpoint && r.authenticated && r.status == http.StatusOK {
+			return b.credentials, true
+		}
 	}
-	return b.credentials, provenValid
+	return b.credentials, false
 }
 
 // requestReadiness connects to an endpoint. On the API server's port, it also requests /readyz. If creds is nil, the request is anonymous.
@@ -84,19 +90,22 @@ func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort
 		return r
 	}
 	deadline, _ := ctx.Deadline()
-	if r.err = conn.SetDeadline(deadline); r.err != nil {
+	r.err = conn.SetDeadline(deadline)
+	if r.err != nil {
 		return r
 	}
 	// The handshake sets r.authenticated only if the server's certificate belongs to the cluster. Other servers never get the token.
 	secure := tls.Client(conn, creds.tlsConfig(&r.authenticated))
-	if r.err = secure.HandshakeContext(ctx); r.err != nil {
+	r.err = secure.HandshakeContext(ctx)
+	if r.err != nil {
 		return r
 	}
 	head := "GET /readyz HTTP/1.1\r\nHost: " + endpoint.String() + "\r\nUser-Agent: headgate-health\r\nConnection: close\r\n"
 	if r.authenticated && creds.Token != "" {
 		head += "Authorization: Bearer " + creds.Token + "\r\n"
 	}
-	if _, r.err = io.WriteString(secure, head+"\r\n"); r.err == nil {
+	_, r.err = io.WriteString(secure, head+"\r\n")
+	if r.err == nil {
 		r.status, r.err = healthcheck.ReadStatus(secure)
 	}
 	return r

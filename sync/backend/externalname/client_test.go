@@ -120,9 +120,11 @@ func (z *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 }
 
 func (z *fakeDNSServer) fillAnswer(reply *dns.Msg, name string, qtype uint16) {
-	for seen := map[string]bool{}; !seen[name]; {
+	seen := map[string]bool{} // detects CNAME loops
+	for !seen[name] {
 		seen[name] = true
-		exists, alias := false, ""
+		exists := false
+		alias := ""
 		for _, record := range z.records {
 			if dns.CanonicalName(record.Header().Name) != name {
 				continue
@@ -211,11 +213,12 @@ func TestLookup(t *testing.T) {
 			if c.ttl != 0 && got.v4.ttl != c.ttl {
 				t.Errorf("TTL %v, want %v", got.v4.ttl, c.ttl)
 			}
-			if c.err != "" && (got.v4.err == nil || got.v4.err.Error() != c.err) {
+			if c.err == "" {
+				if got.v4.err != nil || got.v6.err != nil {
+					t.Errorf("errors %v, %v; want none", got.v4.err, got.v6.err)
+				}
+			} else if got.v4.err == nil || got.v4.err.Error() != c.err {
 				t.Errorf("error %v, want %s", got.v4.err, c.err)
-			}
-			if c.err == "" && (got.v4.err != nil || got.v6.err != nil) {
-				t.Errorf("errors %v, %v", got.v4.err, got.v6.err)
 			}
 		})
 	}
@@ -239,7 +242,9 @@ func TestALongChainIsRefused(t *testing.T) {
 }
 
 func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
-	dead, refusing, good := startDNSServer(t), startDNSServer(t), startDNSServer(t, "a.test. 5 A 10.0.0.1")
+	dead := startDNSServer(t)
+	refusing := startDNSServer(t)
+	good := startDNSServer(t, "a.test. 5 A 10.0.0.1")
 	dead.silent.Store(true)
 	refusing.configure(func(z *fakeDNSServer) { z.rcode["a.test."] = dns.RcodeRefused })
 	c := newClient(Config{Servers: []netip.AddrPort{refusing.address, good.address}})
@@ -286,7 +291,9 @@ func TestReplyForAnotherNameIsRejected(t *testing.T) {
 func TestErrorsAreTheSameEachTime(t *testing.T) {
 	listener, packets := listenBoth(t)
 	address := netip.MustParseAddrPort(listener.Addr().String())
-	_, _ = listener.Close(), packets.Close()
+	// Close the port again, so that every query is refused.
+	_ = listener.Close()
+	_ = packets.Close()
 	c := newClient(Config{Servers: []netip.AddrPort{address}})
 	want := fmt.Sprintf("asking %s: connection refused", address)
 	for range 2 {

@@ -24,8 +24,14 @@ func FuzzResolvConf(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(got.list) == 0 || got.attempts < 1 || got.attempts > 5 || got.timeout < time.Second || got.timeout > 30*time.Second {
-			t.Errorf("%+v", got)
+		if len(got.list) == 0 {
+			t.Error("got neither a server nor an error")
+		}
+		if got.attempts < 1 || got.attempts > 5 {
+			t.Errorf("%d attempts, want 1 to 5", got.attempts)
+		}
+		if got.timeout < time.Second || got.timeout > 30*time.Second {
+			t.Errorf("timeout %s, want 1s to 30s", got.timeout)
 		}
 		for _, server := range got.list {
 			if !server.IsValid() || server.Port() == 0 {

@@ -163,15 +163,17 @@ func (r *Resolver) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	r.syncWantedNames(states)
-	for {
-		runningLookups += r.startDueLookups(states, r.config.Concurrency-runningLookups, func(name string) {
-			lookups.Go(func() {
-				select {
-				case results <- completedLookup{name, r.lookup(ctx, name)}:
-				case <-ctx.Done():
-				}
-			})
+	startLookup := func(name string) {
+		lookups.Go(func() {
+			result := r.lookup(ctx, name)
+			select {
+			case results <- completedLookup{name, result}:
+			case <-ctx.Done():
+			}
 		})
+	}
+	for {
+		runningLookups += r.startDueLookups(states, r.config.Concurrency-runningLookups, startLookup)
 		if runningLookups < r.config.Concurrency {
 			scheduleNextLookup(timer, states)
 		} else {
@@ -239,7 +241,8 @@ func (r *Resolver) startDueLookups(states map[string]*nameState, freeSlots int, 
 func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 	next := time.Time{}
 	for _, s := range states {
-		if !s.running && (next.IsZero() || s.due.Before(next)) {
+		isEarliest := next.IsZero() || s.due.Before(next)
+		if !s.running && isEarliest {
 			next = s.due
 		}
 	}
@@ -268,7 +271,8 @@ func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	next := &snapshot.Resolution{Name: found.name, Addresses: mergeAddresses(s.v4, s.v6)}
 	if err != nil {
 		// Unknown means that DNS has definitely no addresses for the name, as opposed to a server failure or a timeout.
-		next.Err, next.Unknown = err.Error(), errors.Is(err, errNoSuchName) || errors.Is(err, errNoAddresses)
+		next.Unknown = errors.Is(err, errNoSuchName) || errors.Is(err, errNoAddresses)
+		next.Err = err.Error()
 	}
 	r.logTransition(s.resolution, next)
 	// Keep the old pointer if nothing has changed, because publish compares pointers.
@@ -302,10 +306,12 @@ func (r *Resolver) evaluateLookup(s *nameState, v4, v6 familyResult) (time.Durat
 }
 
 func (r *Resolver) logTransition(before, after *snapshot.Resolution) {
+	wasFailing := before != nil && before.Err != ""
+	isFailing := after.Err != ""
 	switch {
-	case after.Err != "" && (before == nil || before.Err == ""):
+	case isFailing && !wasFailing:
 		r.log.Warn("external name does not resolve", "name", after.Name, "err", after.Err, "kept", len(after.Addresses))
-	case after.Err == "" && before != nil && before.Err != "":
+	case wasFailing && !isFailing:
 		r.log.Info("external name resolves again", "name", after.Name, "addresses", len(after.Addresses))
 	}
 }
@@ -319,7 +325,8 @@ func (r *Resolver) publish(states map[string]*nameState) {
 		}
 	}
 	slices.SortFunc(list, func(a, b *snapshot.Resolution) int { return strings.Compare(a.Name, b.Name) })
-	if before := r.published.Swap(&list); slices.Equal(*before, list) {
+	before := r.published.Swap(&list)
+	if slices.Equal(*before, list) {
 		return
 	}
 	wakeup.Send(r.changed)
