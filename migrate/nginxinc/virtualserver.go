@@ -28,7 +28,10 @@ func (c *converter) convertVirtualServers() {
 			// An entry either has its own action, or delegates its path to the VirtualServerRoute that its field `route` names.
 			if !route.Get("route").Exists() {
 				v.convertRoute(&rootRoute, route, route)
-			} else if child := v.convertDelegation(&rootRoute, route); child != nil {
+				continue
+			}
+			child := v.convertDelegation(&rootRoute, route)
+			if child != nil {
 				referenced[child] = true
 			}
 		}
@@ -60,12 +63,13 @@ func (c *converter) convertVirtualServers() {
 // readListeners determines the HTTP and HTTPS listeners of the VirtualServer, and its redirect to HTTPS.
 func (v *virtualServer) readListeners() {
 	spec := v.root.Get("spec")
-	spec.Get("ingressClassName").AcceptText()
+	spec.Get("ingressClassName").AcceptText() // marks the field as converted, whatever its text
 	v.listeners = []framework.Listener{framework.HTTP()}
 	if tls := spec.Get("tls"); tls.Exists() {
 		v.listeners = append(v.listeners, framework.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
 		tls.Get("redirect.basedOn").AcceptText() // With no proxy in front, both of its values mean the request's scheme.
-		if status := cmp.Or(tls.Get("redirect.code").Int(), statusMovedPermanently); tls.Get("redirect.enable").Bool() {
+		status := cmp.Or(tls.Get("redirect.code").Int(), statusMovedPermanently)
+		if tls.Get("redirect.enable").Bool() {
 			v.redirectCode = status
 		}
 		if issuer := tls.Get("cert-manager"); issuer.Exists() {
@@ -105,9 +109,7 @@ func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framewor
 	namespace, name := parseReference(v.root.Namespace, route.Get("route").Text())
 	child := v.Find(kindServerRoute, namespace, name)
 	path := route.Get("path").Text()
-	isOutsidePath := func(sub framework.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
-	if child == nil || reportIfRejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() ||
-		slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath) {
+	if !v.canDelegateTo(child, path) {
 		l := v.newLocation(rootRoute, route)
 		l.failClosed(route,
 			"VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it",
@@ -122,6 +124,18 @@ func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framewor
 	}
 	v.serverRoutes = append(v.serverRoutes, childRoute)
 	return child
+}
+
+// canDelegateTo reports whether a VirtualServerRoute exists, is valid, has the VirtualServer's host, and stays below the delegated path.
+func (v *virtualServer) canDelegateTo(child *framework.Object, path string) bool {
+	if child == nil || reportIfRejected(child) {
+		return false
+	}
+	if child.Get("spec.host").Text() != v.root.Get("spec.host").Text() {
+		return false
+	}
+	isOutsidePath := func(sub framework.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
+	return !slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath)
 }
 
 // newLocation creates a location that matches a route's path. The path may start with one of nginx's modifiers: "~" (regular
@@ -215,10 +229,14 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	protocol := spec.Get("listener.protocol").Text()
 	name := spec.Get("listener.name")
 	// TLS passthrough always uses port 443. Any other listener is defined in the GlobalConfiguration.
-	if listener.Passthrough = protocol == "TLS_PASSTHROUGH"; listener.Passthrough {
+	listener.Passthrough = protocol == "TLS_PASSTHROUGH"
+	if listener.Passthrough {
 		name.AcceptText()
-	} else if listener.Port = c.listenerPort(name); listener.Port == 0 {
-		return // listenerPort has reported the missing listener
+	} else {
+		listener.Port = c.listenerPort(name)
+		if listener.Port == 0 {
+			return // listenerPort has reported the missing listener
+		}
 	}
 	switch secret := spec.Get("tls.secret").Text(); {
 	case listener.Passthrough: // stays a TLSRoute
@@ -240,6 +258,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	if backend, upstream := l.findUpstream(spec.Get("action.pass")); upstream.Exists() {
 		l.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 	}
-	route.On, route.Rules = []framework.Listener{listener}, []*framework.Rule{l.Rule}
+	route.On = []framework.Listener{listener}
+	route.Rules = []*framework.Rule{l.Rule}
 	c.AddRoute(route)
 }

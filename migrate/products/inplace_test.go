@@ -41,8 +41,12 @@ func TestInPlace(t *testing.T) {
 			for line := range strings.Lines(input) {
 				mark, expectation, _ := strings.Cut(strings.TrimSpace(line), " ")
 				subject, want, _ := strings.Cut(expectation, ": ")
-				if found := strings.Contains(got[subject], want); mark == "#=" && !found || mark == "#!" && found {
-					t.Errorf("%s, %q: %s fails for:\n%s", file, title, strings.TrimSpace(line), got[subject])
+				found := strings.Contains(got[subject], want)
+				if mark == "#=" && !found {
+					t.Errorf("%s, %q: %s must contain %q:\n%s", file, title, subject, want, got[subject])
+				}
+				if mark == "#!" && found {
+					t.Errorf("%s, %q: %s must not contain %q:\n%s", file, title, subject, want, got[subject])
 				}
 			}
 		}

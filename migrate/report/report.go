@@ -75,11 +75,18 @@ func (r *Route) AddFindings(findings ...Finding) {
 	r.Findings = nil
 	r.Verdict = Alike
 	for _, f := range all {
-		if !slices.ContainsFunc(r.Findings, func(other Finding) bool {
+		isDuplicate := func(other Finding) bool {
+			if other.Message != f.Message {
+				return false
+			}
+			if other.Subject == f.Subject {
+				return true
+			}
 			// If the report covers only Ingresses, a problem may be listed for both the Ingress and an object that it references.
-			sharedWithIngress := r.Kind == "" && (other.Subject == "" || f.Subject == "")
-			return other.Message == f.Message && (other.Subject == f.Subject || sharedWithIngress)
-		}) {
+			oneIsAboutIngress := other.Subject == "" || f.Subject == ""
+			return r.Kind == "" && oneIsAboutIngress
+		}
+		if !slices.ContainsFunc(r.Findings, isDuplicate) {
 			r.Findings = append(r.Findings, f)
 		}
 	}

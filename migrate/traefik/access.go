@@ -29,8 +29,17 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
-	switch excludesUntrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
-	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && excludesUntrusted:
+	var needsUntrustedProxy bool
+	switch {
+	case depth > 1:
+		needsUntrustedProxy = true
+	case depth == 1:
+		needsUntrustedProxy = len(trusted) == 0
+	default:
+		needsUntrustedProxy = slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) })
+	}
+	switch {
+	case needsUntrustedProxy:
 		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.
@@ -91,8 +100,9 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		config.Close("its address must be a URL without a password")
 		return nil
 	}
-	host := t.qualifyServiceHost(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, middleware.namespace),
-		middleware.namespace)
+	traefikNamespace := cmp.Or(s.installation.namespace, middleware.namespace)
+	host := strings.TrimSuffix(address.Hostname(), ".")
+	host = t.qualifyServiceHost(host, traefikNamespace, middleware.namespace)
 	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1)
 	server := framework.Map{"url": address.String(), "style": "forward-auth"}
 	if signIn := config.Get("authSigninURL").Text(); signIn != "" {
@@ -140,15 +150,15 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 
 // reportDroppedAuthOptions reports the fields of forwardAuth that are not converted but do not affect who gets access.
 func reportDroppedAuthOptions(config framework.Field) {
-	for _, pair := range [][2]string{
+	for _, dropped := range []struct{ key, advice string }{
 		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
 		{"preserveLocationHeader", "let the server redirect to absolute URLs"},
 		{"headerField", "list the header in authResponseHeaders if the backend needs it"},
 		{"maxResponseBodySize", "an EdgePolicy has no such setting"},
 		{"maxBodySize", "the server gets no body"},
 	} {
-		if field := config.Get(pair[0]); field.Text() != "" && field.Text() != "false" {
-			field.Note("it is left out; %s", pair[1])
+		if field := config.Get(dropped.key); field.Text() != "" && field.Text() != "false" {
+			field.Note("it is left out; %s", dropped.advice)
 		}
 	}
 	if cookies := config.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {
@@ -160,10 +170,14 @@ func reportDroppedAuthOptions(config framework.Field) {
 // cluster, and so lacks the DNS search path of a pod. A bare name gets the first of the namespaces that has such a Service, or else
 // the first namespace. Other hostnames are returned unchanged.
 func (t *translation) qualifyServiceHost(host string, namespaces ...string) string {
-	switch service, namespace, dotted := strings.Cut(host, "."); {
-	case dotted && (slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil):
-		return host + ".svc"
-	case dotted || strings.Contains(host, ":") || host == "localhost": // an external name, an IPv6 address, or localhost
+	if service, namespace, dotted := strings.Cut(host, "."); dotted {
+		if slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil {
+			return host + ".svc"
+		}
+		return host // an external name
+	}
+	isIPv6 := strings.Contains(host, ":")
+	if isIPv6 || host == "localhost" {
 		return host
 	}
 	found := slices.IndexFunc(namespaces, func(namespace string) bool { return t.Find("Service", namespace, host) != nil })

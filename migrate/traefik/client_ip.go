@@ -94,16 +94,20 @@ func (r *router) findFallback(lowerPriority []*router) (clients string, fallback
 		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool {
 			return slices.ContainsFunc(other.matches, func(o rule.Match) bool { _, overlaps := o.Intersect(m); return overlaps })
 		})
-		// Give up if the match has no ClientIP matcher, has a negated one, or has no fallback. All matches must also agree on the fallback
-		// and on the networks.
-		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 ||
-			fallback != nil && (lowerPriority[firstOverlap] != fallback || matchClients != clients) {
+		// Give up if the match has no ClientIP matcher, has a negated one, or has no fallback.
+		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 {
 			return "", nil
 		}
-		clients, fallback = matchClients, lowerPriority[firstOverlap]
+		agreesWithEarlierMatches := lowerPriority[firstOverlap] == fallback && matchClients == clients
+		if fallback != nil && !agreesWithEarlierMatches {
+			return "", nil
+		}
+		clients = matchClients
+		fallback = lowerPriority[firstOverlap]
 		// The fallback must take all these requests, whatever the client. OmittedMatcher is a further condition that Gateway API cannot express.
 		coversAllRequests := func(o rule.Match) bool {
-			return o.Covers(m) && o.Clients == "" && len(o.DeniedClients) == 0 && o.OmittedMatcher == ""
+			takesAllClients := o.Clients == "" && len(o.DeniedClients) == 0
+			return o.Covers(m) && takesAllClients && o.OmittedMatcher == ""
 		}
 		if !slices.ContainsFunc(fallback.matches, coversAllRequests) || !sameBackends(r.service, fallback.service) {
 			return "", nil
@@ -132,7 +136,8 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 		case !hasEffect(st):
 			steps = append(steps, st)
 		case len(unmatched) > 0 && unmatched[0] == st:
-			steps, unmatched = append(steps, st), unmatched[1:]
+			steps = append(steps, st)
+			unmatched = unmatched[1:]
 		case st.restrictsAccess && st.policy != nil:
 			spec := maps.Clone(st.policy.Spec)
 			spec["except"] = []framework.Map{{"clients": toCIDRs(commaList(clients))}}

@@ -35,6 +35,9 @@ func (t *translation) registerEquivalents() {
 // rewrites or redirects, handles CORS, retries, restricts hostnames, or restricts access without a policy.
 func (st *step) needsMoreThanPolicy() bool {
 	editsHeaders := len(st.requestHeaders)+len(st.responseHeaders)+len(st.tlsResponseHeaders) > 0
-	return editsHeaders || st.urlTransform != nil || st.cors != nil || st.retry != nil || len(st.allowedHosts) > 0 ||
-		st.restrictsAccess && st.policy == nil
+	needsFilter := st.urlTransform != nil || st.cors != nil || st.retry != nil
+	if editsHeaders || needsFilter || len(st.allowedHosts) > 0 {
+		return true
+	}
+	return st.restrictsAccess && st.policy == nil
 }

@@ -18,17 +18,21 @@ func (t *translation) gatewayAPIInstallation() *installation {
 	if len(t.installations) == 0 {
 		t.addAssumedInstallation("")
 	}
-	return t.installations[max(0, slices.IndexFunc(t.installations, func(in *installation) bool {
-		return in.get("providers.kubernetesgateway").isTrue() || in.get("providers.kubernetesgateway.enabled").isTrue()
-	}))]
+	for _, in := range t.installations {
+		if in.get("providers.kubernetesgateway").isTrue() || in.get("providers.kubernetesgateway.enabled").isTrue() {
+			return in
+		}
+	}
+	return t.installations[0]
 }
 
 // entryPointAt returns the exposed entry point with the given container port or external port, or nil. With Traefik, the listeners of
 // a Gateway name the container port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
-		// e.port is the external port, or 0 if the entry point is not exposed.
-		if e.port != 0 && e.udp == udp && (e.containerPort == port || e.port == port) {
+		isExposed := e.port != 0 // e.port is the external port
+		hasPort := e.containerPort == port || e.port == port
+		if isExposed && hasPort && e.udp == udp {
 			return e
 		}
 	}
@@ -37,10 +41,15 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 
 // isUnreachable reports whether a listener is on an entry point that clients outside the cluster cannot reach.
 func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
-	// The listener is unreachable if an entry point has its port, but no exposed one does. That cannot be told for an assumed
-	// installation, which is missing from the input. On the host network, all ports are reachable.
-	return !in.assumed && !in.from.Get("hostNetwork").Bool() && in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType) == nil &&
-		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.containerPort == int(l.Port) })
+	// Nothing is known about an assumed installation, which is missing from the input. On the host network, all ports are reachable.
+	if in.assumed || in.from.Get("hostNetwork").Bool() {
+		return false
+	}
+	exposed := in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType)
+	if exposed != nil {
+		return false
+	}
+	return slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.containerPort == int(l.Port) })
 }
 
 // externalPort maps a listener's port to the port that clients use, for example 8443 to 443.
@@ -71,7 +80,8 @@ func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 	if entry == nil {
 		entry = &entryPoint{installation: x.install} // Use an entry point without options, so that the defaults apply.
 	}
-	if protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType && !passthrough {
+	isTerminatedTLS := protocol == gatewayv1.TLSProtocolType && !passthrough
+	if protocol == gatewayv1.HTTPSProtocolType || isTerminatedTLS {
 		x.closeForClientCertificates(entry)
 	}
 	if !x.route.IsHTTP() {
@@ -124,8 +134,9 @@ func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 		port := x.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
 		listeners[j].Port = port // This also changes the listener in the Gateway's copy.
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
-		// Skip the listeners that the reference does not select, and those for another kind of route.
-		if ref.SectionName != nil && *ref.SectionName != listener.Name || ref.Port != nil && *ref.Port != port || isHTTP != x.route.IsHTTP() {
+		selectsOtherName := ref.SectionName != nil && *ref.SectionName != listener.Name
+		selectsOtherPort := ref.Port != nil && *ref.Port != port
+		if selectsOtherName || selectsOtherPort || isHTTP != x.route.IsHTTP() {
 			continue
 		}
 		if x.install.isUnreachable(listener) {
@@ -136,8 +147,8 @@ func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 		}
 		listenerRef := ref
 		listenerRef.SectionName = &listener.Name
-		redirectRoute := x.applyEntryPoint(int(port), listener.Protocol,
-			listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough)
+		passthrough := listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough
+		redirectRoute := x.applyEntryPoint(int(port), listener.Protocol, passthrough)
 		if redirectRoute != nil {
 			redirectRoute.Parents = append(redirectRoute.Parents, listenerRef)
 			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
@@ -215,11 +226,14 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 		isSinglePrefix := len(routeRule.Matches) <= 1
 		if len(routeRule.Matches) == 1 && routeRule.Matches[0].Path != nil && routeRule.Matches[0].Path.Value != nil {
 			path := routeRule.Matches[0].Path
-			m.Path, isSinglePrefix = rule.NewPath(rule.SegmentPrefix, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
+			m.Path = rule.NewPath(rule.SegmentPrefix, *path.Value)
+			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
 		middlewares := chain{steps: steps, from: routeRule.From[0], restricts: true}
-		branches := middlewares.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
-		if isSinglePrefix && len(branches) == 1 && !routeRule.Has("URLRewrite") && !routeRule.Has("RequestRedirect") {
+		defaultPorts := map[string]int{"http": 80, "https": 443}
+		branches := middlewares.branches(m, scheme, defaultPorts[scheme])
+		alreadyChangesURL := routeRule.Has("URLRewrite") || routeRule.Has("RequestRedirect")
+		if isSinglePrefix && len(branches) == 1 && !alreadyChangesURL {
 			singleBranch = branches[0]
 		} else {
 			routeRule.From[0].Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")

@@ -53,7 +53,10 @@ func (e *entryPoint) option(key string) *option { return e.get("entrypoints." + 
 // terminatesTLS reports whether the entry point enables TLS for all its routers.
 func (e *entryPoint) terminatesTLS() bool {
 	tls := e.option("http.tls").value
-	return tls != "false" && (tls != "" || len(e.childNames("entrypoints."+e.name+".http.tls")) > 0)
+	if tls != "" {
+		return tls != "false"
+	}
+	return len(e.childNames("entrypoints."+e.name+".http.tls")) > 0 // any option below http.tls turns TLS on
 }
 
 // gatewayName returns the label of the generated Gateway that serves the entry point.
@@ -73,7 +76,9 @@ func (t *translation) readInstallations() {
 		return t.installations[len(t.installations)-1]
 	}
 	for _, o := range t.Workloads() {
-		if in := findOrAdd(o, o.Get("spec.template.spec"), options{}); !t.readWorkload(in, o) {
+		in := findOrAdd(o, o.Get("spec.template.spec"), options{})
+		isProxy := t.readWorkload(in, o)
+		if !isProxy {
 			t.installations = slices.DeleteFunc(t.installations, func(other *installation) bool { return other == in })
 		}
 	}
@@ -131,7 +136,8 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 			// ReplaceService finds public Services that select Traefik's pods. Mark the main Service as private only if those or host ports
 			// take its place. Otherwise ChartExposure decides whether the routes must fail closed.
 			in.services = t.ReplaceService(values)
-			in.privateServices["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || framework.HasHostPorts(values)
+			replacedByServices := len(in.services) > 0 && !values.Get("hostNetwork").Bool()
+			in.privateServices["default"] = replacedByServices || framework.HasHostPorts(values)
 		}
 		if !in.privateServices["default"] {
 			t.ChartExposure(values, service)
@@ -217,23 +223,33 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			continue // Outside clients use the host ports, not this Service.
 		}
 		for _, p := range svc.Get("spec.ports").Items() {
-			if slices.Contains(targets, cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())) && (p.Get("protocol").Text() == "UDP") == e.udp {
-				e.port = p.Get("port").Int()
-				if i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")) {
-					// An additional Service with a web port, or for internal clients, gets a separate Gateway.
-					e.service = svc.Name
-				}
-				return
+			targetPort := cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())
+			if !slices.Contains(targets, targetPort) {
+				continue
 			}
+			isUDP := p.Get("protocol").Text() == "UDP"
+			if isUDP != e.udp {
+				continue
+			}
+			e.port = p.Get("port").Int()
+			// An additional Service with a web port, or for internal clients, gets a separate Gateway.
+			needsOwnGateway := e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")
+			if i > 0 && needsOwnGateway {
+				e.service = svc.Name
+			}
+			return
 		}
 	}
 	// On the host network, clients use the container port. If the input has no Services, assume the chart's port mapping.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
-	if e.port == 0 && (hostNetwork || len(services) == 0) && !e.isInternal() {
+	if e.port != 0 || e.isInternal() {
+		return
+	}
+	if hostNetwork {
 		e.port = e.containerPort
-		if !hostNetwork {
-			e.port = cmp.Or(map[int]int{8000: 80, 8443: 443}[e.containerPort], e.containerPort)
-		}
+	} else if len(services) == 0 {
+		chartPorts := map[int]int{8000: 80, 8443: 443}
+		e.port = cmp.Or(chartPorts[e.containerPort], e.containerPort)
 	}
 }
 
@@ -264,7 +280,10 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 	// The default entry points are those with the option asDefault or, if none has it, all of them.
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").isTrue() })
 	for _, e := range in.entryPoints {
-		if len(names) == 0 && e.port != 0 && !e.isInternal() && (!anyDefault || e.option("asdefault").isTrue()) {
+		if len(names) > 0 || e.port == 0 || e.isInternal() {
+			continue
+		}
+		if !anyDefault || e.option("asdefault").isTrue() {
 			found = append(found, e)
 		}
 	}
@@ -363,7 +382,8 @@ func (t *translation) convertResponseTimeout(timeout *option) {
 	if _, err := strconv.Atoi(text); err == nil {
 		text += "s"
 	}
-	if d, err := time.ParseDuration(text); err == nil && d == 0 {
+	d, err := time.ParseDuration(text)
+	if err == nil && d == 0 {
 		t.addSettingValues(timeout.from, readTimeoutKey, "576h")
 	} else if d > time.Minute {
 		t.addSettingValues(timeout.from, readTimeoutKey, string(*framework.Duration(d)))
@@ -373,8 +393,9 @@ func (t *translation) convertResponseTimeout(timeout *option) {
 // toCIDRs appends /32 or /128 to the entries that are single IP addresses.
 func toCIDRs(list []string) (cidrs []string) {
 	for _, text := range list {
-		switch text = strings.TrimSpace(text); {
-		case strings.Contains(text, "/"):
+		text = strings.TrimSpace(text)
+		switch {
+		case strings.Contains(text, "/"): // already a CIDR
 		case strings.Contains(text, ":"):
 			text += "/128"
 		case strings.Contains(text, "."):

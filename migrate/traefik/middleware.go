@@ -41,8 +41,15 @@ type step struct {
 
 // allowsHosts reports whether the step lets requests for all these hosts pass. Without arguments, it reports whether every host may pass.
 func (st *step) allowsHosts(hosts ...string) bool {
-	return len(st.allowedHosts) == 0 ||
-		len(hosts) > 0 && !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(st.allowedHosts, host) })
+	if len(st.allowedHosts) == 0 {
+		return true
+	}
+	for _, host := range hosts {
+		if !slices.Contains(st.allowedHosts, host) {
+			return false
+		}
+	}
+	return len(hosts) > 0
 }
 
 type header struct{ name, value string }
@@ -74,8 +81,9 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 	var found []*framework.Object
 	for _, o := range t.Objects(kind) {
 		// A reference is either NAMESPACE-NAME@kubernetescrd, or a plain name with an optional namespace.
-		if provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name ||
-			!qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace) {
+		matchesQualifiedName := provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name
+		matchesPlainName := !qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace)
+		if matchesQualifiedName || matchesPlainName {
 			found = append(found, o)
 		}
 	}
@@ -132,9 +140,11 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 	var def middlewareDefinition
 	// Inside a file, a name without a provider refers to the file provider too. s changes to the scope of the definition, in which the
 	// members of a chain are resolved.
-	if bareName, isFile := strings.CutSuffix(name, "@file"); isFile || s.file && !strings.Contains(name, "@") {
+	bareName, namesFileProvider := strings.CutSuffix(name, "@file")
+	impliesFileProvider := s.file && !strings.Contains(name, "@")
+	if namesFileProvider || impliesFileProvider {
 		if spec := s.findInFiles("http.middlewares", bareName); spec.Exists() {
-			def = middlewareDefinition{bareName, spec.Object().Namespace, spec, spec}
+			def = middlewareDefinition{name: bareName, namespace: spec.Object().Namespace, from: spec, spec: spec}
 		}
 		name = bareName + "@file"
 		s = scope{installation: s.installation, file: true}
@@ -144,17 +154,18 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		if o == nil {
 			return []*step{{from: refField, restrictsAccess: true}}
 		}
-		def = middlewareDefinition{o.Name, o.Namespace, o.Field, o.Get("spec")}
+		def = middlewareDefinition{name: o.Name, namespace: o.Namespace, from: o.Field, spec: o.Get("spec")}
 		s = scope{installation: s.installation, namespace: o.Namespace}
 	}
-	id := s.installation.namespace + "/" + s.name + " " + s.namespace + "/" + def.name
+	id := s.installation.namespace + "/" + s.name + " " + s.namespace + "/" + def.name // such as "kube-system/traefik shop/auth"
 	if slices.Contains(parentChains, id) {
 		refField.Close("the chain contains itself")
 		return []*step{{from: refField, restrictsAccess: true}}
 	}
 	if t.steps[id] == nil {
 		t.steps[id] = []*step{t.convertMiddleware(s, def)}
-		t.steps[id] = append(t.steps[id], t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))...)
+		members := t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))
+		t.steps[id] = append(t.steps[id], members...)
 		if s.file {
 			// Unread fields of a file must be checked here. These two lists were read item by item, so first mark them as read as a whole.
 			def.spec.Get("chain.middlewares").AcceptTexts()
@@ -237,7 +248,9 @@ func convertRateLimit(config framework.Field) framework.Map {
 	}
 	// headgate has no burst setting: a client may send all requests of one window at once. So use a window of a minute if one second's
 	// requests would not cover Traefik's burst, and an hour for less than one request per minute.
-	windowName, window, burst := "second", time.Second, config.Get("burst")
+	burst := config.Get("burst")
+	windowName := "second"
+	window := time.Second
 	if period >= time.Minute || average < period.Seconds()*float64(max(1, burst.Int())) {
 		windowName = "minute"
 		window = time.Minute
@@ -290,8 +303,9 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 	pause := cmp.Or(config.Get("fallbackDuration").Duration(), 10*time.Second)
 	config.Note(
 		"both broken connections and statuses from 500 on count as failures; an open breaker answers 503, and one trial request closes it")
+	percent := max(1, int(math.Round(ratio*100)))
 	return framework.Map{
-		"breaker": framework.Map{"failures": strconv.Itoa(max(1, int(math.Round(ratio*100)))) + "%", "pause": *framework.Duration(pause)},
+		"breaker": framework.Map{"failures": strconv.Itoa(percent) + "%", "pause": *framework.Duration(pause)},
 	}
 }
 
