@@ -95,8 +95,8 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 		return nil
 	}
 	// A Gateway without a UID comes from a manifest file, and cannot own objects in the cluster.
-	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil ||
-		!apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted) {
+	accepted := apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted)
+	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil || !accepted {
 		return nil
 	}
 	observed := g.config.Observed(gatewayapi.KindGateway, status.Key)
@@ -105,13 +105,15 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 	if observed == nil || observed.UID != status.UID {
 		return nil
 	}
+	addresses := ipAddresses(g.gatewayAddresses(status))
+	addresses = slices.DeleteFunc(addresses, func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	want := &gatewayService{
 		owner: metav1.OwnerReference{
 			APIVersion: snapshot.GatewayGroup + "/" + observed.Version, Kind: gatewayapi.KindGateway, Name: status.Name,
 			UID: types.UID(status.UID), Controller: new(true),
 		},
 		labels: toStringMap(spec.Infrastructure.Labels), annotations: toStringMap(spec.Infrastructure.Annotations),
-		addresses: slices.DeleteFunc(ipAddresses(g.gatewayAddresses(status)), func(a netip.Addr) bool { return !a.IsGlobalUnicast() }),
+		addresses: addresses,
 	}
 	// The standard labels replace any values from spec.infrastructure. A name that is no valid label value is left out.
 	for label, value := range map[string]string{
@@ -183,9 +185,12 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	case gateway == nil: // Kubernetes deletes the Service through its owner reference
 	case want != nil && !reflect.DeepEqual(want, last):
 		err = g.writeService(ctx, serviceKey(key), want)
-	case want == nil && (wasOurs || status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil):
+	case want == nil:
 		// No Service is wanted, but one may be left over, even from before a restart. It is deleted only if the Gateway owns it.
-		err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
+		mayBeLeftOver := status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil
+		if wasOurs || mayBeLeftOver {
+			err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
+		}
 	}
 	if err == nil {
 		g.setGatewayProblem(key, problem.Problem{}) // clears an earlier problem
@@ -239,7 +244,8 @@ func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want
 			err = removeOwned(ctx, api, name, want.owner.UID)
 		} else {
 			err = ensureOwned(ctx, api, name, want, func(s *discoveryv1.EndpointSlice) {
-				s.Labels[discoveryv1.LabelServiceName], s.Labels[discoveryv1.LabelManagedBy] = key.Name, "headgate.io"
+				s.Labels[discoveryv1.LabelServiceName] = key.Name
+				s.Labels[discoveryv1.LabelManagedBy] = "headgate.io"
 				s.AddressType = discoveryv1.AddressType(family)
 				s.Endpoints = endpoints
 				s.Ports = nil

@@ -47,7 +47,9 @@ func (p *statusHistory) rewriteDelay(now time.Time) time.Duration {
 	if p.rewrites < undelayedRewrites {
 		return 0
 	}
-	return p.writtenAt.Add(retry.Backoff{Initial: time.Second, Max: longestRetry}.Delay(p.rewrites - undelayedRewrites)).Sub(now)
+	backoff := retry.Backoff{Initial: time.Second, Max: longestRetry}
+	due := p.writtenAt.Add(backoff.Delay(p.rewrites - undelayedRewrites))
+	return due.Sub(now)
 }
 
 // syncStatus updates the status of one object, and maintains its statusHistory. If requeueAfter is not zero, the object must be synced
@@ -80,9 +82,9 @@ func (g *gatewayWriter) updateStatus(
 	if built == nil || built.Metadata().UID != observed.UID || built.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
-	if observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter &&
-		time.Since(history.writtenAt) < callTimeout {
-		return callTimeout, nil // the watch has not shown the last write yet
+	watchLacksLastWrite := observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter
+	if watchLacksLastWrite && time.Since(history.writtenAt) < callTimeout {
+		return callTimeout, nil
 	}
 	have := &gatewayStatus{}
 	if err := json.Unmarshal(observed.Status, have); err != nil {
@@ -108,7 +110,8 @@ func (g *gatewayWriter) updateStatus(
 	// The condition Programmed may be True only when the host that has the Gateway's address confirms that it serves this generation.
 	// Otherwise confirmProgrammed changes the condition in want to Pending, and the host is asked again later.
 	query := programmed.Request{Kind: item.kind, Key: item.key, UID: observed.UID, Generation: observed.Generation}
-	if g.confirmProgrammed(ctx, query, have, want) {
+	confirmed := g.confirmProgrammed(ctx, query, have, want)
+	if confirmed {
 		history.pendingSince = time.Time{}
 	} else {
 		setDefault(&history.pendingSince, time.Now())
@@ -119,7 +122,8 @@ func (g *gatewayWriter) updateStatus(
 			return requeueAfter, nil
 		}
 	}
-	fields := statusMerger{desired.Gateways.Controllers, metav1.Now()}.changedFields(have, want)
+	merger := statusMerger{desired.Gateways.Controllers, metav1.Now()}
+	fields := merger.changedFields(have, want)
 	if len(fields) == 0 {
 		return requeueAfter, nil
 	}

@@ -29,7 +29,9 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 		}
 	case gatewayapi.KindGateway:
 		if s := gatewayapi.FindStatus(statuses.Gateways, item.key); s != nil && !s.Shadow {
-			want.Conditions, want.Addresses, want.AttachedListenerSets = s.Status.Conditions, g.gatewayAddresses(s), s.Status.AttachedListenerSets
+			want.Conditions = s.Status.Conditions
+			want.Addresses = g.gatewayAddresses(s)
+			want.AttachedListenerSets = s.Status.AttachedListenerSets
 			for _, l := range s.Status.Listeners {
 				want.Listeners = append(want.Listeners, listenerStatus(l))
 			}
@@ -115,8 +117,9 @@ func (g *gatewayWriter) withdrawnStatus(
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
 	case *snapshot.Gateway:
-		// Status.Ours means that headgate wrote the Gateway's addresses, possibly on another host or before a restart.
-		if !history.wasOurs && !o.Status.WrittenByHeadgate || g.hasController(s, o.Key) {
+		// headgate may also have written the Gateway's addresses on another host, or before a restart.
+		wasOurs := history.wasOurs || o.Status.WrittenByHeadgate
+		if !wasOurs || g.hasController(s, o.Key) {
 			return nil
 		}
 	case *snapshot.ListenerSet:
@@ -144,7 +147,11 @@ func (g *gatewayWriter) withdrawnStatus(
 // hasController reports whether the Gateway with this key exists and refers to an existing GatewayClass.
 func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bool {
 	gateway, found := g.kinds[gatewayapi.KindGateway].Find(s, key).(*snapshot.Gateway)
-	return found && g.kinds[gatewayapi.KindGatewayClass].Find(s, snapshot.Key{Name: string(gateway.Spec.GatewayClassName)}) != nil
+	if !found {
+		return false
+	}
+	classKey := snapshot.Key{Name: string(gateway.Spec.GatewayClassName)}
+	return g.kinds[gatewayapi.KindGatewayClass].Find(s, classKey) != nil
 }
 
 // parentsUnread reports whether GatewayClasses, Gateways or ListenerSets are installed but cannot be read. An object may then wrongly
@@ -165,16 +172,20 @@ func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.
 	addressesChanged := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
 	// check handles the conditions of one listener, given by its index, or those of the whole object. The hosts are asked at most once.
 	check := func(have []metav1.Condition, want *[]metav1.Condition, listener int) {
+		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) {
+			return
+		}
 		previous := apimeta.FindStatusCondition(have, conditionProgrammed)
-		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) ||
-			!addressesChanged && previous != nil && previous.Status == metav1.ConditionTrue && previous.ObservedGeneration == query.Generation {
+		confirmedEarlier := previous != nil && previous.Status == metav1.ConditionTrue && previous.ObservedGeneration == query.Generation
+		if confirmedEarlier && !addressesChanged {
 			return
 		}
 		if response == nil {
 			response = new(g.config.Programmed(ctx, query))
 		}
 		if why := response.PendingReason(listener); why != "" {
-			*want, confirmed = slices.Clone(*want), false // copy the conditions, because they are shared with the desired state
+			confirmed = false
+			*want = slices.Clone(*want) // copy the conditions, because they are shared with the desired state
 			c := apimeta.FindStatusCondition(*want, conditionProgrammed)
 			c.Status = metav1.ConditionFalse
 			c.Reason = reasonPending

@@ -131,13 +131,15 @@ func (g *gatewayWriter) applyLatest() {
 	old := g.current.Swap(next)
 	g.lock.Lock()
 	defer g.lock.Unlock()
+	ownershipMayChange := false
 	if old != nil {
 		g.enqueueDifferences(old, next)
+		readabilityChanged := parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot)
+		ownershipMayChange = readabilityChanged || !slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers)
 	}
-	// Sync everything on request, the first time, and after a change that can affect which objects are ours: the parent kinds have become
-	// readable or unreadable, or the controller names have changed.
-	if g.resyncAll.Swap(false) || old == nil || parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot) ||
-		!slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers) {
+	// Sync everything on request, the first time, and after a change that can affect which objects are ours.
+	resyncRequested := g.resyncAll.Swap(false)
+	if resyncRequested || old == nil || ownershipMayChange {
 		g.enqueueDifferences(empty, next) // queues every object
 	}
 	for o := range g.touched {

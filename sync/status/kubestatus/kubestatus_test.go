@@ -83,16 +83,16 @@ func TestStatusJobs(t *testing.T) {
 		want []string
 	}{
 		{
-			"served, nothing there", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)),
+			"a has an empty status", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)),
 			[]string{"publish 1"},
 		},
-		{"others wrote", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)), []string{"publish 2"}},
+		{"b was overwritten", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)), []string{"publish 2"}},
 		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
 		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
 		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
 		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "2", "10", other)), nil},
-		{"only once", desiredState(nil, ingress("b", "2", "11", ours...)), nil},
-		{"of a manifest", desiredState([]string{"m"}, ingress("m", "", "")), nil},
+		{"a withdrawal is not repeated", desiredState(nil, ingress("b", "2", "11", ours...)), nil},
+		{"from a manifest file, without a UID", desiredState([]string{"m"}, ingress("m", "", "")), nil},
 		{"served but gone", desiredState([]string{"x"}), nil},
 	} {
 		if got := pendingJobs(w, tracker, step.d); !slices.Equal(got, step.want) {
@@ -104,10 +104,11 @@ func TestStatusJobs(t *testing.T) {
 func TestAWriteIsNotRepeatedBeforeTheSnapshotShowsIt(t *testing.T) {
 	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
 	d := desiredState([]string{"a"}, ingress("a", "1", "5"))
+	// ingressWrites maps an Ingress's UID to the resourceVersion that was patched.
 	tracker.ingressWrites["1"] = "5"
 	tracker.ingressWrites["gone"] = "7"
 	if got := pendingJobs(w, tracker, d); len(got) != 0 {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want no write", got)
 	}
 	if _, left := tracker.ingressWrites["gone"]; left {
 		t.Error("the record of a deleted Ingress must be removed")
@@ -117,6 +118,8 @@ func TestAWriteIsNotRepeatedBeforeTheSnapshotShowsIt(t *testing.T) {
 	}
 }
 
+// headgate withdraws its address from version 6 of an Ingress. The watch skips version 7, which has the empty status. In version 8,
+// another controller has published the same address, which must stay.
 func TestAddressesAreWithdrawnOnceThoughTheWatchSkipsTheEmptyStatus(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -146,7 +149,7 @@ func TestNoAddressesTouchNoStatus(t *testing.T) {
 	got := pendingJobs(w, newWriteTracker(),
 		desiredState([]string{"a"}, ingress("a", "1", "5", networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"})))
 	if len(got) != 0 {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want no write", got)
 	}
 }
 
@@ -168,7 +171,8 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 			defer w.mu.Unlock()
 			for _, list := range []map[eventKey]*trackedEvent{w.trackedEvents.warnings, w.trackedEvents.resolutions} {
 				for _, tracked := range list {
-					tracked.reported, tracked.stored = tracked.occurrences, storedEvent{tracked.occurrences, time.Now()}
+					tracked.reported = tracked.occurrences
+					tracked.stored = storedEvent{count: tracked.occurrences, lastObserved: time.Now()}
 				}
 			}
 		}
@@ -183,7 +187,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		expectJobCount("still unwritten", 1, withProblems(p))
 		markAllWritten()
 		expectJobCount("written", 0, withProblems(p))
-		expectJobCount("of a manifest", 0, withProblems(p, problemWith("", problem.HostConflict, "m")))
+		expectJobCount("an object from a manifest file gets no Event", 0, withProblems(p, problemWith("", problem.HostConflict, "m")))
 		expectJobCount("the same message for another field", 1,
 			withProblems(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
 		markAllWritten()
@@ -197,7 +201,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		<-time.After(retention + time.Minute)
 		expectJobCount("is forgotten", 0, withProblems())
 		if len(w.trackedEvents.warnings)+len(w.trackedEvents.resolutions) != 0 {
-			t.Errorf("%d and %d left", len(w.trackedEvents.warnings), len(w.trackedEvents.resolutions))
+			t.Errorf("%d warnings and %d resolutions are left, want none", len(w.trackedEvents.warnings), len(w.trackedEvents.resolutions))
 		}
 		expectJobCount("begins, and is not written", 1, withProblems(p))
 		expectJobCount("ends before it was written", 0, withProblems())
@@ -215,15 +219,14 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	withoutProblem := withProblem
 	withProblem.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
 	events.update(&withProblem, time.Unix(1, 0))
-	var tracked *trackedEvent
-	for _, tracked = range events.warnings { // picks the only entry
-	}
+	tracked := events.warnings[eventKey{"1", problem.BackendNotFound, "no web"}]
 	events.update(&withoutProblem, time.Unix(2, 0))
 	if len(events.resolutions) != 0 {
 		t.Fatalf("a resolution for an unreported problem: %v", events.resolutions)
 	}
-	if !events.markReported(tracked, 1) || len(events.resolutions) != 1 {
-		t.Fatalf("the Problem was reported after it ended: ends %v, want one", events.resolutions)
+	resolutionAdded := events.markReported(tracked, 1)
+	if !resolutionAdded || len(events.resolutions) != 1 {
+		t.Fatalf("the problem was reported after it ended: got the resolutions %v, want one", events.resolutions)
 	}
 	if events.markReported(tracked, 1) {
 		t.Error("the resolution was added twice")
@@ -236,8 +239,9 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	tracked = events.warnings[eventKey{"1", problem.BackendNotFound, "no web"}]
 	withProblem.Problems = withProblem.Problems[1:]
 	events.update(&withProblem, time.Unix(2, 0))
-	if events.markReported(tracked, 1) || len(events.resolutions) != 0 {
-		t.Errorf("ends %v while another Problem of the kind is there", events.resolutions)
+	resolutionAdded = events.markReported(tracked, 1)
+	if resolutionAdded || len(events.resolutions) != 0 {
+		t.Errorf("got the resolutions %v, want none while a problem with the same reason remains", events.resolutions)
 	}
 }
 
@@ -247,7 +251,7 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 	long := strings.Repeat("ü", 2000)
 	seen := map[string]bool{}
 	for _, o := range []problem.Object{
-		{Kind: "Ingress", Namespace: "shop", Name: strings.Repeat("a.", 126) + "b", UID: "1"},
+		{Kind: "Ingress", Namespace: "shop", Name: strings.Repeat("a.", 126) + "b", UID: "1"}, // the longest valid name
 		{Kind: "IngressClass", Name: "headgate", UID: "2"},
 		{Kind: "Secret", Namespace: "shop", Name: "tls", UID: "3"},
 	} {
@@ -260,12 +264,12 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 			t.Errorf("note of %d bytes, instance of %d", len(e.Note), len(e.ReportingInstance))
 		}
 		if e.Namespace == "" || e.Regarding.APIVersion == "" || string(e.Regarding.UID) != o.UID {
-			t.Errorf("event %+v", e)
+			t.Errorf("the Event lacks a namespace or a complete reference to its object: %+v", e)
 		}
 	}
-	if got := w.buildEvent(&trackedEvent{key: eventKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).
-		Namespace; got != "default" {
-		t.Errorf("namespace %s", got)
+	clusterScoped := &trackedEvent{key: eventKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}
+	if got := w.buildEvent(clusterScoped).Namespace; got != "default" {
+		t.Errorf("the Event of a cluster-scoped object is in namespace %s, want default", got)
 	}
 	for in, want := range map[string]string{"": "", "abc": "abc", "äöüä": "äöüä", "äöüäö": "äö…"} {
 		if got := truncate(in, 8); got != want {
@@ -337,9 +341,15 @@ func TestNewValidatesConfigAndSetsDefaults(t *testing.T) {
 	if err != nil || string(raw) != want {
 		t.Errorf("addresses %s, %v", raw, err)
 	}
-	if w.config.LeaseDuration != 30*time.Second || w.config.RenewDeadline != 20*time.Second || w.config.RetryPeriod != 4*time.Second ||
-		w.config.LeaseNamespace != "headgate-system" || w.config.LeaseName != "edge-status" || w.Identity() == "" {
-		t.Errorf("defaults %+v", w.config)
+	c := w.config
+	if c.LeaseDuration != 30*time.Second || c.RenewDeadline != 20*time.Second || c.RetryPeriod != 4*time.Second {
+		t.Errorf("the Lease's times are %v, %v and %v, want 30s, 20s and 4s", c.LeaseDuration, c.RenewDeadline, c.RetryPeriod)
+	}
+	if c.LeaseNamespace != "headgate-system" || c.LeaseName != "edge-status" {
+		t.Errorf("the Lease is %s/%s, want headgate-system/edge-status", c.LeaseNamespace, c.LeaseName)
+	}
+	if w.Identity() == "" {
+		t.Error("the Writer has no default identity")
 	}
 }
 
@@ -369,40 +379,41 @@ func TestProblemLog(t *testing.T) {
 	file := problem.Problem{Object: problem.Object{Kind: "File", Origin: "shop.yaml:3"}, Reason: problem.UnreadableInput, Message: "broken"}
 	if got := observe(file); !strings.Contains(got, "shop.yaml:3") || !strings.Contains(got, "reason=UnreadableInput") ||
 		!strings.Contains(got, "level=WARN") {
-		t.Errorf("begins: %s", got)
+		t.Errorf("a new problem must be logged as a warning with its origin and reason: %s", got)
 	}
 	if got := observe(file); got != "" {
-		t.Errorf("lasts: %s", got)
+		t.Errorf("a lasting problem must not be logged again: %s", got)
 	}
 	if got := observe(); !strings.Contains(got, "problem is over") {
-		t.Errorf("ends: %s", got)
+		t.Errorf("the end of a problem must be logged: %s", got)
 	}
 	conflict := problemWith("1", problem.HostConflict, "with a")
 	reworded := conflict
 	reworded.Message = "with b"
 	observe(conflict)
 	if got := observe(reworded); strings.Contains(got, "is over") || !strings.Contains(got, `message="with b"`) {
-		t.Errorf("in other words: %s", got)
+		t.Errorf("a new message must be logged without ending the problem: %s", got)
 	}
 	elsewhere := reworded
 	elsewhere.Object.Origin = "shop.yaml:4"
 	if got := observe(elsewhere); strings.Contains(got, "is over") {
-		t.Errorf("the same in another line: %s", got)
+		t.Errorf("a problem that moves to another line must not end: %s", got)
 	}
 	if got := observe(); strings.Count(got, "problem is over") != 1 {
-		t.Errorf("ends after other words: %s", got)
+		t.Errorf("a reworded problem must end once: %s", got)
 	}
 	var many []problem.Problem
 	for i := range 3 * maxLines {
 		many = append(many, problemWith("1", problem.HostConflict, fmt.Sprint(i)))
 	}
+	// Only maxLines (100) of the 300 problems are logged. One more line counts the rest.
 	if got := observe(many...); strings.Count(got, "\n") != maxLines+1 || !strings.Contains(got, "unsaid=200") {
 		t.Errorf("%d lines", strings.Count(got, "\n"))
 	}
 	if got := observe(); strings.Count(got, "\n") != maxLines {
 		t.Errorf("%d lines at the end", strings.Count(got, "\n"))
 	}
-	NewProblemLog(nil).Observe(many)
+	NewProblemLog(nil).Observe(many) // A nil logger must not cause a panic.
 }
 
 func TestLeadership(t *testing.T) {
@@ -432,16 +443,16 @@ func TestOtherAddressesArePublished(t *testing.T) {
 	ours := networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}
 	d := desiredState([]string{"a"}, ingress("a", "1", "5", ours))
 	if got := pendingJobs(w, tracker, d); len(got) != 0 {
-		t.Fatalf("got %q", got)
+		t.Fatalf("got %q, want no write", got)
 	}
 	if err := w.Publish(Publishing{Addresses: []string{"192.0.2.11"}, ClearOnStop: true}); err != nil {
 		t.Fatal(err)
 	}
 	if got := pendingJobs(w, tracker, d); !slices.Equal(got, []string{"publish 1"}) {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want the new address to be published", got)
 	}
 	if err := w.Publish(Publishing{Addresses: []string{"no address"}}); err == nil {
-		t.Error("no error")
+		t.Error("an invalid address is accepted")
 	}
 	if addresses, clearThem := w.published(); len(addresses) != 1 || addresses[0].IP != "192.0.2.11" || !clearThem {
 		t.Errorf("a refused change is in force: %v, %v", addresses, clearThem)

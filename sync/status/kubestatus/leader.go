@@ -257,7 +257,8 @@ func (l *reportingLock) recordResult(ctx context.Context, verb string, err error
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
-	if err == nil && verb == "get" && l.reported != "" && l.reported[:3] != "get" {
+	writeHasFailed := l.reported != "" && l.reported[:len("get")] != "get"
+	if err == nil && verb == "get" && writeHasFailed {
 		return // a successful read does not show that a failed write would work now
 	}
 	text := ""

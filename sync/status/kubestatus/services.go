@@ -36,22 +36,22 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
 		addresses := ipam.Addresses(lease.Assigned)
 		direct := d.Direct[lease.Owner.Key] // the addresses that use direct server return
-		switch {
-		// nothing to write
-		case !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, direct):
-		case tracker.serviceWrites[service.UID] == service.ResourceVersion:
-			unseenWrites[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
-		default:
-			needsWrite[service.UID] = true
-			if due := w.nextWriteTime(service, addresses, direct); due.After(now) {
-				next = earlier(next, due)
-				continue
-			}
-			jobs = append(jobs, job{
-				name: "assign " + service.UID, forbiddenAdvice: serviceStatusDenied,
-				do: func(ctx context.Context) error { return w.writeServiceStatus(ctx, service, addresses, direct, tracker) },
-			})
+		if !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, direct) {
+			continue
 		}
+		if tracker.serviceWrites[service.UID] == service.ResourceVersion {
+			unseenWrites[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
+			continue
+		}
+		needsWrite[service.UID] = true
+		if due := w.nextWriteTime(service, addresses, direct); due.After(now) {
+			next = earlier(next, due)
+			continue
+		}
+		jobs = append(jobs, job{
+			name: "assign " + service.UID, forbiddenAdvice: serviceStatusDenied,
+			do: func(ctx context.Context) error { return w.writeServiceStatus(ctx, service, addresses, direct, tracker) },
+		})
 	}
 	tracker.serviceWrites = unseenWrites
 	return jobs, earlier(next, w.expireRewriteRecords(needsWrite, now))
@@ -63,11 +63,16 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Ad
 	if status.Carried { // the addresses come from a previous cluster, and are not written here yet
 		return false
 	}
-	directModeMissing := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
-	// status.Direct lists the addresses with the mode VIP, and Ours is set if headgate wrote the status. LacksModes means that the API
-	// server is too old to store modes.
-	modesFit := status.LacksModes || !directModeMissing && (!status.WrittenByHeadgate || len(direct) == len(status.Direct))
-	return modesFit && slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses))
+	if !slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses)) {
+		return false
+	}
+	if status.LacksModes { // The API server is too old to store modes.
+		return true
+	}
+	// status.Direct lists the addresses with the mode VIP.
+	vipModeMissing := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
+	vipModeLeftOver := status.WrittenByHeadgate && len(direct) != len(status.Direct)
+	return !vipModeMissing && !vipModeLeftOver
 }
 
 func sortedCopy(addresses []netip.Addr) []netip.Addr {

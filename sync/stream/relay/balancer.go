@@ -59,7 +59,8 @@ func (b *balancer) updatePeers(wanted []Peer) {
 		return
 	}
 	before := b.byAddress
-	b.peers, b.byAddress = nil, make(map[netip.AddrPort]*peer, len(wanted))
+	b.peers = nil
+	b.byAddress = make(map[netip.AddrPort]*peer, len(wanted))
 	for _, want := range wanted {
 		p := before[want.Address]
 		if p == nil {
@@ -97,7 +98,8 @@ func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now t
 		p = b.pickUnbound(client, tried, eligible)
 	}
 	// Refresh an existing binding, but add a new one only while there is room.
-	if p != nil && (known || len(b.bound) < b.maxBound) {
+	mayBind := known || len(b.bound) < b.maxBound
+	if p != nil && mayBind {
 		b.bound[client] = binding{p.Address, now.Add(b.affinity)}
 	}
 	return p
@@ -148,7 +150,8 @@ func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *pe
 		h := (key ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
 		// Map the top 53 bits to a uniform value u in [0, 1). The highest weight / -ln(u) selects peers in proportion to their weights.
-		score := float64(p.Weight) / -math.Log(float64(h>>11)/(1<<53))
+		u := float64(h>>11) / (1 << 53)
+		score := float64(p.Weight) / -math.Log(u)
 		if score > highest && eligible(p) {
 			best = p
 			highest = score

@@ -70,7 +70,8 @@ func (li *listener) bind(siblings []int) error {
 	for _, other := range siblings {
 		errs = append(errs, enableOption(other, unix.SOL_SOCKET, unix.SO_REUSEPORT), enableOption(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT))
 	}
-	err = errors.Join(append(errs, unix.Bind(fd, sockaddr(li.Address)))...)
+	errs = append(errs, unix.Bind(fd, sockaddr(li.Address)))
+	err = errors.Join(errs...)
 	if err == nil && socketType == unix.SOCK_STREAM {
 		err = unix.Listen(fd, backlog)
 	}
@@ -96,8 +97,10 @@ func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
 		var siblings []int
 		for _, other := range r.listeners {
-			if other.fd != noFD && other.Transport == li.Transport &&
-				(other.Address == wildcard(li.Address) || li.Address == wildcard(other.Address)) {
+			if other.fd == noFD || other.Transport != li.Transport {
+				continue
+			}
+			if other.Address == wildcard(li.Address) || li.Address == wildcard(other.Address) {
 				siblings = append(siblings, other.fd)
 			}
 		}
@@ -149,6 +152,6 @@ func (li *listener) ready(l *loop, _ uint32) {
 		s = li.unnamed
 		c.NeedsName = true
 	}
-	c.NeedsHeader = s.AcceptProxy
+	c.NeedsHeader = s.AcceptProxy // The connection must begin with a PROXY protocol header.
 	l.startBalanced(func(l *loop) { c.start(l, s) })
 }
