@@ -78,6 +78,7 @@ func (t *tables) setControllers(names []string) {
 
 func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
 	t.mu.Lock()
+	// The configuration can also adopt the Gateways of another controller.
 	defer t.mu.Unlock()
 	return t.adoption.Gateways || s.UsesGateways(t.controllers...)
 }
@@ -119,14 +120,18 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 		return false
 	}
 	// t.known marks the kinds that have been listed, found not to be installed, or inherited from the previous session.
-	return !t.known[kind.Name] || strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
+	if !t.known[kind.Name] {
+		return true
+	}
+	return strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
 }
 
 // holdsRoutesBack reports whether routes must wait until a kind of policy has been listed. They wait for BackendTLSPolicies, and for
 // another product's policies if listing those failed, but not if RBAC forbids it. The caller holds t.mu.
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
 	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
-	return !t.known[kind.Name] && (kind.Name == tlsPolicyKind || failedPolicy)
+	routesNeedIt := kind.Name == tlsPolicyKind || failedPolicy
+	return routesNeedIt && !t.known[kind.Name]
 }
 
 // gatewayFaults returns a fault for each kind that Gateways need but that cannot be read. It returns nil if headgate serves no
@@ -136,10 +141,12 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 		return nil
 	}
 	for _, kind := range t.kinds {
-		// t.unread holds the reason for each kind that cannot be read. A kind that is not installed, or is still loading, is no fault.
 		reason, unread := t.unread[kind.Name]
-		if !unread || !kind.ForGateways() || reason.Cause == snapshot.NotInstalled || reason == notListedYet(kind) {
+		if !unread || !kind.ForGateways() {
 			continue
+		}
+		if reason.Cause == snapshot.NotInstalled || reason == notListedYet(kind) {
+			continue // A kind that is not installed, or is still loading, is no fault.
 		}
 		if reason.Cause == snapshot.Forbidden {
 			reason.Message = "headgate may not list and watch " + kind.Resource + ": run headgate rbac --gateway-api | kubectl apply -f -"

@@ -60,7 +60,7 @@ type healthMonitor struct {
 	lastContact  time.Time
 	failures     int                     // the number of consecutive failed polls
 	forbidden    map[resourceRead]string // for each denied request, the RBAC rule to add
-	missing      []string                // the RBAC permissions that are known to be missing
+	missing      []string                // as far as they are known
 }
 
 func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
@@ -98,11 +98,16 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 			return
 		}
 		wait := pollInterval
-		if !h.recordPoll(err) {
+		succeeded := h.recordPoll(err)
+		if !succeeded {
 			h.onPollFailure()
-			recovering, outage = true, outage || !h.condition().Healthy
-		} else if recovering && h.onRecovery(ctx, outage) {
-			recovering, outage = false, false
+			recovering = true
+			outage = outage || !h.condition().Healthy
+		} else if recovering {
+			recovered := h.onRecovery(ctx, outage)
+			if recovered {
+				recovering, outage = false, false
+			}
 		}
 		if recovering {
 			wait = retryInterval
@@ -176,8 +181,9 @@ func (h *healthMonitor) describeError(err error) string {
 	}
 	text := err.Error()
 	// Cut off the request's URL, so that the message stays the same from one attempt to the next.
-	if i := strings.LastIndex(text, readyPath+`": `); i >= 0 {
-		text = text[i+len(readyPath)+3:]
+	const endOfURL = readyPath + `": `
+	if i := strings.LastIndex(text, endOfURL); i >= 0 {
+		text = text[i+len(endOfURL):]
 	}
 	return text
 }
@@ -235,7 +241,10 @@ type observedBody struct {
 
 func (b *observedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !b.canceled() {
+	if err == nil || errors.Is(err, io.EOF) {
+		return n, err
+	}
+	if !errors.Is(err, context.Canceled) && !b.canceled() {
 		b.health.recordFault("a watch broke off")
 		b.health.requestPoll()
 	}
@@ -264,7 +273,8 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 	}
 	r, ok := parseResourceRead(request)
 	// refusalExpected marks requests for Secrets, which an administrator may deny on purpose.
-	if !ok || status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil {
+	isExpectedDenial := status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil
+	if !ok || isExpectedDenial {
 		return
 	}
 	// After the initial lists, an informer lists again only if it has lost its watch.

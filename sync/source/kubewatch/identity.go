@@ -49,9 +49,10 @@ func (s *Source) Reading() Reading {
 // Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing
 // that has just begun. Unlike Relist, it counts as a connection fault, so objects that suddenly vanish are not trusted to be deleted.
 func (s *Source) Reconnect() {
-	// sessions returns the current session, and then the candidate. Renew if there is only a current session, or if the candidate has
-	// been listing for too long (slowSync).
-	if all := s.sessions(); len(all) == 1 && s.current.Load() != nil || len(all) == 2 && time.Since(all[1].began) > slowSync {
+	all := s.sessions() // the current session, and then the candidate
+	onlyCurrent := len(all) == 1 && s.current.Load() != nil
+	candidateIsStuck := len(all) == 2 && time.Since(all[1].began) > slowSync
+	if onlyCurrent || candidateIsStuck {
 		all[0].requestRenewal(reconnect)
 	}
 }
@@ -81,11 +82,14 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	}
 	current, candidate := all[0], all[1]
 	fileReplaced := candidate.kubeconfig.path == current.kubeconfig.path && candidate.kubeconfig.identity != current.kubeconfig.identity
-	if !fileReplaced || s.isConfirmed(candidate.kubeconfig) || !candidate.readsOtherClusterThan(current) ||
-		!current.health.condition().Healthy {
+	if !fileReplaced || s.isConfirmed(candidate.kubeconfig) {
 		return false
 	}
-	if current.readIdentity(ctx) && !candidate.readsOtherClusterThan(current) {
+	if !candidate.readsOtherClusterThan(current) || !current.health.condition().Healthy {
+		return false
+	}
+	refreshed := current.readIdentity(ctx)
+	if refreshed && !candidate.readsOtherClusterThan(current) {
 		return false // It is the same cluster, whose Service was recreated after the previous read.
 	}
 	s.otherCluster = candidate.kubeconfig.identity // Remember the rejected kubeconfig for chooseKubeconfig.
@@ -127,7 +131,8 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 func (s *session) followIdentity(ctx context.Context, settled func()) {
 	for attempt := 1; ; attempt++ {
 		pause := identityRetry
-		if s.readIdentity(ctx) || attempt >= identityAttempts {
+		definite := s.readIdentity(ctx)
+		if definite || attempt >= identityAttempts {
 			pause = identityPeriod
 			settled()
 		}

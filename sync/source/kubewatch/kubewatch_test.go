@@ -45,14 +45,15 @@ func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 		table := newTables()
 		model := map[snapshot.Key]*snapshot.Service{}
 		keys := rapid.Custom(func(t *rapid.T) snapshot.Key {
-			return snapshot.Key{Namespace: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns"), Name: rapid.StringMatching(`[a-d]{1,2}`).Draw(t,
-				"name")}
+			namespace := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns")
+			name := rapid.StringMatching(`[a-d]{1,2}`).Draw(t, "name")
+			return snapshot.Key{Namespace: namespace, Name: name}
 		})
 		var earlier, earlierCopy []*snapshot.Service
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
 			key := keys.Draw(t, "key")
 			switch rapid.IntRange(0, 3).Draw(t, "step") {
-			case 0, 1:
+			case 0, 1: // puts are twice as likely as removes
 				o := &snapshot.Service{Meta: snapshot.Meta{Key: key}}
 				table.put(&cachedObject{id: objectID{"Service", key}, value: o})
 				model[key] = o
@@ -141,7 +142,7 @@ func TestHandlerAppliesInformerEvents(t *testing.T) {
 	h.OnAdd(web, true)
 	h.OnAdd(api, true)
 	if got := names(); !slices.Equal(got, []string{"api", "web"}) || changes != 2 {
-		t.Errorf("%v after %d changes", got, changes)
+		t.Errorf("%v after %d changes, want api and web after 2", got, changes)
 	}
 	before := tables.snapshot()
 	h.OnUpdate(web, web)
@@ -150,11 +151,11 @@ func TestHandlerAppliesInformerEvents(t *testing.T) {
 	}
 	h.OnDelete(cache.DeletedFinalStateUnknown{Key: "shop/web", Obj: web})
 	if got := names(); !slices.Equal(got, []string{"api"}) || changes != 3 {
-		t.Errorf("%v after %d changes", got, changes)
+		t.Errorf("%v after %d changes, want api after 3", got, changes)
 	}
 	h.OnDelete(cache.DeletedFinalStateUnknown{Key: "shop/api"})
 	if got := names(); len(got) != 0 || changes != 4 {
-		t.Errorf("%v after %d changes", got, changes)
+		t.Errorf("%v after %d changes, want nothing after 4", got, changes)
 	}
 	h.OnDelete("nonsense")
 	h.OnAdd("nonsense", false)
@@ -170,19 +171,22 @@ func TestFQDNEndpointSliceIsReportedAsFault(t *testing.T) {
 	})
 	tables.put(fqdn)
 	s := tables.snapshot()
-	if s.EndpointSlices.Len() != 0 || len(s.Faults) != 1 || s.Faults[0].Key.Name != "web-1" || !tables.has(fqdn.id) {
-		t.Errorf("got %+v", s)
+	if s.EndpointSlices.Len() != 0 || len(s.Faults) != 1 || s.Faults[0].Key.Name != "web-1" {
+		t.Errorf("want a fault instead of the EndpointSlice, got %+v", s)
+	}
+	if !tables.has(fqdn.id) {
+		t.Error("an object with a fault must still count as existing")
 	}
 	tables.put(convert(t, objects, &discoveryv1.EndpointSlice{
 		ObjectMeta: objectMeta("web-1", "u1", "6"), AddressType: discoveryv1.AddressTypeIPv4,
 	}))
 	if s := tables.snapshot(); s.EndpointSlices.Len() != 1 || len(s.Faults) != 0 {
-		t.Errorf("got %+v", s)
+		t.Errorf("want the corrected EndpointSlice without a fault, got %+v", s)
 	}
 	tables.put(fqdn)
 	tables.remove(fqdn.id)
 	if s := tables.snapshot(); s.EndpointSlices.Len() != 0 || len(s.Faults) != 0 {
-		t.Errorf("got %+v", s)
+		t.Errorf("want the fault to disappear with its object, got %+v", s)
 	}
 }
 
@@ -292,12 +296,12 @@ func TestForbiddenRequestsAreTrackedUntilAllowed(t *testing.T) {
 	respond("/api/v1/secrets", http.StatusForbidden)
 	respond("/api/v1/services", http.StatusForbidden)
 	if got := monitor.condition().Forbidden; len(got) != 3 {
-		t.Errorf("forbidden: %q", got)
+		t.Errorf("want three denied requests, got %q", got)
 	}
 	respond("/api/v1/secrets?watch=true", http.StatusOK)
 	respond("/api/v1/namespaces/a/services", http.StatusOK)
 	if got := monitor.condition().Forbidden; len(got) != 1 || !strings.HasPrefix(got[0], "may not list services") {
-		t.Errorf("forbidden: %q", got)
+		t.Errorf("want only the list of Services denied, got %q", got)
 	}
 	if monitor.condition().LastContact.IsZero() {
 		t.Error("a response must set LastContact")
@@ -310,6 +314,7 @@ func TestForbiddenRequestsAreTrackedUntilAllowed(t *testing.T) {
 	}
 }
 
+// The API server's IP addresses come from its URL, from the connections to it, and from DNS.
 func TestServerAddresses(t *testing.T) {
 	for host, want := range map[string]string{
 		"https://10.0.0.1:6443":    "[10.0.0.1]",
@@ -396,9 +401,11 @@ func TestLoadKubeconfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first.config.UserAgent != "headgate/1.2.3" || first.config.BearerTokenFile != filepath.Join(folder, "token") ||
-		string(first.config.CAData) != "one" {
-		t.Errorf("config %s", first.config)
+	if first.config.UserAgent != "headgate/1.2.3" {
+		t.Errorf("want headgate's version in the User-Agent, got %q", first.config.UserAgent)
+	}
+	if first.config.BearerTokenFile != filepath.Join(folder, "token") || string(first.config.CAData) != "one" {
+		t.Errorf("want the token file and the CA from the kubeconfig's folder, got %s", first.config)
 	}
 	if want := []string{path, filepath.Join(folder, "ca.crt"), filepath.Join(folder, "token")}; !slices.Equal(first.files, want) {
 		t.Errorf("files %v", first.files)
@@ -421,8 +428,11 @@ func TestNewRequiresKubeconfigAndStartsEmpty(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, complete := s.Snapshot(); got == nil || complete || s.Client() != nil || len(s.APIServers()) != 0 {
-		t.Error("before Run, want an empty incomplete snapshot, no client and no API servers")
+	if got, complete := s.Snapshot(); got == nil || complete {
+		t.Error("before Run, want an empty incomplete snapshot")
+	}
+	if s.Client() != nil || len(s.APIServers()) != 0 {
+		t.Error("before Run, want no client and no API servers")
 	}
 }
 
@@ -455,7 +465,10 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 			go func() { ended <- source.Run(ctx) }()
 			deadline := time.After(10 * time.Second)
 			// Wait for a health error. The "garbage" server passes /readyz with its status 200, so wait for a few requests in that case.
-			for source.Health().LastError == "" && (name != "garbage" || hits.Load() < before+6) {
+			for source.Health().LastError == "" {
+				if name == "garbage" && hits.Load() >= before+6 {
+					break
+				}
 				select {
 				case <-deadline:
 					t.Fatal("Health reports no error")
@@ -500,6 +513,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 		http.NotFound(w, r)
 	}))
 	defer server.Close()
+	// mount updates the folder as the kubelet does for a Secret volume: it atomically points the symlink ..data at a new subfolder.
 	mount := func(t *testing.T, folder, version string) {
 		t.Helper()
 		content := filepath.Join(folder, "..version-"+version)
@@ -588,14 +602,19 @@ func TestClientGoLogLevelsAreLowered(t *testing.T) {
 	log.Info("info")
 	log.With("a", 1).WithGroup("g").Error("error", "b", 2)
 	got := out.String()
-	if strings.Contains(got, "verbose") || !strings.Contains(got, "level=DEBUG msg=info") ||
-		!strings.Contains(got, "level=WARN msg=error a=1 g.b=2") {
-		t.Errorf("log:\n%s", got)
+	if strings.Contains(got, "verbose") {
+		t.Errorf("want verbose messages dropped:\n%s", got)
+	}
+	if !strings.Contains(got, "level=DEBUG msg=info") {
+		t.Errorf("want INFO lowered to DEBUG:\n%s", got)
+	}
+	if !strings.Contains(got, "level=WARN msg=error a=1 g.b=2") {
+		t.Errorf("want ERROR lowered to WARN, with its attributes:\n%s", got)
 	}
 	out.Reset()
 	log = slog.New(demotingHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo})})
 	log.Info("info")
 	if out.Len() > 0 {
-		t.Errorf("log: %s", out.String())
+		t.Errorf("want the lowered message hidden at the level INFO, got %s", out.String())
 	}
 }

@@ -116,8 +116,8 @@ func (m *objectCache) transformNamed(in any) (any, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for key, text := range o.Data {
-			// The password is needed for MetalLB's BGPPeers.
-			if isNeededSecretEntry(key, text) || key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth {
+			isPassword := key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth // needed for MetalLB's BGPPeers
+			if isNeededSecretEntry(key, text) || isPassword {
 				out.Data[key] = text
 			}
 		}
@@ -186,10 +186,14 @@ func (h *handler) OnAdd(in any, _ bool) {
 
 // OnUpdate implements cache.ResourceEventHandler. After a relist, it is also called for unchanged objects.
 func (h *handler) OnUpdate(before, in any) {
-	if o, ok := in.(*cachedObject); ok && !o.sameAs(before) {
+	o, ok := in.(*cachedObject)
+	if !ok {
+		return
+	}
+	if !o.sameAs(before) {
 		h.tables.put(o)
 		h.changed()
-	} else if ok && o.status != nil { // Only the status may have changed, which needs no new snapshot.
+	} else if o.status != nil { // Only the status may have changed, which needs no new snapshot.
 		h.tables.observe(o.id, o.status)
 	}
 }

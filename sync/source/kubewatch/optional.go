@@ -89,7 +89,8 @@ func (s *session) awaitOptionals(ctx context.Context, optionals []*optionalKind)
 	waitCtx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	for _, o := range optionals {
-		if !await(waitCtx, o.settled) && ctx.Err() == nil {
+		settled := await(waitCtx, o.settled)
+		if !settled && ctx.Err() == nil {
 			s.log.Warn("an optional kind is not listed yet: serving without it", "resource", o.kind.Resource)
 		}
 	}
@@ -115,7 +116,8 @@ func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
 	// If the first list takes too long, record that in the snapshots.
 	overdue := time.AfterFunc(optionalTimeout, func() {
-		if o.session.tables.markOverdue(o.kind) {
+		marked := o.session.tables.markOverdue(o.kind)
+		if marked {
 			o.session.changed()
 		}
 	})
@@ -138,10 +140,12 @@ func (o *optionalKind) run(ctx context.Context) {
 func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Cause, message string) {
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
-	for kind.Version = o.servedVersion(ctx); kind.Version != ""; {
+	kind.Version = o.servedVersion(ctx)
+	for kind.Version != "" {
 		kind.List = o.kind.ListAt(kind.Version) // converts the objects of this API version
 		err := o.runInformers(ctx, kind)
-		switch version := o.servedVersion(ctx); {
+		version := o.servedVersion(ctx)
+		switch {
 		case version != kind.Version: // the CRD was upgraded or removed
 			kind.Version = version
 		case apierrors.IsForbidden(err):
@@ -162,10 +166,14 @@ func (o *optionalKind) servedVersion(ctx context.Context) string {
 		return ""
 	}
 	version := ServedVersion(ctx, client, o.kind)
-	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
-	// Trust the result unless it says that a kind is absent which served routes depend on, and that is news.
-	if version != "" || !affectsRoutes(o.kind) || !inUse || o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled {
+	if version != "" {
 		return version
+	}
+	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
+	routesDependOnIt := inUse && affectsRoutes(o.kind)
+	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
+	if !routesDependOnIt || wasAbsentBefore {
+		return ""
 	}
 	if checkReady(ctx, client.Discovery().RESTClient()) != nil {
 		return o.kind.Version // Assume that the kind exists.
@@ -180,11 +188,12 @@ func affectsRoutes(kind snapshot.Kind) bool {
 // reportUnreadable records why the kind cannot be read, and logs the reason if it is new.
 func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 	defer o.settle()
-	if !o.session.tables.markUnread(snapshot.Unread{Kind: o.kind.Name, Cause: cause, Message: message}) {
+	isNew := o.session.tables.markUnread(snapshot.Unread{Kind: o.kind.Name, Cause: cause, Message: message})
+	if !isNew {
 		return
 	}
 	switch {
-	case cause == snapshot.NotInstalled:
+	case cause == snapshot.NotInstalled: // This is normal, and is not logged.
 	case o.kind.Name == gatewayClassKind && !o.session.readsGateways(): // the CRDs may be there for another controller
 		o.session.log.Info("Gateway API is not read; to use it, apply the output of headgate rbac --gateway-api", "why", message)
 	case o.kind.Foreign() && cause == snapshot.Failed:
@@ -236,7 +245,14 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 		running.Go(func() { informer.RunWithContext(ctx) })
 	}
 	// Wait for each signal in turn. The kind is listed unless ctx ends first.
-	if !slices.ContainsFunc(readySignals, func(step <-chan struct{}) bool { return !await(ctx, step) }) {
+	allReady := true
+	for _, ready := range readySignals {
+		allReady = await(ctx, ready)
+		if !allReady {
+			break
+		}
+	}
+	if allReady {
 		o.markListed(stores)
 	}
 	running.Wait()

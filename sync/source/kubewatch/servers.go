@@ -33,6 +33,7 @@ const (
 // ListServers returns the sorted addresses of the cluster's API servers. Each API server publishes its address in the EndpointSlice
 // default/kubernetes. It lists that object by name, because headgate's RBAC roles do not include "get".
 func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.AddrPort, error) {
+	// optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
 	defer cancel()
 	byName := metav1.ListOptions{FieldSelector: "metadata.name=kubernetes"}
@@ -63,7 +64,12 @@ func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.Addr
 // belongs to a proxy, such as Rancher's, whose credentials are not meant for the API servers.
 func canFailOver(config *rest.Config) bool {
 	server, err := url.Parse(config.Host)
-	return err == nil && server.Scheme == "https" && strings.Trim(server.Path, "/") == "" && len(config.CAData) > 0 && !config.Insecure
+	if err != nil || server.Scheme != "https" {
+		return false
+	}
+	isProxy := strings.Trim(server.Path, "/") != ""
+	verifiesWithOwnCA := len(config.CAData) > 0 && !config.Insecure
+	return verifiesWithOwnCA && !isProxy
 }
 
 // configForServer returns a copy of config that connects to another API server. The zero address means the server of the kubeconfig.
@@ -118,7 +124,8 @@ func (k *knownServers) others(config *rest.Config) []netip.AddrPort {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(k.known.Servers), func(server netip.AddrPort) bool {
-		return !server.IsValid() || "https://"+server.String() == strings.TrimRight(config.Host, "/")
+		isInKubeconfig := "https://"+server.String() == strings.TrimRight(config.Host, "/")
+		return !server.IsValid() || isInKubeconfig
 	})
 }
 
