@@ -12,6 +12,8 @@ import (
 // framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report, and Field.Close also makes
 // the affected routes fail closed.
 //
+// For example, a root HTTPProxy has the virtual host shop.example.com, and includes the HTTPProxy cart at /cart. That is one host with
+// two members, each of which gets its own HTTPRoute.
 // host is a root HTTPProxy together with all HTTPProxies that it includes.
 type host struct {
 	*converter
@@ -64,7 +66,8 @@ func (c *converter) convertProxies() (hosts []*host) {
 	// Close the hosts that Contour refuses to serve, so that the migration does not publish them.
 	for _, h := range hosts {
 		duplicate := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
-		switch fqdn := h.virtualHost.Get("fqdn"); {
+		fqdn := h.virtualHost.Get("fqdn")
+		switch {
 		case duplicate >= 0:
 			fqdn.Close("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicate].root)
 		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
@@ -94,14 +97,17 @@ func (c *converter) convertProxies() (hosts []*host) {
 
 // classOf returns the class that an HTTPProxy or an Ingress names, or "".
 func classOf(o *framework.Object) string {
-	return cmp.Or(o.Annotation(annotationPrefix+"ingress.class").Text(), o.Annotation("kubernetes.io/ingress.class").Text(),
-		o.Get("spec.ingressClassName").Text())
+	fromContourAnnotation := o.Annotation(annotationPrefix + "ingress.class").Text()
+	fromKubernetesAnnotation := o.Annotation("kubernetes.io/ingress.class").Text()
+	fromSpec := o.Get("spec.ingressClassName").Text()
+	return cmp.Or(fromContourAnnotation, fromKubernetesAnnotation, fromSpec)
 }
 
 // gatewayOf returns the Gateway for an object. Each ingress class gets its own, because one Contour installation may be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
 	// The label distinguishes the generated Gateways. It is "" for the default class, and "internal" for contour-internal.
-	class, label := classOf(o), ""
+	class := classOf(o)
+	label := ""
 	if class != defaultClass {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
@@ -127,7 +133,7 @@ func (h *host) convert() {
 	tlsListener := h.secureListener() // nil if the host has no TLS
 	h.include(&member{proxy: h.root}, nil)
 	h.resolveRouteOverlaps()
-	h.keepBarePaths()
+	h.keepBarePaths() // In Gateway API, the prefix /a/ would also capture /a.
 	if h.root.Get("spec.tcpproxy").Exists() {
 		h.convertTCP(tlsListener)
 	}
@@ -140,7 +146,8 @@ func (h *host) convert() {
 // include adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
 // as in Contour.
 func (h *host) include(m *member, ancestors []*framework.Object) {
-	h.included[m.proxy], ancestors = true, append(slices.Clip(ancestors), m.proxy)
+	h.included[m.proxy] = true
+	ancestors = append(slices.Clip(ancestors), m.proxy)
 	classOf(m.proxy) // only marks the class as read; the root's class applies
 	var includedKeys []string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
@@ -199,7 +206,8 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 			continue
 		}
 		// A host with TLS redirects HTTP, unless the route permits insecure requests and Contour's configuration allows that.
-		if insecure := r.field.Get("permitInsecure").Bool(); tlsListener != nil && (!insecure || h.disablePermitInsecure) {
+		permitsInsecure := r.field.Get("permitInsecure").Bool() && !h.disablePermitInsecure
+		if tlsListener != nil && !permitsInsecure {
 			redirected = append(redirected, h.convertRoute(m, r))
 		} else {
 			direct = append(direct, h.convertRoute(m, r))
@@ -222,7 +230,8 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 		}
 		direct = append(direct, redirected...)
 	default:
-		h.RedirectToHTTPS(add(redirected), httpsRedirectStatus)
+		secureRoute := add(redirected)
+		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus)
 		name = m.proxy.Name + "-insecure" // for the second route, which is added below
 	}
 	if direct != nil {

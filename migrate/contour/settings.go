@@ -34,7 +34,8 @@ func (c *converter) readSettings() {
 	}
 	for _, values := range c.Values() {
 		// The chart refers to a ConfigMap that the input files lack. If the input is a cluster that runs Contour, nothing can be missing.
-		if existingConfigMap := values.Get("existingConfigMap"); existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
+		existingConfigMap := values.Get("existingConfigMap")
+		if existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
 		}
 		files = append(files, values.Get("configInline"))
@@ -45,8 +46,11 @@ func (c *converter) readSettings() {
 	}
 	for _, file := range files {
 		c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
-		// Report the unconverted settings. policy and globalExtAuth are skipped, because they are read later, for each rule.
-		for _, key := range slices.DeleteFunc(file.Keys(), func(key string) bool { return key == "policy" || key == "globalExtAuth" }) {
+		// Report the unconverted settings.
+		for _, key := range file.Keys() {
+			if key == "policy" || key == "globalExtAuth" {
+				continue // These are read later, for each rule.
+			}
 			for _, field := range file.Key(key).Unread() {
 				field.Differs("it is not converted")
 			}
@@ -90,7 +94,8 @@ func (c *converter) readSettings() {
 	}
 }
 
-// harmlessFlag matches the flags of "contour serve" that are converted, or that cannot restrict access.
+// harmlessFlag matches the flags of "contour serve" that are converted, or that cannot restrict access. The first line lists prefixes
+// of names, and the second line lists whole names.
 var harmlessFlag = regexp.MustCompile(`^(xds-|contour-|envoy-|leader-election-|kubernetes-|debug|health-|http-|stats-|accesslog-|log-|` +
 	`(c|config-path|incluster|insecure|kubeconfig|root-namespaces|use-proxy-protocol|ingress-status-address|disable-leader-election)$)`)
 
@@ -120,7 +125,8 @@ func isConfigFlag(arg string) bool {
 func (c *converter) readFlags(field framework.Field) {
 	args := field.Texts()
 	for i, arg := range args {
-		switch name, value, joined := strings.Cut(arg, "="); name {
+		name, value, joined := strings.Cut(arg, "=") // The value follows either "=" or a space.
+		switch name {
 		case "--root-namespaces":
 			if !joined && i+1 < len(args) {
 				value = args[i+1]
@@ -140,19 +146,26 @@ func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 // readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
 // spellings and returns the right field.
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
-	c.disablePermitInsecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.disablePermitInsecure
+	if get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() {
+		c.disablePermitInsecure = true
+	}
 	if auth := config.Get("globalExtAuth"); len(auth.Keys()) > 0 {
-		// Only one global authorization server can be converted. A second one is marked as read (Use), and must equal the first.
-		if first := c.globalAuth; !first.Exists() {
+		// Only one global authorization server can be converted, so a second one must equal the first.
+		first := c.globalAuth
+		if !first.Exists() {
 			c.globalAuth = auth
-		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
-			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
-				first.Object())
+		} else {
+			auth.Use() // Marks the field as converted, whereas Peek only returns its value.
+			if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
+				c.CloseAll(auth,
+					"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
+					first.Object())
+			}
 		}
 	}
 	if config.Get("policy").Exists() {
-		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"),
-			get("policy.response-headers", "policy.responseHeaders")
+		c.requestHeaders = get("policy.request-headers", "policy.requestHeaders")
+		c.responseHeaders = get("policy.response-headers", "policy.responseHeaders")
 		c.applyHeadersToIngresses = config.Get("policy.applyToIngress").Bool()
 	}
 	// c.Set writes a key of headgate.yaml.
@@ -166,14 +179,14 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		c.warnBehindLoadBalancer(hops, "useForwardedHeaders")
 	}
 	// Each row has the key in contour.yaml, in the custom resource, and in headgate.yaml.
-	for _, t := range [][3]string{
+	for _, keys := range []struct{ inFile, inResource, inHeadgate string }{
 		{"connect-timeout", "connectTimeout", "upstreams.connectTimeout"},
 		{"stream-idle-timeout", "streamIdleTimeout", "upstreams.readTimeout"},
 		{"connection-idle-timeout", "connectionIdleTimeout", "http.keepAliveTimeout"},
 	} {
-		field := get("timeouts."+t[0], "envoy.timeouts."+t[1])
+		field := get("timeouts."+keys.inFile, "envoy.timeouts."+keys.inResource)
 		if d, set := parseTimeout(field); set {
-			c.Set(field, t[2], finiteTimeout(d))
+			c.Set(field, keys.inHeadgate, finiteTimeout(d))
 		}
 	}
 	controllerOnlyKeys := []string{

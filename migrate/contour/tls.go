@@ -37,8 +37,9 @@ func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key
 	for _, delegation := range c.Objects(kindDelegation) {
 		for _, item := range delegation.Get("spec.delegations").Items() {
 			targets := item.Get("targetNamespaces").Texts()
-			if delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name &&
-				(slices.Contains(targets, "*") || slices.Contains(targets, userNamespace)) {
+			isForSecret := delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name
+			isForUser := slices.Contains(targets, "*") || slices.Contains(targets, userNamespace)
+			if isForSecret && isForUser {
 				return secret
 			}
 		}
@@ -55,7 +56,8 @@ func (h *host) secureListener() *framework.Listener {
 	}
 	l := framework.HTTPS("", "") // port 443, without a certificate so far
 	l.Passthrough = tls.Get("passthrough").Bool()
-	switch isTCP := h.root.Get("spec.tcpproxy").Exists(); {
+	isTCP := h.root.Get("spec.tcpproxy").Exists()
+	switch {
 	case isTCP:
 		l.Protocol = gatewayv1.TLSProtocolType
 	case l.Passthrough:
@@ -129,7 +131,8 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 		if !include.Exists() {
 			include = field.Get("includes") // Contour's deprecated spelling
 		}
-		child := h.Find(kindProxy, cmp.Or(include.Get("namespace").Text(), tlsRoute.Source.Namespace), include.Get("name").Text())
+		namespace := cmp.Or(include.Get("namespace").Text(), tlsRoute.Source.Namespace)
+		child := h.Find(kindProxy, namespace, include.Get("name").Text())
 		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
 			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			break
@@ -137,20 +140,24 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 		classOf(child)           // only marks the class as read
 		h.included[child] = true // so that it is not reported as an orphan
 		// The route moves to the child, whose namespace has the Services.
-		tlsRoute.Source, field = child, child.Get("spec.tcpproxy")
+		tlsRoute.Source = child
+		field = child.Get("spec.tcpproxy")
 	}
 	services := field.Get("services").Items()
 	for _, service := range services {
 		backend := h.backend(service)
-		if protocol := service.Get("protocol"); protocol.Text() == "tls" && !service.Get("validation").Exists() {
-			protocol.Close("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
-		} else if protocol.Text() == "tls" {
-			h.convertBackendProtocol(service, backend, "tls")
+		if protocol := service.Get("protocol"); protocol.Text() == "tls" {
+			if service.Get("validation").Exists() {
+				h.convertBackendProtocol(service, backend, "tls")
+			} else {
+				protocol.Close("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
+			}
 		}
 		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
 	h.convertLoadBalancing(rule, field, "tcp")
-	rule.From, tlsRoute.Rules = []framework.Field{field}, []*framework.Rule{rule}
+	rule.From = []framework.Field{field}
+	tlsRoute.Rules = []*framework.Rule{rule}
 	h.AddRoute(tlsRoute)
 }

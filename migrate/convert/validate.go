@@ -16,6 +16,10 @@ import (
 	"headgate/ops/lint"
 )
 
+// This file checks the result of a migration from another gateway product. The migration report gives each input route a verdict, whose
+// findings have one of three levels: Alike (served as before), Different, or NotServed. Some input objects are "adopted": headgate
+// serves them in place, instead of generating copies.
+
 // validateOutput lints the generated objects together with the input objects that they reference, and adds the findings to the report.
 // Each Gateway is linted separately, because it will have its own address.
 func (m *migration) validateOutput(ctx context.Context) {
@@ -31,11 +35,15 @@ func (m *migration) validateOutput(ctx context.Context) {
 			isRoute := slices.Contains(framework.RouteKinds(), o.Kind)
 			// Leave out the other Gateways and their routes. o.From is the input object that o was made from, and gateway.Routes lists the
 			// input routes that this Gateway serves.
-			if o.Kind == "Gateway" && o != gateway || isRoute && !slices.Contains(gateway.Routes, o.From) {
+			isOtherGateway := o.Kind == "Gateway" && o != gateway
+			isRouteOfOther := isRoute && !slices.Contains(gateway.Routes, o.From)
+			if isOtherGateway || isRouteOfOther {
 				continue
 			}
 			name := fmt.Sprint("output-", i)
-			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
+			byFile[name] = o
+			content := report.Compact(withoutAddress(o))
+			files = append(files, lint.File{Name: name, Content: []byte(content)})
 		}
 		lintConfig := m.configFile.Config
 		lintConfig.Gateways = nil           // Gateways that are served in place are not among these files.
@@ -44,7 +52,8 @@ func (m *migration) validateOutput(ctx context.Context) {
 			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
-		for _, f := range lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now).Findings {
+		result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
+		for _, f := range result.Findings {
 			if o := byFile[f.File]; o != nil {
 				m.addFinding(o, f)
 			}
@@ -116,10 +125,15 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	for _, k := range framework.Kinds(m.Options.Products) {
 		_, isForeignPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		_, isForeignFilter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
-		alwaysIncluded := isForeignPolicy || isForeignFilter && m.hasAdoption() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
+		appliesWithoutReference := isForeignPolicy || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
+		neededByAdopted := isForeignFilter && m.hasAdoption()
+		canBeReferenced := slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)
 		for _, o := range m.in.Objects(k.Kind) {
-			if o.Group == k.Group &&
-				(alwaysIncluded || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
+			if o.Group != k.Group {
+				continue
+			}
+			isReferenced := canBeReferenced && words[o.Name]
+			if appliesWithoutReference || neededByAdopted || isReferenced {
 				add(o.Copy())
 			}
 		}
@@ -156,16 +170,20 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	finding := report.Finding{
 		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message),
 	}
-	// Choose the level. f.Missing is the referenced object that lint did not find, if that is the cause.
-	switch reason := problem.Reason(f.Reason); {
+	// Choose the level. linted.Missing is the referenced object that lint did not find, if that is the cause.
+	reason := problem.Reason(f.Reason)
+	lacksOtherThanPolicy := !f.Missing.IsZero() && reason != problem.PolicyNotFound
+	switch {
 	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
 		return // That parent is linted in its own run.
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 		// Requests would fail, so the level stays NotServed.
-	case f.Missing.Key.Name == framework.ClosedPolicy, reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
+	case f.Missing.Key.Name == framework.ClosedPolicy:
+		return // The migration references this missing policy on purpose, to make the route fail closed. That is already reported.
+	case reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
-		return // The route was closed on purpose and is already reported, or only the running daemon can tell.
-	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && !f.Missing.IsZero():
+		return // Only the running daemon can tell whether this is a real problem.
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksOtherThanPolicy:
 		// A missing object other than a policy is only a note. With files as input, the object probably exists in the cluster.
 		finding.Level = report.Alike
 		if !m.in.Live {
@@ -191,7 +209,8 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	// Decide which input routes get the finding. A Gateway's finding affects all its routes only if it is an error outside the listeners.
 	// An object without dependent routes reports to the route that it was made from, if there is one.
 	routes := o.Routes
-	if o.Kind == "Gateway" && (f.Severity != lint.Error || strings.HasPrefix(f.Field, "spec.listeners[")) {
+	isErrorOutsideListeners := f.Severity == lint.Error && !strings.HasPrefix(f.Field, "spec.listeners[")
+	if o.Kind == "Gateway" && !isErrorOutsideListeners {
 		routes = nil
 	} else if len(routes) == 0 && m.Verdicts[o.From] != nil {
 		routes = []*framework.Object{o.From}
@@ -215,13 +234,17 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 	for _, o := range m.Manifests {
 		spec := specOf(o)
 		for _, ref := range spec.Key("parentRefs").Items() {
-			switch section := ref.Key("sectionName").Text(); {
-			case ref.Key("name").Text() != parent.Name, cmp.Or(ref.Key("namespace").Text(), o.Namespace) != parent.Namespace:
-				// The reference is to another parent.
+			namespace := cmp.Or(ref.Key("namespace").Text(), o.Namespace)
+			if ref.Key("name").Text() != parent.Name || namespace != parent.Namespace {
+				continue // The reference is to another parent.
+			}
+			section := ref.Key("sectionName").Text()
+			refPort := ref.Key("port").Int()
+			portFits := refPort == 0 || refPort == port
+			switch {
 			case section == listener.Key("name").Text():
 				m.Verdicts[o.From].AddFindings(finding)
-			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port &&
-				overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
+			case section == "" && portFits && overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
 				// The reference names no listener, but its port and the route's hostnames fit this one.
 				m.Verdicts[o.From].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 			}
@@ -231,8 +254,16 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 
 // overlaps reports whether a route and a listener have a host in common.
 func overlaps(hosts []string, listener string) bool {
-	covers := func(a, b string) bool { return a == b || strings.HasPrefix(a, "*") && strings.HasSuffix(b, a[1:]) }
-	return len(hosts) == 0 || listener == "" || slices.ContainsFunc(hosts, func(host string) bool {
+	if len(hosts) == 0 || listener == "" {
+		return true
+	}
+	covers := func(pattern, name string) bool {
+		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {
+			return strings.HasSuffix(name, suffix)
+		}
+		return pattern == name
+	}
+	return slices.ContainsFunc(hosts, func(host string) bool {
 		return covers(host, listener) || covers(listener, host)
 	})
 }

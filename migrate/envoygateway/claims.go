@@ -95,15 +95,25 @@ func (c conversion) oidcMethod(f framework.Field) framework.Map {
 // acceptIDToken handles a JWT provider next to oidc. If the provider only reads the login's ID token, it needs no conversion, because
 // headgate's login provides these claims anyway. Any other provider fails closed.
 func acceptIDToken(provider, login framework.Field) {
-	cookies := provider.Get("extractFrom.cookies").Texts()
-	audiences := provider.Key("audiences").Texts()
 	provider.Key("remoteJWKS").Use()
-	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) ||
-		provider.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
-		len(audiences) > 0 && !slices.Contains(audiences, login.Key("clientID").Text()) {
+	if !providerReadsIDToken(provider, login) {
 		provider.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, " +
 			"and with clientID as its audience")
 	}
+}
+
+// providerReadsIDToken reports whether a JWT provider has the cookie, the issuer and the audience of the login's ID token.
+func providerReadsIDToken(provider, login framework.Field) bool {
+	cookies := provider.Get("extractFrom.cookies").Texts()
+	audiences := provider.Key("audiences").Texts()
+	idTokenCookie := login.Get("cookieNames.idToken").Text()
+	if !slices.Equal(cookies, []string{idTokenCookie}) {
+		return false
+	}
+	if provider.Key("issuer").Text() != login.Get("provider.issuer").Text() {
+		return false
+	}
+	return len(audiences) == 0 || slices.Contains(audiences, login.Key("clientID").Text())
 }
 
 // keySetValue wraps a JSON Web Key Set for a generated Secret. Reports may show it only if it certainly contains nothing but public keys.
@@ -113,7 +123,8 @@ func keySetValue(text string) framework.Value {
 		return framework.Value{Hidden: text}
 	}
 	public := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
-	for _, key := range slices.Concat(slices.Collect(maps.Values(set))...) {
+	keyLists := slices.Collect(maps.Values(set)) // usually only the list "keys"
+	for _, key := range slices.Concat(keyLists...) {
 		for member := range key {
 			if !slices.Contains(public, member) {
 				return framework.Value{Hidden: text}
@@ -139,7 +150,8 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 	if keys := c.inlineOrConfigMap(provider.Key("localJWKS"), "jwks"); keys != "" {
 		method["secret"] = c.generateSecret(provider, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
 	}
-	if method["issuer"] == nil || method["jwksURL"] == nil && method["secret"] == nil {
+	hasKeys := method["jwksURL"] != nil || method["secret"] != nil
+	if method["issuer"] == nil || !hasKeys {
 		provider.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
 		return nil
 	}
@@ -198,7 +210,8 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 			entry := allowRule(rule, cidrs)
 			allow = append(allow, entry)
 			allowedNetworks = append(allowedNetworks, cidrs...)
-			onlyNetworks = onlyNetworks && len(entry) == 1 && len(cidrs) > 0
+			hasOnlyCIDRs := len(cidrs) > 0 && len(entry) == 1
+			onlyNetworks = onlyNetworks && hasOnlyCIDRs
 			continue
 		}
 		deniedNetworks = append(deniedNetworks, cidrs...)
@@ -259,9 +272,8 @@ func requiredClaims(f framework.Field) map[string][]string {
 		otherAudiences := other.Key("audiences").Texts()
 		claims["aud"] = audiences
 		// Another provider has the same issuer. The audiences only tell them apart if both have some, and none in common.
-		if len(audiences) == 0 || len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool {
-			return slices.Contains(audiences, a)
-		}) {
+		sharesAudience := slices.ContainsFunc(otherAudiences, func(a string) bool { return slices.Contains(audiences, a) })
+		if len(audiences) == 0 || len(otherAudiences) == 0 || sharesAudience {
 			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
 			delete(claims, "aud")
 		}
@@ -275,8 +287,10 @@ func requiredClaims(f framework.Field) map[string][]string {
 		claim.Key("valueType").Use()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
-		// Fail closed for a claim that is required twice, for a scope claim, and for an email address with a wildcard.
-		if claims[name] != nil || name == "scope" || name == "scp" || name == "email" && strings.Contains(strings.Join(values, ""), "*") {
+		isRequiredTwice := claims[name] != nil
+		isScope := name == "scope" || name == "scp"
+		isEmailWithWildcard := name == "email" && strings.Contains(strings.Join(values, ""), "*")
+		if isRequiredTwice || isScope || isEmailWithWildcard {
 			claim.Close("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
 		} else if name == "email" {
 			claim.Differs("the address counts only if the token has email_verified, and its case is ignored")

@@ -68,7 +68,8 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 		}
 	}
 	verifiesClients := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
-	if f := spec.Get("headers.xForwardedClientCert"); f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
+	f := spec.Get("headers.xForwardedClientCert")
+	if f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
 		f.Note("without client certificates, Envoy only removes this header; so does headgate, unless it comes from one of trustedProxies")
 	}
 }
@@ -103,7 +104,7 @@ func (c conversion) convertClientTimeouts(http framework.Field) {
 }
 
 // longestTimeout is the maximum for most timeouts in headgate.yaml.
-const longestTimeout = 576 * time.Hour
+const longestTimeout = 24 * 24 * time.Hour
 
 // setTimeout sets keys of headgate.yaml to a timeout, rounded up to whole seconds. Envoy's 0 (no limit) becomes the maximum.
 func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ...string) {
@@ -141,10 +142,15 @@ func (c conversion) trustedProxies() []string {
 		})
 	}
 	hasOtherGateways := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
-	// Trust no proxy if no Gateway asks for it, or if a forged X-Forwarded-For could bypass an IP rule: that of another product, a source
-	// range of the load balancer, or the clientCIDRs on a Gateway that trusts no hop.
-	if len(withOneHop) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") ||
-		hasOtherGateways && uses("SecurityPolicy", "clientCIDRs") {
+	switch {
+	case len(withOneHop) == 0: // No Gateway trusts a proxy.
+		return nil
+	// In the other cases, a forged X-Forwarded-For could bypass an IP rule.
+	case len(c.Products) > 1: // a rule of another product
+		return nil
+	case uses("EnvoyProxy", "loadBalancerSourceRanges"):
+		return nil
+	case hasOtherGateways && uses("SecurityPolicy", "clientCIDRs"): // a rule on a Gateway that trusts no hop
 		return nil
 	}
 	return strings.Fields(privateNetworks)
@@ -181,7 +187,9 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 // otherDetections returns the enabled settings that determine the client IP without listing trusted networks.
 func otherDetections(spec framework.Field) (all []framework.Field) {
 	for _, path := range []string{trustedHops, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
-		if f := spec.Get(path); f.Peek() == false || f.Peek() == 0.0 {
+		f := spec.Get(path)
+		isDisabled := f.Peek() == false || f.Peek() == 0.0
+		if isDisabled {
 			f.Use()
 		} else if f.Exists() {
 			all = append(all, f)
@@ -199,7 +207,8 @@ func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 			continue
 		}
 		gatewayCIDRs := f.Key("spec").Get(trustedCIDRs).Texts()
-		if len(otherDetections(f.Key("spec"))) > 0 || gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trusted) {
+		trustsOtherNetworks := gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trusted)
+		if len(otherDetections(f.Key("spec"))) > 0 || trustsOtherNetworks {
 			return true
 		}
 		agrees = agrees || gatewayCIDRs != nil
