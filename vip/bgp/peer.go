@@ -86,7 +86,8 @@ func (p *peer) run(ctx context.Context) {
 			pause = minRetryDelay
 		}
 		// Do not report an error that a different OPEN message may fix, such as a longer hold time.
-		if !p.adjustOpenOptions(err) {
+		adjusted := p.adjustOpenOptions(err)
+		if !adjusted {
 			p.markDown(ctx, err, slog.LevelWarn)
 		}
 		if !retry.Sleep(ctx, pause) {
@@ -146,7 +147,9 @@ func (p *peer) ensureBFD(ctx context.Context, router bgpconfig.Peer, path peerPa
 		}
 		p.stopBFD()
 		p.stopBFD = startGoroutine(context.WithoutCancel(ctx), func(ctx context.Context) {
-			if err := link.Run(ctx, func() { wakeup.Send(p.pathDown) }, p.speaker.pathsChanged); err != nil && ctx.Err() == nil {
+			onFailure := func() { wakeup.Send(p.pathDown) }
+			err := link.Run(ctx, onFailure, p.speaker.pathsChanged)
+			if err != nil && ctx.Err() == nil {
 				p.log.Error("BFD has stopped", "err", err)
 			}
 		})
@@ -240,7 +243,8 @@ func (p *peer) status() bgpconfig.Session {
 	state.Announced = len(p.sent)
 	if p.bfd != nil {
 		path := p.bfd.Status()
-		state.BFD, state.BFDDetectionMillis = path.State, path.Detection.Milliseconds()
+		state.BFD = path.State
+		state.BFDDetectionMillis = path.Detection.Milliseconds()
 		if path.Broken && state.Established {
 			state.UnsentReason = "BFD has failed, so this router gets only the routes that no other router or edge host can serve: " +
 				"check the link to the router, and that UDP port 3784 (multihop: 4784) is open in both directions"
@@ -275,7 +279,10 @@ func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {
 func (p *peer) delivered(revision uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.conn == nil || p.revision >= revision && acknowledged(p.conn)
+	if p.conn == nil {
+		return true
+	}
+	return p.revision >= revision && acknowledged(p.conn)
 }
 
 // passwordChanged reports whether the password differs from the one used for the last connection. It returns false if the password

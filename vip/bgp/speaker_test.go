@@ -78,20 +78,26 @@ func (r router) send(messages ...[]byte) {
 	}
 }
 
-// expect reads the next message, skipping KEEPALIVEs, and returns its body. It fails the test if the message has another type. Bytes
-// 16 and 17 of the header are the length, and byte 18 is the type.
+// expect reads the next message, skipping KEEPALIVEs, and returns its body. It fails the test if the message has another type.
 func (r router) expect(messageType byte) []byte {
 	r.t.Helper()
-	for header := make([]byte, packet.BGP_HEADER_LENGTH); ; {
+	const lengthOffset, typeOffset = 16, 18
+	header := make([]byte, packet.BGP_HEADER_LENGTH)
+	for {
 		if _, err := io.ReadFull(r, header); err != nil {
 			r.t.Fatal(err)
 		}
-		body := make([]byte, int(binary.BigEndian.Uint16(header[16:]))-len(header))
-		if _, err := io.ReadFull(r, body); err != nil || header[18] != messageType && header[18] != packet.BGP_MSG_KEEPALIVE {
-			r.t.Fatalf("message of type %d, want %d: %v", header[18], messageType, err)
+		length := int(binary.BigEndian.Uint16(header[lengthOffset:]))
+		body := make([]byte, length-len(header))
+		if _, err := io.ReadFull(r, body); err != nil {
+			r.t.Fatal(err)
 		}
-		if header[18] == messageType {
+		gotType := header[typeOffset]
+		if gotType == messageType {
 			return body
+		}
+		if gotType != packet.BGP_MSG_KEEPALIVE {
+			r.t.Fatalf("message of type %d, want %d", gotType, messageType)
 		}
 	}
 }
@@ -106,7 +112,8 @@ func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
 	// Repeat the UPDATE with different values in its last three bytes, which hold the /24 prefix.
 	var table []byte
 	for i := range 1 << 20 {
-		table = append(append(table, update[:len(update)-3]...), byte(1+i>>16), byte(i>>8), byte(i))
+		table = append(table, update[:len(update)-3]...)
+		table = append(table, byte(1+i>>16), byte(i>>8), byte(i))
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -116,18 +123,29 @@ func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
 	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 1<<20 {
 		t.Errorf("a million routes took %d bytes", allocated)
 	}
-	if !bytes.HasSuffix(refreshed, []byte{32, 198, 51, 100, 1}) || len(s.Routes()) != 1 || !s.Established() {
-		t.Errorf("sent % x; routes %v", refreshed, s.Routes())
+	if !bytes.HasSuffix(refreshed, []byte{32, 198, 51, 100, 1}) {
+		t.Errorf("sent % x, want an UPDATE that ends with 198.51.100.1/32", refreshed)
+	}
+	if len(s.Routes()) != 1 {
+		t.Errorf("got the routes %v, want only the speaker's own", s.Routes())
+	}
+	if !s.Established() {
+		t.Error("the session has ended")
 	}
 }
 
 func TestInvalidMessagesEndTheSession(t *testing.T) {
+	// A header has a marker of 16 bytes, the message's length (19 to 4096), and its type.
 	header := func(length uint16, kind byte) []byte {
-		return append(binary.BigEndian.AppendUint16(bytes.Repeat([]byte{0xff}, 16), length), kind)
+		marker := bytes.Repeat([]byte{0xff}, 16)
+		return append(binary.BigEndian.AppendUint16(marker, length), kind)
 	}
 	for name, message := range map[string][]byte{
-		"no marker": make([]byte, 19), "too short": header(18, 2), "too long": header(4097, 2), "unknown type": header(19, 99),
-		"empty OPEN": header(19, 1),
+		"no marker":    make([]byte, 19),
+		"too short":    header(18, packet.BGP_MSG_UPDATE),
+		"too long":     header(4097, packet.BGP_MSG_UPDATE),
+		"unknown type": header(19, 99),
+		"empty OPEN":   header(19, packet.BGP_MSG_OPEN),
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, r := establish(t, 10*time.Minute)

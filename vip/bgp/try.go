@@ -25,7 +25,8 @@ func Try(ctx context.Context, host string, peers []bgpconfig.Peer) bgpconfig.Sta
 		status := speaker.Status()
 		waiting := slices.ContainsFunc(status.Sessions, func(s bgpconfig.Session) bool { return !s.Established && s.Fault == "" })
 		// The list of sessions is empty until the speaker has applied its configuration.
-		if len(status.Sessions) == len(peers) && !waiting || ctx.Err() != nil {
+		finished := len(status.Sessions) == len(peers) && !waiting
+		if finished || ctx.Err() != nil {
 			return status
 		}
 		<-tick.After(20 * time.Millisecond) // the loop ends, because every connection attempt has a timeout

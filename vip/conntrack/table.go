@@ -32,7 +32,8 @@ func Open(yield func()) (*Table, error) {
 func (t *Table) Close() { t.socket.Close() }
 
 func (t *Table) yieldPeriodically() {
-	if t.operations++; t.operations%32 == 0 {
+	t.operations++
+	if t.operations%32 == 0 {
 		t.yield()
 	}
 }
@@ -60,10 +61,15 @@ func (t *Table) DeleteFunc(mark uint32, shouldDelete func(Flow) bool) error {
 			keys = append(keys, f.Key)
 		}
 	})
-	for ; err == nil && len(keys) > 0; keys = keys[1:] {
-		err = t.Delete(keys[0])
+	if err != nil {
+		return err
 	}
-	return err
+	for _, key := range keys {
+		if err := t.Delete(key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Delete deletes a flow if it exists.
@@ -94,9 +100,15 @@ func (t *Table) Add(f Flow) error {
 	}
 	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes:
 	// f.Peer is the backend, and f.Source is the source address that the backend sees.
-	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil, Key{f.Protocol, f.Service, f.Client}.encodeTuple(ctaReply),
-		encodeNAT(ctaDestinationNAT, f.Peer), encodeNAT(ctaSourceNAT, f.Source),
-		encodeUint32(ctaStatus, seenReply|assured|confirmed), encodeUint32(ctaTimeout, f.TimeoutSeconds), encodeUint32(ctaMark, Mark|Active), tcp)
+	reply := Key{f.Protocol, f.Service, f.Client}
+	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil,
+		reply.encodeTuple(ctaReply),
+		encodeNAT(ctaDestinationNAT, f.Peer),
+		encodeNAT(ctaSourceNAT, f.Source),
+		encodeUint32(ctaStatus, seenReply|assured|confirmed),
+		encodeUint32(ctaTimeout, f.TimeoutSeconds),
+		encodeUint32(ctaMark, Mark|Active), // the flow is headgate's, and has seen no FIN
+		tcp)
 }
 
 // Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception: if the
@@ -105,19 +117,28 @@ func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
 	}
-	// Look for the conflict on the client's side. An entry is identical if it is headgate's (Marked), has the same NAT, and is UDP (state
-	// 0) or established TCP.
+	// Look for the conflict on the client's side.
 	old, found := t.Find(f.Key)
-	same := found && old.Marked && old.Peer == f.Peer && old.Source == f.Source && (old.State == 0 || old.State == Established)
-	if old.isTransit(f.Key) || same && t.Renew(f) == nil {
+	if old.isTransit(f.Key) {
 		return nil
 	}
+	isOurs := found && old.Marked
+	sameNAT := old.Peer == f.Peer && old.Source == f.Source
+	isOpen := old.State == 0 || old.State == Established // UDP has the state 0
+	if isOurs && sameNAT && isOpen {
+		if err := t.Renew(f); err == nil {
+			return nil
+		}
+	}
 	// The flow may also pass through this host on the backend's side, after another host has translated it.
-	if old, _ := t.Find(Key{f.Protocol, f.Source, f.Peer}); old.isTransit(Key{f.Protocol, f.Source, f.Peer}) {
+	toBackend := Key{f.Protocol, f.Source, f.Peer}
+	backendSide, _ := t.Find(toBackend)
+	if backendSide.isTransit(toBackend) {
 		return nil
 	}
 	// Remove the conflicting entries of both sides, and try again.
-	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
+	fromBackend := Key{f.Protocol, f.Peer, f.Source}
+	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
 
 // Renew sets the timeout of an existing entry to f.TimeoutSeconds.
@@ -139,7 +160,8 @@ func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, time
 
 // setClosingState sets an entry's TCP state, lets it expire in two minutes, and clears the bit Active in its mark.
 func (t *Table) setClosingState(k Key, state byte) error {
-	const closeInitiated, timeoutSeconds = 0x04, 120 // closeInitiated is IP_CT_TCP_FLAG_CLOSE_INIT
+	const closeInitiated = 0x04 // IP_CT_TCP_FLAG_CLOSE_INIT
+	const timeoutSeconds = 120
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state),
 		nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
 	return t.request(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), encodeUint32(ctaTimeout, timeoutSeconds),

@@ -16,8 +16,7 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Each side of a TLS connection authenticates with its first key, and accepts all of its keys. In the table, each letter stands for a
-// key, and each pair lists the keys of the client and of the server.
+// Each side of a TLS connection authenticates with its first key, and accepts all of its keys. Each letter stands for a key.
 func TestBothEndsNeedTheKey(t *testing.T) {
 	configWithKeys := func(letters string) *tls.Config {
 		var keys [][]byte
@@ -35,8 +34,17 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	for keys, accepted := range map[[2]string]bool{{"a", "a"}: true, {"ab", "ba"}: true, {"ba", "a"}: false, {"a", "ba"}: false} {
-		client, dialed := configWithKeys(keys[0]), make(chan error, 1)
+	for _, c := range []struct {
+		clientKeys, serverKeys string
+		wantErr                error
+	}{
+		{"a", "a", nil},
+		{"ab", "ba", nil},
+		{"ba", "a", errKeyMismatch},
+		{"a", "ba", errKeyMismatch},
+	} {
+		client := configWithKeys(c.clientKeys)
+		dialed := make(chan error, 1)
 		go func() {
 			conn, err := tls.Dial("tcp", listener.Addr().String(), client)
 			if err == nil {
@@ -49,10 +57,11 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = tls.Server(conn, configWithKeys(keys[1])).Handshake()
+		err = tls.Server(conn, configWithKeys(c.serverKeys)).Handshake()
 		_ = conn.Close()
-		if err = errors.Join(err, <-dialed); accepted && err != nil || !accepted && !errors.Is(err, errKeyMismatch) {
-			t.Errorf("keys of client and server %q: %v", keys, err)
+		err = errors.Join(err, <-dialed)
+		if !errors.Is(err, c.wantErr) {
+			t.Errorf("client keys %q, server keys %q: got %v, want %v", c.clientKeys, c.serverKeys, err, c.wantErr)
 		}
 	}
 }
@@ -66,12 +75,17 @@ func (fixedOwner) Owner(netip.Addr) (string, bool) { return "owner", false }
 func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	netns.Require(t)
 	var table *conntrack.Table
-	if err := netns.New(t).Do(func() (err error) { table, err = conntrack.Open(func() {}); return err }); err != nil {
+	err := netns.New(t).Do(func() (err error) {
+		table, err = conntrack.Open(func() {})
+		return err
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	defer table.Close()
 	c := New(Config{Edge: fixedOwner{}})
-	owner, other := &receiver{Copier: c, host: "owner", table: table}, &receiver{Copier: c, host: "other", table: table}
+	owner := &receiver{Copier: c, host: "owner", table: table}
+	other := &receiver{Copier: c, host: "other", table: table}
 	address := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
@@ -84,7 +98,7 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		want []byte
 	}{
 		{other, "P", 15, []byte{15}},
-		{other, "PDCE", 16, []byte{15}},
+		{other, "PDCE", 16, []byte{15}}, // another host can neither replace nor delete the flow of client 1
 		{owner, "PP", 16, []byte{16}},
 		{owner, "P", 26, []byte{26}}, // replaces 16, which has the same addresses on the backend's side
 		{owner, "P", 37, []byte{26, 37}},
@@ -96,13 +110,20 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 			Peer: address(step.flow%10, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
 		}
 		for _, op := range []byte(step.ops) {
-			if err := step.from.applyRecord(parseRecord((*[recordBytes]byte)(appendRecord(nil, op, f)))); err != nil {
+			record := [recordBytes]byte(appendRecord(nil, op, f))
+			parsedOp, parsedFlow := parseRecord(&record)
+			if err := step.from.applyRecord(parsedOp, parsedFlow); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}
 		var got []byte
-		err := table.List(conntrack.Mark, func(f conntrack.Flow) { got = append(got, 10*f.Client.Addr().As4()[3]+f.Peer.Addr().As4()[3]) })
-		if slices.Sort(got); err != nil || !slices.Equal(got, step.want) {
+		err := table.List(conntrack.Mark, func(f conntrack.Flow) {
+			client := f.Client.Addr().As4()[3]
+			backend := f.Peer.Addr().As4()[3]
+			got = append(got, 10*client+backend)
+		})
+		slices.Sort(got)
+		if err != nil || !slices.Equal(got, step.want) {
 			t.Fatalf("step %d: got %v (%v), want %v", i, got, err, step.want)
 		}
 	}

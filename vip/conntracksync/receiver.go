@@ -29,19 +29,25 @@ func (c *Copier) acceptConnections(ctx context.Context, listener net.Listener) {
 	for {
 		c.Yield()
 		conn, err := listener.Accept()
-		// Retry after an error, unless ctx has ended.
-		if err != nil && retry.Sleep(ctx, retryInterval) {
+		if err != nil {
+			stillRunning := retry.Sleep(ctx, retryInterval)
+			if !stillRunning {
+				break
+			}
 			continue
-		} else if err != nil {
-			break
 		}
 		host := c.memberAt(conn.RemoteAddr())
+		if host == "" {
+			_ = conn.Close() // nothing was written
+			continue
+		}
 		serve := func() error {
 			err := c.receiveRecords(ctx, conn, host)
 			c.Log.Debug("no more copies from a host", "peer", host, "err", err)
 			return conn.Close()
 		}
-		if host == "" || !sessions.TryGo(serve) {
+		started := sessions.TryGo(serve)
+		if !started {
 			_ = conn.Close() // nothing was written
 		}
 	}
@@ -62,7 +68,8 @@ func (c *Copier) memberAt(remote net.Addr) string {
 // receiveRecords applies the records from one host until the connection fails. It acknowledges each ping and each end of a snapshot,
 // and otherwise one record per pingInterval, so that the sender knows that the connection is alive.
 func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
-	defer context.AfterFunc(ctx, func() { _ = tcpConn.Close() })()
+	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
+	defer stop()
 	config, err := newTLSConfig(c.Edge.Keys())
 	if err != nil {
 		return err
@@ -84,10 +91,14 @@ func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host stri
 		}
 		op, f := parseRecord(&record)
 		// Count every record that the kernel rejects, but log only the first.
-		if err := r.applyRecord(op, f); err != nil && c.refused.Add(1) == 1 {
-			c.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
+		if err := r.applyRecord(op, f); err != nil {
+			refusals := c.refused.Add(1)
+			if refusals == 1 {
+				c.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
+			}
 		}
-		if op != opPing && op != opEnd && time.Since(lastAck) < pingInterval {
+		ackIsDue := op == opPing || op == opEnd || time.Since(lastAck) >= pingInterval
+		if !ackIsDue {
 			continue
 		}
 		if err := verifyPeerKey(conn.ConnectionState(), c.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
@@ -156,7 +167,8 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		r.snapshotAddresses, r.snapshotFlows = nil, nil
 		if covered != nil {
 			return r.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-				return covered[f.Service.Addr()] && f.Movable() && !listed[f.Key] && r.fromOwner(f)
+				missingFromSnapshot := covered[f.Service.Addr()] && !listed[f.Key]
+				return missingFromSnapshot && f.Movable() && r.fromOwner(f)
 			})
 		}
 	}

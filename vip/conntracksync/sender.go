@@ -18,7 +18,8 @@ import (
 
 const (
 	// While conntrack events keep arriving, up to maxEvents of them are read every drainInterval.
-	drainInterval, maxEvents = 10 * time.Millisecond, 4096
+	drainInterval = 10 * time.Millisecond
+	maxEvents     = 4096
 	// minAge delays the replication of a new flow, so that very short connections are never sent. Most younger flows survive a failover
 	// anyway, because all hosts choose the backend with the same hash.
 	minAge = 50 * time.Millisecond
@@ -84,11 +85,13 @@ func (s *sender) run(ctx context.Context) {
 		next := time.Now().Add(drainInterval)
 		busy := s.processEvents(0)
 		s.sweepIfDue(time.Now())
-		// Keep polling while events arrive, or while a purge of closed connections has a second pass to come (its result). Otherwise sleep
-		// until the next event, sweep or snapshot.
-		if !s.purgeIfDue(time.Now()) && !busy {
+		purgePending := s.purgeIfDue(time.Now())
+		// Keep polling while events arrive, or while a purge of closed connections is unfinished. Otherwise sleep until the next event,
+		// sweep or snapshot.
+		if !purgePending && !busy {
 			wakeup.Send(idle)
-			if next = s.sweepAt; s.snapshotAt.Before(next) {
+			next = s.sweepAt
+			if s.snapshotAt.Before(next) {
 				next = s.snapshotAt
 			}
 		}
@@ -121,7 +124,11 @@ func (s *sender) shouldReplicate(f conntrack.Flow) bool {
 // events, or if flows are still pending.
 func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 	now := time.Now()
-	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { busy = true; s.handleEvent(c, f, now) }); err != nil {
+	err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) {
+		busy = true
+		s.handleEvent(c, f, now)
+	})
+	if err != nil {
 		// Events were lost, so schedule an early sweep.
 		s.overruns.Add(1)
 		s.listInactive = true
@@ -150,11 +157,12 @@ func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time
 	}
 	if change == conntrack.Opened {
 		// If NAT has changed the source port, send the flow without delay, because no other host could guess that port.
+		due := now
 		if f.Source.Port() == f.Client.Port() {
-			now = now.Add(minAge)
+			due = now.Add(minAge)
 		}
 		if s.shouldReplicate(f) {
-			s.pending[f.Key] = pendingFlow{f, now}
+			s.pending[f.Key] = pendingFlow{f, due}
 		}
 		return
 	}
@@ -164,7 +172,9 @@ func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time
 	delete(s.pending, f.Key)
 	delete(s.copies, f.Key)
 	// A closed connection that is neither copied nor pending may have been replicated by the previous owner, so delete its copies too.
-	if (copied || !wasPending && change == conntrack.Closed) && s.shouldReplicate(f) {
+	mayBeInherited := !wasPending && change == conntrack.Closed
+	mayHaveCopies := copied || mayBeInherited
+	if mayHaveCopies && s.shouldReplicate(f) {
 		s.records = appendRecord(s.records, opDelete, f)
 	}
 }
@@ -178,7 +188,8 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	// While data is unacknowledged, the kernel shows a timeout of only five minutes, although the connection may be idle for hours
 	// afterwards. So give the copy at least a day.
 	const day = 24 * 60 * 60
-	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > 4*60 {
+	const nearlyFiveMinutes = 4 * 60
+	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
 	}
 	f.TimeoutSeconds += uint32(copyTimeoutMargin / time.Second)
@@ -215,7 +226,8 @@ func (s *sender) sweepIfDue(now time.Time) {
 	// Find the addresses that this host is responsible for. A snapshot begins with one opCover record for each.
 	isLocal := map[netip.Addr]bool{}
 	for _, a := range slices.DeleteFunc(s.Edge.Addresses(), s.Spread) {
-		if _, isLocal[a] = s.Edge.Owner(a); isLocal[a] && isSnapshot {
+		_, isLocal[a] = s.Edge.Owner(a)
+		if isLocal[a] && isSnapshot {
 			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
 		}
 	}
@@ -252,7 +264,8 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	s.copies = make(map[conntrack.Key]time.Time, len(old))
 	s.listInactive = false
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
-	if !slices.Contains(slices.Collect(maps.Values(isLocal)), true) {
+	hasLocalAddress := slices.Contains(slices.Collect(maps.Values(isLocal)), true)
+	if !hasLocalAddress {
 		return nil
 	}
 	renew := func(f conntrack.Flow) {
@@ -260,7 +273,9 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 			return
 		}
 		// A copy is good enough if it outlasts half of the local entry's remaining time, plus two sweeps.
-		if expires := old[f.Key]; expires.Sub(now) > time.Duration(f.TimeoutSeconds)*time.Second/2+2*sweepInterval {
+		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
+		expires := old[f.Key]
+		if expires.Sub(now) > minRemaining {
 			s.copies[f.Key] = expires
 		} else {
 			s.queueCopy(f, now)

@@ -120,7 +120,9 @@ func (c *Copier) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.
 	c.spreadFlows.closeMu.Lock()
 	defer c.spreadFlows.closeMu.Unlock()
 	local, found := table.Find(f.Key)
-	if !found || !local.Marked || local.Source != f.Source || local.State != 0 && local.State < conntrack.Established {
+	isSameFlow := found && local.Marked && local.Source == f.Source
+	isOpening := local.State != 0 && local.State < conntrack.Established
+	if !isSameFlow || isOpening {
 		return nil // the entry is gone, or belongs to a new connection from the same client port
 	}
 	switch op {
@@ -137,7 +139,11 @@ func (c *Copier) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.
 // worthCopying selects established TCP connections and long-lived UDP flows. Short UDP exchanges, such as DNS queries, need no copies:
 // their replies reach the right host through the tunnel between the hosts.
 func worthCopying(f conntrack.Flow) bool {
-	return f.Movable() && (f.State == conntrack.Established || f.Protocol == unix.IPPROTO_UDP && f.Assured)
+	if !f.Movable() {
+		return false
+	}
+	longLivedUDP := f.Protocol == unix.IPPROTO_UDP && f.Assured
+	return f.State == conntrack.Established || longLivedUDP
 }
 
 // handleSpreadEvent reacts to an event of the local conntrack table. New flows wait in s.pending for minAge before they are sent.
@@ -147,7 +153,8 @@ func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, no
 	case conntrack.Opened:
 		// Send the flow unless the other hosts already have it. A closing entry belongs to an earlier connection. A UDP flow is always sent,
 		// because UDP has no close that would mark an earlier entry as outdated.
-		if worthCopying(f) && (!copied || e.closing || f.Protocol == unix.IPPROTO_UDP) {
+		othersHaveIt := copied && !e.closing && f.Protocol != unix.IPPROTO_UDP
+		if worthCopying(f) && !othersHaveIt {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 		}
 	case conntrack.HalfClosed, conntrack.Closed:
@@ -225,7 +232,8 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 		needsLocalRenewal := s.renewSpread(f, listedAt)
 		// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
 		if e, known := s.spreadFlows.find(f); known && !e.closing {
-			if f = withTimeout(f, e.expires.Sub(listedAt)); needsLocalRenewal {
+			f = withTimeout(f, e.expires.Sub(listedAt))
+			if needsLocalRenewal {
 				renewed = append(renewed, f)
 			}
 			if len(newLinks) > 0 {
@@ -269,12 +277,17 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 		wantedTimeout = spreadLifetime
 		minLocalTimeout = unacknowledgedTimeout - time.Minute
 	}
-	switch {
-	case known && e.closing, known && (copyTimeout-localTimeout).Abs() < timeoutTolerance:
-		return false // closing, or idle: a packet would have changed the local timeout
-	case known && copyTimeout > wantedTimeout/2+2*sweepInterval:
-		return localTimeout < min(minLocalTimeout, copyTimeout) // the copies last long enough, but the local entry may not
-	case !known && localTimeout > unacknowledgedTimeout && localTimeout <= spreadLifetime && s.Home(f.Source.Port()) != s.Host:
+	if known {
+		idle := (copyTimeout - localTimeout).Abs() < timeoutTolerance // a packet would have changed the local timeout
+		if e.closing || idle {
+			return false
+		}
+		if copyTimeout > wantedTimeout/2+2*sweepInterval {
+			return localTimeout < min(minLocalTimeout, copyTimeout) // the copies last long enough, but the local entry may not
+		}
+	}
+	hasTimeoutOfCopy := localTimeout > unacknowledgedTimeout && localTimeout <= spreadLifetime
+	if !known && hasTimeoutOfCopy && s.Home(f.Source.Port()) != s.Host {
 		return false // an unused copy from before a restart, whose connection may have ended since
 	}
 	s.queueSpreadCopy(f, now)
@@ -285,16 +298,23 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 // another host, because their entries would mistranslate the replies to new connections on these ports. A second pass after
 // settleDelay catches connections that were still closing. The result says whether that second pass is still to come.
 func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
+	reassigned := s.portsReassigned.Swap(false)
 	switch {
-	case s.portsReassigned.Swap(false): // the first pass
+	case reassigned: // the first pass
 		s.purgeAt = now.Add(settleDelay)
-	case s.purgeAt.IsZero() || now.Before(s.purgeAt): // no pass is due
-		return !s.purgeAt.IsZero()
+	case s.purgeAt.IsZero(): // no pass is scheduled
+		return false
+	case now.Before(s.purgeAt): // the second pass is not due yet
+		return true
 	default: // the second pass
 		s.purgeAt = time.Time{}
 	}
 	err := s.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-		return f.State > conntrack.Established && !f.Open() && f.Movable() && s.Spread(f.Service.Addr()) && s.Home(f.Source.Port()) != s.Host
+		closed := f.State > conntrack.Established && !f.Open()
+		if !closed || !f.Movable() {
+			return false
+		}
+		return s.Spread(f.Service.Addr()) && s.Home(f.Source.Port()) != s.Host
 	})
 	if err != nil {
 		s.Log.Warn("closed connections may block the source ports of new ones for two minutes", "err", err)

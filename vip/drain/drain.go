@@ -197,7 +197,8 @@ func (f *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Rin
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.updateTargets(fam, targets) {
+	updated := f.updateTargets(fam, targets)
+	if updated {
 		return nil
 	}
 	next := f.activeTargets(fam)
@@ -330,14 +331,19 @@ func (f *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.
 	}
 	for _, a := range list {
 		ip, ok := netip.AddrFromSlice(a.IP)
-		if ip = ip.Unmap(); !ok || a.Flags&unusableAddressFlags != 0 || isVIP[ip] {
+		ip = ip.Unmap()
+		if !ok || a.Flags&unusableAddressFlags != 0 || isVIP[ip] {
 			continue
 		}
 		// Take the first address of each family, and replace it if it is not of the preferred kind.
-		switch {
-		case ip.Is4() && (!v4.IsValid() || v4.IsLinkLocalUnicast()):
-			v4 = ip
-		case ip.Is6() && (!v6.IsValid() || ip.IsLinkLocalUnicast() && !v6.IsLinkLocalUnicast()):
+		if ip.Is4() {
+			if !v4.IsValid() || v4.IsLinkLocalUnicast() {
+				v4 = ip
+			}
+			continue
+		}
+		isFirstLinkLocal := ip.IsLinkLocalUnicast() && !v6.IsLinkLocalUnicast()
+		if !v6.IsValid() || isFirstLinkLocal {
 			v6 = ip
 		}
 	}
@@ -364,7 +370,8 @@ func (f *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 	defer f.mu.Unlock()
 	var addresses []addr.Address
 	for _, vip := range vips {
-		if vip = vip.Unmap(); vip.Is6() || arpErr == nil {
+		vip = vip.Unmap()
+		if vip.Is6() || arpErr == nil {
 			f.loopbackDeadlines[vip] = until
 			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
