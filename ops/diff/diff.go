@@ -52,7 +52,8 @@ func Compare(ctx context.Context, current Applied, folders []string, daemon Daem
 		objects = store.Over(objects)
 	}
 	if current.ACMEDir != "" {
-		if objects, err = acme.ReadOver(current.ACMEDir, objects); err != nil { // otherwise all ACME certificates would be shown as removed
+		objects, err = acme.ReadOver(current.ACMEDir, objects)
+		if err != nil { // Continuing would show all ACME certificates as removed.
 			return diffreport.Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
 		}
 	}
@@ -86,7 +87,8 @@ func compareObjects(
 	}
 	p := plan.Diff(c.appliedState(), desired)
 	c.reportReloads(p, desired)
-	c.reportPushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
+	references := c.references(ctx, desired, result.Model.Settings.DefaultProfile)
+	c.reportPushes(ctx, p.Delta, desired.State, references)
 	report.Pushes = append(report.Pushes, PortChanges(current.Streams, result.Model.Streams)...)
 	c.reportProblems(result.Problems, result.Orders)
 	c.notePendingCertificates(objects, result.Orders)
@@ -100,7 +102,8 @@ func readManifests(current Applied, folders []string, now time.Time) (*snapshot.
 	if err != nil {
 		// The user may lack permission to read the state directory. Continue without it: only conflicts that are decided by age can come out
 		// differently.
-		if s, err = manifests.Read(manifests.Config{Folders: folders}, now); err != nil {
+		s, err = manifests.Read(manifests.Config{Folders: folders}, now)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -120,7 +123,8 @@ func (c *comparison) addNote(format string, args ...any) {
 	c.report.Notes = append(c.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// build computes the routing model for s with the daemon's options. It adds a note to the report for each input that it cannot reproduce.
+// build computes the routing model for the objects with the daemon's options. It adds a note to the report for each input that it
+// cannot reproduce.
 func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
 	configMapProblems := c.useConfigMap(ctx, s)
 	options := c.current.Options.Options
@@ -243,7 +247,9 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 		change.Kind, change.Name = displayName(p.Name)
 		change.Details = []string{}
 		if old != nil || !exists { // An edit has no details if the old version could not be fetched.
-			change.Details = diffParts(old.parts(p.Name, references), objectOf(bodies[p.Name]).parts(p.Name, references))
+			oldParts := old.parts(p.Name, references)
+			newParts := objectOf(bodies[p.Name]).parts(p.Name, references)
+			change.Details = diffParts(oldParts, newParts)
 		}
 		c.report.Pushes = append(c.report.Pushes, change)
 	}
@@ -253,7 +259,8 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 		}
 		change := diffreport.Change{Action: diffreport.Remove}
 		change.Kind, change.Name = displayName(pointer)
-		change.Details = diffParts(c.fetchObject(ctx, pointer, c.current.Pointers[pointer]).parts(pointer, references), nil)
+		old := c.fetchObject(ctx, pointer, c.current.Pointers[pointer])
+		change.Details = diffParts(old.parts(pointer, references), nil)
 		c.report.Pushes = append(c.report.Pushes, change)
 	}
 	for _, pointer := range delta.TooLarge {
@@ -274,7 +281,8 @@ const maxFetchedObjects = 500
 // fetchObject returns the daemon's version of an object. It returns nil if the limit is reached, the request fails, or the object has
 // been removed or no longer has the given hash.
 func (c *comparison) fetchObject(ctx context.Context, pointer, hash string) *object {
-	if c.fetchCount++; c.fetchCount > maxFetchedObjects {
+	c.fetchCount++
+	if c.fetchCount > maxFetchedObjects {
 		if c.fetchCount == maxFetchedObjects+1 {
 			c.addNote("so much changes that only %d objects were looked into", maxFetchedObjects)
 		}
@@ -307,7 +315,8 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 	case problem.CertificateNotIssued, problem.CertificateNotRenewed:
 		// The problem stays as long as its object still orders the certificate.
 		return slices.ContainsFunc(orders, func(o claim.Order) bool {
-			return o.Object.Kind == p.Kind && o.Object.Namespace == p.Namespace && o.Object.Name == p.Name && o.Field == p.Field
+			sameObject := o.Object.Kind == p.Kind && o.Object.Namespace == p.Namespace && o.Object.Name == p.Name
+			return sameObject && o.Field == p.Field
 		})
 	default:
 		return false
@@ -320,7 +329,8 @@ func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Orde
 	after := map[admin.Problem]admin.Problem{}
 	for _, p := range built {
 		// Skip problems of certificates issued through ACME. The daemon reports those as problems of the ACME order.
-		if converted := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace {
+		if p.Object.Namespace != claim.IssuedNamespace {
+			converted := assemble.Problem(p)
 			after[problemKey(converted)] = converted
 		}
 	}

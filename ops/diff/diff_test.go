@@ -97,8 +97,10 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 		Pointers: map[string]string{}, Bodies: map[string]int{}, Options: Options{Options: options}, Layout: layout,
 		StateDir: c.StateDir, LastGood: filepath.Join(c.StateDir, "last-good.json"),
 	}
+	// A pointer is the name of a pushed object, such as "host/shop.test". Record the hash and the size of each object.
 	for _, o := range state.Objects() {
-		a.Pointers[o.Pointer], a.Bodies[o.Hash] = o.Hash, len(o.Body)
+		a.Pointers[o.Pointer] = o.Hash
+		a.Bodies[o.Hash] = len(o.Body)
 	}
 	for _, p := range result.Problems {
 		a.Problems = append(a.Problems, assemble.Problem(p))
@@ -155,9 +157,9 @@ func compareManifests(t *testing.T, d *fakeDaemon, text string) diffreport.Repor
 // formatReport renders the changes and problems of a report as text, so that a test can match several lines with one string.
 func formatReport(r diffreport.Report) string {
 	var lines []string
+	signs := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}
 	for _, c := range r.Pushes {
-		head := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}[c.Action] + c.Kind + " " +
-			c.Name
+		head := signs[c.Action] + c.Kind + " " + c.Name
 		lines = append(lines, strings.Join(append([]string{head}, c.Details...), "\n    "))
 	}
 	for _, p := range r.Problems.New {
@@ -173,8 +175,11 @@ func formatReport(r diffreport.Report) string {
 // difference.
 func TestUnchangedManifestsGiveEmptyReport(t *testing.T) {
 	report := compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), shopManifests)
-	if !report.Empty() || report.Revision != 7 || len(report.Notes) > 0 {
-		t.Errorf("%+v", report)
+	if !report.Empty() || len(report.Notes) > 0 {
+		t.Errorf("want no changes and no notes, got %+v", report)
+	}
+	if report.Revision != 7 {
+		t.Errorf("got revision %d, want the daemon's revision 7", report.Revision)
 	}
 }
 
@@ -232,8 +237,11 @@ func TestReportDescribesEdits(t *testing.T) {
 			if got := formatReport(report); !strings.Contains(got, c.want) {
 				t.Errorf("want\n%s\ngot\n%s", c.want, got)
 			}
-			if len(report.Reloads) > 0 || report.Empty() {
-				t.Errorf("reloads %+v", report.Reloads)
+			if report.Empty() {
+				t.Error("the report must not count as empty")
+			}
+			if len(report.Reloads) > 0 {
+				t.Errorf("want no reload, got %+v", report.Reloads)
 			}
 		})
 	}
@@ -263,7 +271,9 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 			text = strings.Replace(shopManifests, "kind: Service\nmetadata: {name: web, namespace: shop",
 				"kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
 		}
-		if got := formatReport(compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), text)); !strings.Contains(got, want) {
+		daemon := newFakeDaemon(t, writeManifests(t, shopManifests))
+		got := formatReport(compareManifests(t, daemon, text))
+		if !strings.Contains(got, want) {
 			t.Errorf("%s: want\n%s\ngot\n%s", annotation, want, got)
 		}
 	}
@@ -287,14 +297,19 @@ func TestReloadReasons(t *testing.T) {
 				model.Listener{Address: netip.MustParseAddrPort("127.0.0.1:81"), Scheme: model.HTTP})
 		}, "+ http 127.0.0.1:81"},
 		plan.Resize: {func(d *fakeDaemon) {
-			d.state.Answer.Bodies["a hash"] = 64 << 20
+			d.state.Answer.Bodies["a hash"] = 64 << 20 // an object that is larger than the 32 MiB of shared memory
 		}, "32 MiB to "},
 	} {
 		d := newFakeDaemon(t, writeManifests(t, shopManifests))
 		c.change(d)
 		report := compareManifests(t, d, shopManifests)
-		if len(report.Reloads) != 1 || report.Reloads[0].Reason != reason || !strings.HasPrefix(report.Reloads[0].Detail, c.detail) {
-			t.Errorf("%s: %+v", reason, report.Reloads)
+		if len(report.Reloads) != 1 {
+			t.Errorf("%s: want one reload, got %+v", reason, report.Reloads)
+			continue
+		}
+		got := report.Reloads[0]
+		if got.Reason != reason || !strings.HasPrefix(got.Detail, c.detail) {
+			t.Errorf("got %+v, want the reason %s with the detail %q", got, reason, c.detail)
 		}
 	}
 }
@@ -328,7 +343,7 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 	d.state.Answer.Resolutions = []*snapshot.Resolution{{Name: "api.example.com", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.80")}}}
 	report = compareManifests(t, d, text)
 	if strings.Contains(strings.Join(report.Notes, "\n"), "api.example.com") {
-		t.Errorf("notes %q", report.Notes)
+		t.Errorf("want no note about the resolved name, got %q", report.Notes)
 	}
 }
 
@@ -338,9 +353,16 @@ func TestObjectChangedDuringComparison(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
 	a := d.fetchApplied()
 	d.state.State = luastate.State{} // simulates a rebuild after the applied state was fetched
-	report, err := Compare(t.Context(), a, []string{writeManifests(t, strings.Replace(shopManifests, "192.0.2.10", "192.0.2.11", 1))}, d, now)
-	if err != nil || len(report.Pushes) != 1 || report.Pushes[0].Action != diffreport.Edit || len(report.Pushes[0].Details) > 0 {
-		t.Errorf("%+v, %v", report.Pushes, err)
+	edited := writeManifests(t, strings.Replace(shopManifests, "192.0.2.10", "192.0.2.11", 1))
+	report, err := Compare(t.Context(), a, []string{edited}, d, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(report.Pushes) != 1 {
+		t.Fatalf("want one change, got %+v", report.Pushes)
+	}
+	if change := report.Pushes[0]; change.Action != diffreport.Edit || len(change.Details) > 0 {
+		t.Errorf("want an edit without details, got %+v", change)
 	}
 }
 
@@ -351,8 +373,11 @@ func TestManyChanges(t *testing.T) {
 		d.state.Answer.Pointers[fmt.Sprintf("host/%d.test", i)] = "a hash"
 	}
 	report := compareManifests(t, d, shopManifests)
-	if len(report.Pushes) != 2*maxFetchedObjects || len(report.Notes) != 1 || !strings.Contains(report.Notes[0], "only 500 objects") {
-		t.Errorf("%d changes, notes %q", len(report.Pushes), report.Notes)
+	if len(report.Pushes) != 2*maxFetchedObjects {
+		t.Errorf("got %d changes, want %d", len(report.Pushes), 2*maxFetchedObjects)
+	}
+	if len(report.Notes) != 1 || !strings.Contains(report.Notes[0], "only 500 objects") {
+		t.Errorf("want one note about the limit, got %q", report.Notes)
 	}
 }
 
@@ -360,7 +385,7 @@ func TestMissingFolderIsAnError(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
 	_, err := Compare(t.Context(), d.fetchApplied(), []string{filepath.Join(t.TempDir(), "absent")}, d, now)
 	if err == nil || !strings.Contains(err.Error(), "absent") {
-		t.Errorf("%v", err)
+		t.Errorf("want an error that names the folder, got %v", err)
 	}
 }
 
@@ -370,7 +395,7 @@ func TestHandlerReturns503WithoutState(t *testing.T) {
 		return DaemonState{}, errors.New("busy")
 	}).ServeHTTP(w, httptest.NewRequest("GET", "/v1/applied", nil))
 	if w.Code != 503 || !strings.Contains(w.Body.String(), "busy") {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("want 503 with the error, got %d %s", w.Code, w.Body)
 	}
 }
 
@@ -391,7 +416,7 @@ func TestHandlerNeverSendsPrivateKeys(t *testing.T) {
 		"/v1/applied", "/v1/applied?pointer=cert/shop/tls", "/v1/applied?pointer=cert/shop/odd", "/v1/applied?pointer=none",
 	} {
 		if text := string(d.get(path)); strings.Contains(text, "c2VjcmV0") || strings.Contains(text, "PRIVATE KEY") {
-			t.Errorf("%s: %s", path, text)
+			t.Errorf("%s reveals a private key: %s", path, text)
 		}
 	}
 }
@@ -422,7 +447,7 @@ func FuzzDescribe(f *testing.F) {
 		parts := parseObject([]byte(text), pointer).parts(pointer, luastate.References{})
 		for _, line := range append(diffParts(nil, parts), diffParts(parts, nil)...) {
 			if strings.ContainsAny(line, "\n\x1b\x00") {
-				t.Errorf("%q", line)
+				t.Errorf("the line %q has a control character", line)
 			}
 		}
 		if lines := diffParts(parts, parts); len(parts) > 0 && !slices.Equal(lines, []string{unknownFields}) {

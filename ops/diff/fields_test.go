@@ -49,7 +49,8 @@ func fillWithSamples(v reflect.Value, showTag string) {
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
 		v.SetBytes([]byte(`"very secret"`))
 	case kind == reflect.String:
-		v.SetString(cmp.Or(map[string]string{"plain": "a", "url": "/a?key=very"}[showTag], "very secret"))
+		samplesByTag := map[string]string{"plain": "a", "url": "/a?key=very"}
+		v.SetString(cmp.Or(samplesByTag[showTag], "very secret"))
 	case kind == reflect.Bool:
 		v.SetBool(true)
 	case v.CanInt():
@@ -71,7 +72,8 @@ func fillWithSamples(v reflect.Value, showTag string) {
 	case kind == reflect.Array:
 		for i := range v.Len() {
 			// In a header or a header edit, only the last element, the value, is secret.
-			isName := (showTag == "headers" || showTag == "edits") && i < v.Len()-1
+			isHeader := showTag == "headers" || showTag == "edits"
+			isName := isHeader && i < v.Len()-1
 			fillWithSamples(v.Index(i), filter.Either(isName, "plain", showTag))
 		}
 	}
@@ -119,8 +121,12 @@ func fullModel(certificate []byte) *model.Model {
 		}
 	}
 	restricted := route(model.PathPrefix, "/guarded")
-	restricted.Clients, restricted.PeerHost, restricted.Profile.PeerHost = clients.ID, "$host.internal", true
-	restricted.Profile.Protocol, restricted.Profile.Identity, restricted.Profile.FastCGI = model.ProtocolFastCGI, "", fastCGI.ID
+	restricted.Clients = clients.ID
+	restricted.PeerHost = "$host.internal"
+	restricted.Profile.PeerHost = true
+	restricted.Profile.Protocol = model.ProtocolFastCGI
+	restricted.Profile.Identity = ""
+	restricted.Profile.FastCGI = fastCGI.ID
 	restricted.Closings = []model.Closing{{
 		Host: "a.example", Port: 80, For: model.Source{Kind: "HTTPRoute", Namespace: "shop", Name: "admin"},
 		Match:  model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/guarded/admin"}, When: &model.Conditions{Method: "POST"}},
@@ -128,22 +134,26 @@ func fullModel(certificate []byte) *model.Model {
 	}}
 	hostOverride := route(model.PathPrefix, "/renamed")
 	hostOverride.Trace = &model.RouteTrace{On: true, Trust: true, Name: "checkout"}
-	hostOverride.PeerHost, hostOverride.Profile.PeerHost = "shop.internal", true
+	hostOverride.PeerHost = "shop.internal"
+	hostOverride.Profile.PeerHost = true
 	regexRewrite := route(model.PathRegex, "/new(/|$)(.*)")
 	regexRewrite.Trace = &model.RouteTrace{Off: true}
 	regexRewrite.Match.Path.Under = "/new/"
 	regexRewrite.Inline = append(regexRewrite.Inline, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
 	externalRewrite := route(model.PathRegex, "/away(.*)")
-	externalRewrite.Backends, externalRewrite.Inline = nil, []model.Inline{
+	externalRewrite.Backends = nil
+	externalRewrite.Inline = []model.Inline{
 		model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}},
 	}
 	withFilters := route(model.PathExact, "/stepped")
 	filters, shared := sampleFilters()
-	withFilters.Filters, withFilters.Profile.Steps = filters, true
+	withFilters.Filters = filters
+	withFilters.Profile.Steps = true
 	broken := route(model.PathExact, "/broken")
-	broken.Unavailable, broken.Backends = "its Service is missing", nil
-
-	secure, addresses := true, []model.Peer{
+	broken.Unavailable = "its Service is missing"
+	broken.Backends = nil
+	secure := true
+	addresses := []model.Peer{
 		{Address: netip.MustParseAddrPort("192.0.2.1:80"), Weight: 2}, {Address: netip.MustParseAddrPort("192.0.2.2:80"), Weight: 1, Down: true},
 		{Address: netip.MustParseAddrPort("192.0.2.3:80"), Weight: 1, Draining: true},
 	}
@@ -206,7 +216,8 @@ func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 		Identities: Identities(before.Identities),
 	}
 	for _, o := range state.Objects() {
-		daemonState.Pointers[o.Pointer], daemonState.Bodies[o.Hash] = o.Hash, len(o.Body)
+		daemonState.Pointers[o.Pointer] = o.Hash
+		daemonState.Bodies[o.Hash] = len(o.Body)
 	}
 	var report diffreport.Report
 	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
@@ -287,7 +298,9 @@ func (e *fieldMutator) visit(v reflect.Value, path string) {
 // mutateIfTarget counts v as visited. If v is the target, it gets a small change: for example, a number grows by 1, and a slice loses
 // its last element.
 func (e *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
-	if e.visited++; e.visited-1 != e.targetIndex {
+	index := e.visited
+	e.visited++
+	if index != e.targetIndex {
 		return
 	}
 	e.path = path
@@ -302,10 +315,10 @@ func (e *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
 		v.Set(reflect.ValueOf(old.Add(time.Hour)))
 	case time.Duration:
 		v.Set(reflect.ValueOf(old + 2*time.Second))
-	case []byte:
-		v.Set(reflect.ValueOf(append(slices.Clone(old[:len(old)-1]), old[len(old)-1]^1)))
-	case model.Secret:
-		v.Set(reflect.ValueOf(append(slices.Clone(old[:len(old)-1]), old[len(old)-1]^1)))
+	case []byte, model.Secret:
+		changed := slices.Clone(v.Bytes())
+		changed[len(changed)-1] ^= 1 // Flip the last bit.
+		v.SetBytes(changed)
 	case json.RawMessage:
 		v.SetBytes([]byte(`"other"`))
 	case model.PathType:
@@ -331,7 +344,8 @@ func forEachMutation(t *testing.T, check func(path string, before, after *model.
 	t.Helper()
 	certificate := selfSignedCertificate(t)
 	for n := 0; ; n++ {
-		mutator, before, after := fieldMutator{targetIndex: n}, fullModel(certificate), fullModel(certificate)
+		mutator := fieldMutator{targetIndex: n}
+		before, after := fullModel(certificate), fullModel(certificate)
 		mutator.visit(reflect.ValueOf(after), "")
 		if mutator.path == "" {
 			return
@@ -411,7 +425,9 @@ func TestEveryFieldChangeIsDescribed(t *testing.T) {
 		}
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
-			if change.Action == diffreport.Edit && (text == "" || text == unknownFields && !matchesAnyKey(derivedFields(), path)) {
+			describedOnlyAsUnknown := text == unknownFields && !matchesAnyKey(derivedFields(), path)
+			lacksDescription := text == "" || describedOnlyAsUnknown
+			if change.Action == diffreport.Edit && lacksDescription {
 				t.Errorf("%s: no description of the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
 			}
 			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(secretHash[:4])) {
@@ -481,7 +497,7 @@ func TestLuaReadsEveryField(t *testing.T) {
 	fieldsByPath := map[string]map[string]bool{}
 	forEachMutation(t, func(_ string, _, after *model.Model) {
 		for _, o := range luastate.NewEncoder().Encode(after).Objects() {
-			if o.Keep {
+			if o.Keep { // nginx keeps its current version, so nothing is pushed.
 				continue
 			}
 			kind, name, _ := strings.Cut(o.Pointer, "/")
@@ -521,11 +537,18 @@ func TestLuaReadsEveryField(t *testing.T) {
 				continue
 			}
 			read := regexp.MustCompile(`\b(` + luaVariableNames()[objectPath] + `)\.` + name + `\b`).MatchString(linesWith(name))
-			if (objectPath == "host routes" || objectPath == "host routes guarded") && strings.Contains(routeFieldList[1], `"`+name+`"`) {
+			isRoute := objectPath == "host routes" || objectPath == "host routes guarded"
+			if isRoute && strings.Contains(routeFieldList[1], `"`+name+`"`) {
 				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
 			}
-			if _, excused := fieldsUnreadByLua()[objectPath+" "+name]; luaVariableNames()[objectPath] == "" || read == excused {
-				t.Errorf("%s in %q: read by Lua %t, listed as not read %t", name, objectPath, read, excused)
+			_, listedAsUnread := fieldsUnreadByLua()[objectPath+" "+name]
+			switch {
+			case luaVariableNames()[objectPath] == "":
+				t.Errorf("%q has the field %s, but no entry in luaVariableNames", objectPath, name)
+			case !read && !listedAsUnread:
+				t.Errorf("%s in %q is not read by Lua", name, objectPath)
+			case read && listedAsUnread:
+				t.Errorf("%s in %q is read by Lua, so remove it from fieldsUnreadByLua", name, objectPath)
 			}
 		}
 	}
