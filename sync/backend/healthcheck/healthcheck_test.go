@@ -22,7 +22,7 @@ import (
 	"headgate/test/kit/script"
 )
 
-// fakePeers replaces the network in these tests. set defines the result of checking an endpoint (healthy by default), Slow delays all
+// fakePeers replaces the network in these tests. set defines the result of checking an endpoint (healthy by default), SetDelay slows all
 // checks, and times returns when an endpoint was checked. script.After advances the fake clock.
 type fakePeers struct {
 	*script.Script[netip.AddrPort, error]
@@ -60,11 +60,12 @@ func upstreamCheck(id string, c model.HealthCheck, peers ...string) *compose.Che
 	return upstream
 }
 
+// tcpSettings marks an endpoint (peer) as down after three failed checks in a row (Fall), and as up after two successes (Rise).
 func tcpSettings() model.HealthCheck {
 	return model.HealthCheck{Protocol: model.ProtocolTCP, Interval: 10 * time.Second, Rise: 2, Fall: 3}
 }
 
-// downPeers formats the verdicts as a comma-separated list of "UPSTREAM ADDRESS".
+// downPeers formats the verdicts as a comma-separated list of "UPSTREAM ADDRESS". Only endpoints that are down have a verdict.
 func downPeers(c *Checker) string {
 	var list []string
 	for _, v := range c.Verdicts() {
@@ -128,7 +129,7 @@ func TestFallAndRise(t *testing.T) {
 		}
 		// The first check runs within 10 s, and the others about every 10 s.
 		if times := fake.times("10.0.0.1:80"); len(times) < 5 || len(times) > 8 {
-			t.Errorf("asked at %v", times)
+			t.Errorf("checked at %v, want 5 to 8 checks", times)
 		}
 		// The peer recovers. It stays down after one successful check, and is up after the second.
 		before := len(fake.times("10.0.0.1:80"))
@@ -146,8 +147,15 @@ func TestFallAndRise(t *testing.T) {
 		if !consumeChange(c) {
 			t.Error("a verdict changed, but Changed was not signalled")
 		}
-		if got := c.Stats(); got.Up != 2 || got.Down != 0 || got.WentDown != 1 || got.CameUp != 1 || got.Failed == 0 || got.Succeeded == 0 {
-			t.Errorf("stats %+v", got)
+		stats := c.Stats()
+		if stats.Up != 2 || stats.Down != 0 {
+			t.Errorf("stats %+v, want both endpoints up", stats)
+		}
+		if stats.WentDown != 1 || stats.CameUp != 1 {
+			t.Errorf("stats %+v, want one transition in each direction", stats)
+		}
+		if stats.Failed == 0 || stats.Succeeded == 0 {
+			t.Errorf("stats %+v, want both failed and successful checks", stats)
 		}
 	})
 	for _, want := range []string{
@@ -247,7 +255,8 @@ func TestIdenticalChecksShareAProbe(t *testing.T) {
 func TestVariantsOfAServiceShareProbes(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		const address = "10.0.0.1:80"
-		usual, variant := upstreamCheck("n/s/80", tcpSettings(), address), upstreamCheck("n/s/80#0a1b2c3d", tcpSettings(), address)
+		usual := upstreamCheck("n/s/80", tcpSettings(), address)
+		variant := upstreamCheck("n/s/80#0a1b2c3d", tcpSettings(), address)
 		fake.set(address, errUnhealthy)
 		c.Want(sorted.Of(usual, variant))
 		script.After(10 * time.Minute)
@@ -368,6 +377,7 @@ func TestLocalResourceShortageDoesNotMarkPeersDown(t *testing.T) {
 		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Hour)
 		expectDownPeers(t, c, "")
+		// A void check counts neither as a success nor as a failure.
 		if got := c.Stats(); got.Void < 100 || got.Failed != 0 || got.Unknown != 1 {
 			t.Errorf("stats %+v", got)
 		}
@@ -400,6 +410,8 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 	}
 }
 
+// A stall is a time in which the daemon got no CPU. observe is called once per tick, and returns how much time was missed. A stall may
+// explain a check's timeout if it took at least a quarter of that timeout.
 func TestStalls(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(100, 0).Add(d) }
 	var s stallDetector
@@ -412,9 +424,14 @@ func TestStalls(t *testing.T) {
 	if got, want := s.observe(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
-	if !s.mayExplainTimeout(before, time.Second) || !s.mayExplainTimeout(before, 3*time.Second) ||
-		s.mayExplainTimeout(before, 5*time.Second) || s.mayExplainTimeout(s.total, time.Second) {
-		t.Error("a check is void when a quarter of its time-out was missed")
+	if !s.mayExplainTimeout(before, time.Second) || !s.mayExplainTimeout(before, 3*time.Second) {
+		t.Error("a stall of almost 1s must explain timeouts of 1s and 3s")
+	}
+	if s.mayExplainTimeout(before, 5*time.Second) {
+		t.Error("a stall of almost 1s must not explain a timeout of 5s")
+	}
+	if s.mayExplainTimeout(s.total, time.Second) {
+		t.Error("a stall must not explain the timeout of a check that started after it")
 	}
 	s.pause()
 	if s.observe(at(time.Hour)) != 0 {
@@ -445,7 +462,8 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 					for _, a := range addresses {
 						if rapid.Bool().Draw(r, "peer") {
 							peers = append(peers, a)
-							targets[id+" "+a], probes[a+settings.Interval.String()] = true, true
+							targets[id+" "+a] = true
+							probes[a+settings.Interval.String()] = true // equal checks of one address share a probe
 						}
 					}
 					wanted = wanted.With(upstreamCheck(id, settings, peers...))

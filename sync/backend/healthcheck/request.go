@@ -171,7 +171,10 @@ func readLine(reader *bufio.Reader, bytesLeft *int) ([]byte, error) {
 func parseStatusLine(line []byte) (int, bool) {
 	const form = "HTTP/1.x 200"
 	// The indexes are positions in form: 7 is the minor version, 8 the space, and 9 to 11 the status.
-	if len(line) < len(form) || string(line[:7]) != "HTTP/1." || line[7] < '0' || line[7] > '9' || line[8] != ' ' {
+	if len(line) < len(form) || string(line[:7]) != "HTTP/1." {
+		return 0, false
+	}
+	if line[7] < '0' || line[7] > '9' || line[8] != ' ' {
 		return 0, false
 	}
 	if len(line) > len(form) && line[len(form)] != ' ' {

@@ -37,7 +37,8 @@ func startRawServer(t *testing.T, respond func(conn net.Conn)) (netip.AddrPort, 
 				return
 			}
 			head := ""
-			for r := bufio.NewReader(conn); !strings.HasSuffix(head, "\r\n\r\n"); {
+			r := bufio.NewReader(conn)
+			for !strings.HasSuffix(head, "\r\n\r\n") {
 				line, err := r.ReadString('\n')
 				if err != nil {
 					break
@@ -74,21 +75,21 @@ func TestHTTPCheckResponses(t *testing.T) {
 		name, response, want string
 		statuses             []model.StatusRange // the statuses that count as healthy; the default is 200-399
 	}{
-		{name: "well", response: "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"},
+		{name: "healthy", response: "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"},
 		{name: "HTTP/1.0, no reason, bare line feeds", response: "HTTP/1.0 204\n\n"},
-		{name: "a redirect is well and not followed", response: "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"},
+		{name: "a redirect is healthy and not followed", response: "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"},
 		{
-			name:     "interim answers are not the answer",
+			name:     "1xx responses are skipped",
 			response: "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 500 No\r\n\r\n",
 			want:     "status 500, expected 200-399",
 		},
-		{name: "ill", response: "HTTP/1.1 503 Service Unavailable\r\n\r\n", want: "status 503, expected 200-399"},
+		{name: "unhealthy", response: "HTTP/1.1 503 Service Unavailable\r\n\r\n", want: "status 503, expected 200-399"},
 		{
-			name: "expected otherwise", response: "HTTP/1.1 401 Unauthorized\r\n\r\n",
+			name: "401 is configured as healthy", response: "HTTP/1.1 401 Unauthorized\r\n\r\n",
 			statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}},
 		},
 		{
-			name: "200 is not among those", response: "HTTP/1.1 200 OK\r\n\r\n",
+			name: "200 is not configured as healthy", response: "HTTP/1.1 200 OK\r\n\r\n",
 			statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}, want: "status 200, expected 204, 401-403",
 		},
 		{name: "a long body is not waited for", response: "HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\nx"},
@@ -96,22 +97,22 @@ func TestHTTPCheckResponses(t *testing.T) {
 		{name: "a folded header", response: "HTTP/1.1 200 OK\r\nA: b\r\n\tc\r\n\r\n"},
 		{name: "nothing", response: "", want: errClosed.Error()},
 		{name: "half a status line", response: "HTTP/1.1 20", want: errClosed.Error()},
-		{name: "half a head", response: "HTTP/1.1 200 OK\r\nA: b\r\n", want: errClosed.Error()},
+		{name: "truncated headers", response: "HTTP/1.1 200 OK\r\nA: b\r\n", want: errClosed.Error()},
 		{name: "another protocol", response: "SSH-2.0-OpenSSH_9.2\r\n", want: errNotHTTP.Error()},
 		{name: "HTTP/2", response: "HTTP/2 200\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "two digits", response: "HTTP/1.1 20 OK\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "four digits", response: "HTTP/1.1 2000 OK\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "no number", response: "HTTP/1.1 2+0 OK\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "below 100", response: "HTTP/1.1 099 OK\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "no header", response: "HTTP/1.1 200 OK\r\nwhat\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "a header without a colon", response: "HTTP/1.1 200 OK\r\nwhat\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "a header without a name", response: "HTTP/1.1 200 OK\r\n: x\r\n\r\n", want: errNotHTTP.Error()},
 		{
-			name: "headers without an end", response: "HTTP/1.1 200 OK\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes/6+1),
+			name: "headers without an end", response: "HTTP/1.1 200 OK\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes/len("A: b\r\n")+1),
 			want: errTooLong.Error(),
 		},
 		{name: "a line without an end", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 2*maxHeaderBytes), want: errTooLong.Error()},
 		{
-			name: "interim answers without an end", response: strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", maxHeaderBytes/25+1),
+			name: "endless 1xx responses", response: strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", maxHeaderBytes/25+1), // 25 bytes each
 			want: errTooLong.Error(),
 		},
 	} {
@@ -140,7 +141,7 @@ func errorText(err error) string {
 
 func TestConnections(t *testing.T) {
 	client := newCheckClient()
-	silent, _ := startRawServer(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) })
+	silent, _ := startRawServer(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) }) // never responds
 	shortTimeout := 200 * time.Millisecond
 	closed := netip.MustParseAddrPort(closedPort(t))
 	for _, c := range []struct {
@@ -219,14 +220,18 @@ func TestHTTPS(t *testing.T) {
 	}
 }
 
+// A policy is the validated form of a health check's settings, with the defaults filled in.
 func TestPolicies(t *testing.T) {
 	p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP})
-	if p.Path != "/" || p.Interval != 10*time.Second || p.Timeout != time.Second || p.Rise != 2 || p.Fall != 3 {
-		t.Errorf("defaults %+v", p.HealthCheck)
+	if p.Path != "/" || p.Interval != 10*time.Second || p.Timeout != time.Second {
+		t.Errorf("defaults %+v, want the path /, an interval of 10s and a timeout of 1s", p.HealthCheck)
 	}
-	if p := mustPolicy(t,
-		model.HealthCheck{Protocol: model.ProtocolTCP, Interval: time.Second, Timeout: time.Minute}); p.Timeout != time.Second {
-		t.Errorf("a time-out of %s within an interval of 1s", p.Timeout)
+	if p.Rise != 2 || p.Fall != 3 {
+		t.Errorf("defaults %+v, want 2 successes to come up and 3 failures to go down", p.HealthCheck)
+	}
+	p = mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolTCP, Interval: time.Second, Timeout: time.Minute})
+	if p.Timeout != time.Second {
+		t.Errorf("the timeout is %s, want it capped at the interval of 1s", p.Timeout)
 	}
 	for _, c := range []struct {
 		check model.HealthCheck
@@ -255,7 +260,8 @@ func FuzzReadStatus(f *testing.F) {
 	f.Fuzz(func(t *testing.T, response string) {
 		source := strings.NewReader(response)
 		status, err := readStatus(bufio.NewReaderSize(source, readBuffer))
-		if err == nil && (status < 101 || status > 999) {
+		isFinalStatus := status >= 101 && status <= 999
+		if err == nil && !isFinalStatus {
 			t.Errorf("status %d", status)
 		}
 		if err != nil && status != 0 {

@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/reach"
 )
 
-// stateBuilder assembles a State from netlink dumps. It must get the links first, then the addresses, and then the routes.
+// stateBuilder assembles a State, which describes this host's addresses, networks and routes, from netlink dumps. It must get the
+// links first, then the addresses, and then the routes.
 // It leaves out virtual IP addresses (VIPs), because they can move to another host at any time.
 type stateBuilder struct {
 	State
@@ -67,8 +68,13 @@ func (v *stateBuilder) hasNetwork(prefix netip.Prefix, iface string) bool {
 
 func (v *stateBuilder) addRoute(r netlink.Route) {
 	to := Prefix(r.Dst)
+	if !to.IsValid() {
+		return
+	}
+	if ip := to.Addr(); ip.IsLinkLocalUnicast() || ip.IsMulticast() || ip.IsLoopback() {
+		return
+	}
 	switch {
-	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback(): // ignored
 	case len(r.MultiPath) > 0: // record each next hop as a route of its own
 		for _, hop := range r.MultiPath {
 			r.LinkIndex = hop.LinkIndex
@@ -107,12 +113,21 @@ func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 		if !to.IsSingleIP() {
 			v.addNetwork(to, r.LinkIndex, foreign.Source)
 		}
-	case r.Protocol == unix.RTPROT_KERNEL && (to.Addr().Is6() || !foreign.Source.IsValid()), v.vips[Addr(r.Src)]:
-		// Ignore the network of a VIP, or of an address that is not usable yet. The kernel has added such a route for an address that
-		// addAddresses has skipped, or the route names a VIP as its source.
-	default:
+	case !v.belongsToSkippedAddress(foreign, r):
 		v.Routes = append(v.Routes, foreign)
 	}
+}
+
+// belongsToSkippedAddress reports whether a route without a gateway leads to the network of a VIP, or of an address that is not usable
+// yet. Either the route names a VIP as its source, or the kernel has added it for an address that addAddresses has skipped.
+func (v *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r netlink.Route) bool {
+	if v.vips[Addr(r.Src)] {
+		return true
+	}
+	if r.Protocol != unix.RTPROT_KERNEL {
+		return false
+	}
+	return foreign.To.Addr().Is6() || !foreign.Source.IsValid()
 }
 
 // sourceAddress returns the address from which this host would send over a route. It prefers the route's src attribute, then the
@@ -154,7 +169,12 @@ func (v *stateBuilder) sortedState() State {
 // isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in vips. headgate adds
 // them as single, non-permanent addresses with noprefixroute, either on loopback or with a lifetime of at most a minute.
 func isServiceVIP(a netlink.Addr) bool {
-	const loopbackIndex, maxLifetimeSeconds = 1, 60
-	return Prefix(a.IPNet).IsSingleIP() && a.Flags&(unix.IFA_F_NOPREFIXROUTE|unix.IFA_F_PERMANENT) == unix.IFA_F_NOPREFIXROUTE &&
-		(a.ValidLft <= maxLifetimeSeconds || a.LinkIndex == loopbackIndex)
+	const loopbackIndex = 1
+	const maxLifetimeSeconds = 60
+	hasNoPrefixRoute := a.Flags&unix.IFA_F_NOPREFIXROUTE != 0
+	isPermanent := a.Flags&unix.IFA_F_PERMANENT != 0
+	if !Prefix(a.IPNet).IsSingleIP() || !hasNoPrefixRoute || isPermanent {
+		return false
+	}
+	return a.ValidLft <= maxLifetimeSeconds || a.LinkIndex == loopbackIndex
 }

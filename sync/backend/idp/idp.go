@@ -78,7 +78,8 @@ func (k *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstre
 	if k.wanted != nil && slices.Equal(shared, k.shared) {
 		return
 	}
-	k.shared, k.wanted = shared, map[string]*provider.Fetch{}
+	k.shared = shared
+	k.wanted = map[string]*provider.Fetch{}
 	for _, s := range shared {
 		fetch := s.Value.(provider.Provider).Fetch
 		k.wanted[fetch.ID] = fetch
@@ -180,10 +181,12 @@ func (k *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[s
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id, p := range k.known {
-		switch since, noted := unusedSince[id]; {
+		since, noted := unusedSince[id]
+		expired := noted && time.Since(since) >= unusedRetention
+		switch {
 		case wanted[id] != nil:
 			delete(unusedSince, id)
-		case p.Keys == nil || noted && time.Since(since) >= unusedRetention:
+		case p.Keys == nil || expired:
 			delete(k.known, id)
 			delete(unusedSince, id)
 			k.sorted = nil
@@ -236,7 +239,8 @@ func (k *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error
 			return
 		}
 		if !slices.Equal(p.Keys, found.keys) {
-			p.Keys, p.KeysSince = found.keys, time.Now().UnixNano()
+			p.Keys = found.keys
+			p.KeysSince = time.Now().UnixNano()
 		}
 		p.Endpoints = found.endpoints
 		p.Err = ""

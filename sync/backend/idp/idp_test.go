@@ -73,8 +73,10 @@ func (s *fakeProvider) ca() string {
 // buildModel imitates the build of the routing model, which tells the Cache the providers to fetch and their servers' addresses. Every
 // hostname except refused.test resolves to 127.0.0.1.
 func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
-	m, upstreams := &model.Model{}, map[model.UpstreamID]*model.Upstream{}
+	m := &model.Model{}
+	upstreams := map[model.UpstreamID]*model.Upstream{}
 	for _, spec := range specs {
+		// World is a fake cluster in which a policy's references are resolved. Resolve publishes the provider in w.Shared.
 		w := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
 		source := provider.Read(filter.NewBlock(w.Env().Claim.Meta, "spec"), spec)
 		resolve := func() (string, provider.Provider) {
@@ -201,25 +203,32 @@ func TestTheCertificateIsVerified(t *testing.T) {
 
 func TestStoredKeysSurviveRestartDuringProviderOutage(t *testing.T) {
 	t.Parallel()
-	s, file := startProvider(t, nil), newFile(t)
+	s := startProvider(t, nil)
+	file := newFile(t)
 	spec := provider.Spec{Issuer: s.URL, CA: "ca"}
 	first := runCacheUntil(t, file, s.ca(), fetchFinished, spec)
 	s.down.Store(true)
-	if p := runCacheUntil(t, file, s.ca(), hasError, spec); len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) ||
-		p.KeysSince != first.KeysSince || p.Endpoints.Keys != s.URL+"/keys" {
-		t.Errorf("after a restart: %+v, before: %+v", p, first)
+	p := runCacheUntil(t, file, s.ca(), hasError, spec)
+	if len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) || p.KeysSince != first.KeysSince {
+		t.Errorf("after a restart: %+v, want the key and timestamp of %+v", p, first)
+	}
+	if p.Endpoints.Keys != s.URL+"/keys" {
+		t.Errorf("after a restart, the URL of the keys is %q", p.Endpoints.Keys)
 	}
 }
 
 func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	t.Parallel()
-	s, file := startProvider(t, nil), newFile(t)
+	s := startProvider(t, nil)
+	file := newFile(t)
 	if err := os.WriteFile(file, []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s.down.Store(true)
 	runCacheUntil(t, file, s.ca(), func(p *snapshot.Provider) bool {
-		s.down.Store(s.down.Load() && p.Err == "") // the provider recovers after the first failed fetch
+		if hasError(p) {
+			s.down.Store(false) // the provider recovers after the first failed fetch
+		}
 		return p.Keys != nil && p.Err == ""
 	}, provider.Spec{Issuer: s.URL, CA: "ca"})
 	if _, err := os.Stat(file + ".refused"); err != nil {

@@ -39,7 +39,8 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 			if socket >= 0 { // the dialer tries again after some errors
 				_ = unix.Close(socket)
 			}
-			if socket, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
+			socket, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0)
+			if err == nil {
 				err = unix.SetsockoptInt(socket, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
 			}
 		})
@@ -50,13 +51,14 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 		defer func() { _ = unix.Close(socket) }()
 	}
 	var failure net.Error
+	cannotBind := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)
 	switch {
 	case err == nil:
 		_ = conn.Close() // nothing was written
 		return reach.ProbeConnected
 	case ctx.Err() != nil, errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ENOBUFS):
 		return inconclusive
-	case source.IsValid() && (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)):
+	case source.IsValid() && cannotBind:
 		return inconclusive // the source is a virtual IP that has moved to another host, or has no free port
 	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE): // the target accepted the connection, and reset it at once
 		return reach.ProbeConnected

@@ -35,7 +35,11 @@ func (v *verdict) recordRound(attempts []reach.Attempt, c Config) time.Duration 
 	v.known = true
 	if !first && up != v.Up {
 		v.contradictions++
-		if up && v.contradictions < c.Rise || !up && v.contradictions < c.Fall {
+		roundsNeeded := c.Fall
+		if up {
+			roundsNeeded = c.Rise
+		}
+		if v.contradictions < roundsNeeded {
 			return shortDelay
 		}
 	}

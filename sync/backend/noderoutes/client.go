@@ -59,13 +59,19 @@ func NewClient(path string, changed func(), log *slog.Logger) *Client {
 func (c *Client) Set(d reach.Desired) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Do nothing if all fields are unchanged.
-	if old := c.desired; old != nil && old.LowerPriorityReason == d.LowerPriorityReason && slices.Equal(old.Routes, d.Routes) &&
-		slices.Equal(old.Watch, d.Watch) && slices.Equal(old.Unreachable, d.Unreachable) && slices.Equal(old.Abandoned, d.Abandoned) {
+	if c.desired != nil && equalDesiredStates(c.desired, &d) {
 		return
 	}
 	c.desired = &d
 	c.interrupt()
+}
+
+func equalDesiredStates(a, b *reach.Desired) bool {
+	return a.LowerPriorityReason == b.LowerPriorityReason &&
+		slices.Equal(a.Routes, b.Routes) &&
+		slices.Equal(a.Watch, b.Watch) &&
+		slices.Equal(a.Unreachable, b.Unreachable) &&
+		slices.Equal(a.Abandoned, b.Abandoned)
 }
 
 // Observed returns the latest known state of the routes and neighbours.
@@ -102,7 +108,9 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		// The connection has just been lost. Start a new session, and do not report the failure yet.
 		if connected {
-			s, connected, nextReport = session{}, false, time.Now().Add(restartGrace)
+			s = session{}
+			connected = false
+			nextReport = time.Now().Add(restartGrace)
 		}
 		if time.Now().After(nextReport) {
 			c.publishUnavailable(err)
@@ -127,7 +135,9 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 		c.interrupt = cancel
 	}
 	c.mu.Unlock()
-	method, query, body := http.MethodGet, "?after="+url.QueryEscape(s.version), new(bytes.Buffer)
+	method := http.MethodGet
+	query := "?after=" + url.QueryEscape(s.version)
+	body := new(bytes.Buffer)
 	if desired != s.sent {
 		method = http.MethodPut
 		query = ""

@@ -25,7 +25,7 @@ const overhead4, overhead6 = 50, 70
 func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *netlink.LinkAttrs) (*device, error) {
 	name := id.name()
 	d := p.current.devices[name] // as read from the kernel at the start of this pass
-	if d != nil && (hostnet.Addr(d.SrcAddr) != source || d.VxlanId != int(id.vni) || d.Port != int(id.port)) {
+	if d != nil && !d.matchesTunnel(id, source) {
 		if err := ignoreNotFound(p.Netlink.LinkDel(d.Vxlan)); err != nil {
 			return nil, fmt.Errorf("remove the outdated %s: %w", name, err)
 		}
@@ -34,7 +34,7 @@ func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *n
 	}
 	if d == nil {
 		// Choose a random, locally administered MAC address. Otherwise udev would set one shortly afterwards, which flushes the neighbour table.
-		mac := net.HardwareAddr{0x02, 5: 0}
+		mac := net.HardwareAddr{0x02, 0, 0, 0, 0, 0}
 		_, _ = rand.Read(mac[1:]) // documented never to fail
 		link := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: int(id.vni), Port: int(id.port), SrcAddr: source.AsSlice()}
 		link.Name = name
@@ -50,6 +50,10 @@ func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *n
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return d, nil
+}
+
+func (d *device) matchesTunnel(id tunnelID, source netip.Addr) bool {
+	return hostnet.Addr(d.SrcAddr) == source && d.VxlanId == int(id.vni) && d.Port == int(id.port)
 }
 
 // configureDevice sets the MTU, alias and ingress filter of a VXLAN device, and brings it up.
