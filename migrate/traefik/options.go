@@ -92,7 +92,8 @@ func (o options) addArguments(list framework.Field) {
 			}
 		}
 		key = strings.ToLower(key)
-		if previous := o[key]; previous != nil && (strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips")) {
+		isList := strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips")
+		if previous := o[key]; previous != nil && isList {
 			value = previous.value + "," + value // Repeating a list flag appends to the list.
 		}
 		if isFlag {
@@ -111,9 +112,9 @@ func (o options) addEnvironment(list framework.Field) {
 	for _, variable := range list.Items() {
 		if key, found := optionOf(variable.Get("name").Text()); found {
 			value := variable.Get("value").Text()
-			if from := variable.Get("valueFrom"); from.Exists() &&
-				(strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")) {
-				value = "unknown" // These options may restrict access. Use a name that will not resolve, so that the routes fail closed.
+			mayRestrictAccess := strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")
+			if from := variable.Get("valueFrom"); from.Exists() && mayRestrictAccess {
+				value = "unknown" // Use a name that will not resolve, so that the routes fail closed.
 				from.Close("it is not read; write the value itself, and convert again")
 			}
 			o[key] = &option{value: value, from: variable}
@@ -139,8 +140,9 @@ func defaultChartOptions() options {
 
 // addHelmValues adds the options that Helm values set. It supports chart versions 10 and later.
 func (o options) addHelmValues(values framework.Field) {
-	// Each pair is a pattern and its replacement. Applied in order, they turn the key of a Helm value into the name of an option.
-	keyRewrites := [][2]string{
+	// Applied in order, these rules turn the key of a Helm value into the name of an option. For example, ports.web.redirectto becomes
+	// entrypoints.web.http.redirections.entrypoint.to.
+	keyRewrites := []struct{ pattern, replacement string }{
 		{`^certresolvers\.([^.]+)\.`, "certificatesresolvers.$1.acme."},
 		{`^(ports\.[^.]+)\.(redirections|tls|middlewares)`, "$1.http.$2"},
 		{`^(ports\.[^.]+)\.redirectto(\.port)?$`, "$1.http.redirections.entrypoint.to"},
@@ -156,8 +158,8 @@ func (o options) addHelmValues(values framework.Field) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(flattened)) {
 		value := flattened[key]
-		for _, pair := range keyRewrites {
-			key = regexp.MustCompile(pair[0]).ReplaceAllString(key, pair[1])
+		for _, rewrite := range keyRewrites {
+			key = regexp.MustCompile(rewrite.pattern).ReplaceAllString(key, rewrite.replacement)
 		}
 		o[key] = value
 	}

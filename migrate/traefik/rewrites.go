@@ -118,11 +118,12 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 func stripMatchedPrefix(re *regexp.Regexp, r *request) bool {
 	prefix := re.FindString(r.path)
 	rest, isPrefix := strings.CutPrefix(r.path, prefix)
-	if isPrefix = isPrefix && prefix != ""; isPrefix {
-		r.path = withLeadingSlash(rest)
-		r.strippedPrefix = prefix
+	if !isPrefix || prefix == "" {
+		return false
 	}
-	return isPrefix
+	r.path = withLeadingSlash(rest)
+	r.strippedPrefix = prefix
+	return true
 }
 
 // redirect points the request at a new location. It clears the scheme to signal a target that is neither an HTTP URL nor a path.
@@ -133,7 +134,10 @@ func (r *request) redirect(to string, status int) {
 		r.path = to
 	case err == nil && u.Host != "" && defaultPort(u.Scheme) != "":
 		_, rest, _ := strings.Cut(to, u.Host)
-		r.scheme, r.host, r.port, r.path = u.Scheme, u.Hostname(), u.Port(), withLeadingSlash(rest)
+		r.scheme = u.Scheme
+		r.host = u.Hostname()
+		r.port = u.Port()
+		r.path = withLeadingSlash(rest)
 	default:
 		r.scheme = ""
 	}
@@ -234,15 +238,18 @@ func (s *simulation) run(path string) request {
 
 // predicts reports whether the ranges found so far give the same result for these paths as running the steps does.
 func (s *simulation) predicts(paths ...string) bool {
-	return !slices.ContainsFunc(paths, func(path string) bool {
+	for _, path := range paths {
 		var e effect
 		for _, p := range s.ranges {
 			if p.paths.Has(path) && !p.unconvertible {
 				e = p.effect
 			}
 		}
-		return e.applyTo(path) != s.run(path)
-	})
+		if e.applyTo(path) != s.run(path) {
+			return false
+		}
+	}
+	return true
 }
 
 // literalPaths returns the request paths at which the chain's behavior may change, shortest first. It translates each step's literals
@@ -279,14 +286,17 @@ func (s *simulation) findRanges() bool {
 			s.probePartialMatch(rule.NewPath(rule.PartialSegment, base), base+sampleText, literal)
 		}
 		// Try two paths below the literal. If both give the same result, the whole path is replaced; otherwise only the prefix is.
-		if first, second := base+"/"+sampleText, base+secondSamplePath; !s.predicts(first, second) {
+		first := base + "/" + sampleText
+		second := base + secondSamplePath
+		if !s.predicts(first, second) {
 			e := effect{request: s.run(first), oldPrefix: base, replacesWholePath: s.run(first) == s.run(second)}
 			if !e.replacesWholePath {
 				e.path = strings.TrimSuffix(e.path, "/"+sampleText)
 			}
 			s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, base), effect: e, literal: literal, sample: first})
 			// Give up if even the new range predicts the wrong result, or if the new prefix would contain a query or a fragment.
-			if !s.predicts(first, second) || !e.replacesWholePath && strings.ContainsAny(e.path, "?#") {
+			prefixIsInvalid := !e.replacesWholePath && strings.ContainsAny(e.path, "?#")
+			if !s.predicts(first, second) || prefixIsInvalid {
 				return false
 			}
 		}
@@ -300,9 +310,14 @@ func (s *simulation) findRanges() bool {
 		}
 	}
 	// A redirect needs a valid target, whose host is not built from the sample.
-	return !slices.ContainsFunc(s.ranges, func(p pathRange) bool {
-		return p.status != 0 && (p.scheme == "" || strings.Contains(p.host, sampleText))
-	})
+	for _, p := range s.ranges {
+		redirects := p.status != 0
+		targetIsInvalid := p.scheme == "" || strings.Contains(p.host, sampleText)
+		if redirects && targetIsInvalid {
+			return false
+		}
+	}
+	return true
 }
 
 // probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. If
@@ -355,7 +370,9 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 			}
 		}
 	}
-	if !sim.findRanges() || !match.Host.IsExact() && slices.ContainsFunc(transforms, func(st *step) bool { return st.needsHost }) {
+	convertible := sim.findRanges()
+	lacksExactHost := !match.Host.IsExact() && slices.ContainsFunc(transforms, func(st *step) bool { return st.needsHost })
+	if !convertible || lacksExactHost {
 		for _, st := range transforms {
 			st.from.Close("Gateway API can replace the host, and the whole path or a prefix, only by fixed texts, and this asks for more")
 		}
@@ -367,6 +384,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		covers := rule.Match{Path: p.paths}.Covers(match)
 		switch {
 		case !found:
+			continue
 		case !p.unconvertible:
 			all = append(all, branch{part, c.effectWithQuery(sim, p)})
 			if covers {
@@ -391,7 +409,9 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	if p.status == 0 || !p.replacesWholePath {
 		return p.effect
 	}
-	switch noQuery, withQuery := sim.run(p.sample), sim.run(p.sample+"?"+sampleText); {
+	noQuery := sim.run(p.sample)
+	withQuery := sim.run(p.sample + "?" + sampleText)
+	switch {
 	case noQuery.path != p.path:
 		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
 	case withQuery.status == 0:

@@ -79,22 +79,27 @@ func (t *translation) readRoutes(object *framework.Object) {
 // restrictsAccess reports whether the router has middlewares that may deny requests. If so, its requests must never fall through to
 // another router.
 func (r *router) restrictsAccess() bool {
-	// allowsHosts() is false if a step limits the hostnames. TCP middlewares are not converted to steps, so each counts as a restriction.
-	return anyRestrictsAccess(r.steps) || slices.ContainsFunc(r.steps, func(st *step) bool { return !st.allowsHosts() }) ||
-		r.source.Kind == "IngressRouteTCP" && len(r.from.Get("middlewares").Items()) > 0
+	limitsHostnames := func(st *step) bool { return !st.allowsHosts() }
+	if anyRestrictsAccess(r.steps) || slices.ContainsFunc(r.steps, limitsHostnames) {
+		return true
+	}
+	// TCP middlewares are not converted to steps, so each counts as a restriction.
+	return r.source.Kind == "IngressRouteTCP" && len(r.from.Get("middlewares").Items()) > 0
 }
 
 // parseRule sets the router's matches and priority. r.steps must already be set. An invalid rule gets no matches, unless the router
 // restricts access: then it matches everything that the rule could mean, and fails closed.
 func (r *router) parseRule(text string, priority int) {
 	var err error
-	if r.matches, err = rule.Parse(text); errors.Is(err, rule.ErrTooLarge) {
+	r.matches, err = rule.Parse(text)
+	switch {
+	case errors.Is(err, rule.ErrTooLarge):
 		// Match everything. An omitted matcher makes the rule fail closed later.
 		r.matches = []rule.Match{{OmittedMatcher: "so many alternatives"}}
-	} else if err != nil && r.restrictsAccess() {
+	case err != nil && r.restrictsAccess():
 		r.matches = rule.Widen(text)
 		r.from.Close("its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
-	} else if err != nil {
+	case err != nil:
 		r.from.Differs("its rule is left out: %v", err)
 	}
 	r.priority = cmp.Or(priority, len(text)) // Traefik's default priority is the length of the rule.
@@ -189,8 +194,9 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 		hostname := ingressRule.Get("host").Text()
 		for _, ingressPath := range ingressRule.Get("http.paths").Items() {
 			// For the path type ImplementationSpecific, an annotation can choose the matcher.
-			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[ingressPath.Get("pathType").Text()],
-				annotatedMatcher, "PathPrefix")
+			matcherByPathType := map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}
+			pathType := ingressPath.Get("pathType").Text()
+			matcher := cmp.Or(matcherByPathType[pathType], annotatedMatcher, "PathPrefix")
 			var parts []string
 			if hostname != "" {
 				parts = append(parts, fmt.Sprintf("Host(%q)", hostname))
@@ -202,12 +208,16 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 		}
 	}
 	for _, tlsEntry := range object.Get("spec.tls").Items() {
-		if hosts, name := tlsEntry.Get("hosts").Texts(), tlsEntry.Get("secretName").Text(); name != "" {
-			// A TLS entry without hosts applies to the hosts of all rules.
-			for i := 0; len(tlsEntry.Get("hosts").Items()) == 0 && i < len(rules); i++ {
-				hosts = append(hosts, rules[i].Get("host").Text())
-			}
-			t.certificates = append(t.certificates, certificate{snapshot.Key{Namespace: object.Namespace, Name: name}, hosts})
+		hosts := tlsEntry.Get("hosts").Texts()
+		secretName := tlsEntry.Get("secretName").Text()
+		if secretName == "" {
+			continue
 		}
+		if len(tlsEntry.Get("hosts").Items()) == 0 { // A TLS entry without hosts applies to the hosts of all rules.
+			for _, ingressRule := range rules {
+				hosts = append(hosts, ingressRule.Get("host").Text())
+			}
+		}
+		t.certificates = append(t.certificates, certificate{snapshot.Key{Namespace: object.Namespace, Name: secretName}, hosts})
 	}
 }

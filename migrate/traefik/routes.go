@@ -28,13 +28,17 @@ type target struct {
 
 // guarded reports whether the target may reject a client. steps are the router's converted middlewares.
 func (x target) guarded() bool {
-	return anyRestrictsAccess(x.steps) || x.allowedClients+x.deniedClients != ""
+	return anyRestrictsAccess(x.steps) || x.allowedClients != "" || x.deniedClients != ""
 }
 
 // interchangeable reports whether second may receive requests that also match first. That holds for routers of equal priority, whose
 // order Traefik leaves undefined, unless it would bypass the access checks of first.
 func interchangeable(first, second target) bool {
-	return first == second || first.router != second.router && first.priority == second.priority && (!first.guarded() || second.guarded())
+	if first == second {
+		return true
+	}
+	bypassesChecks := first.guarded() && !second.guarded()
+	return first.router != second.router && first.priority == second.priority && !bypassesChecks
 }
 
 // sortByPriority puts the highest priority first. On a tie, routers with access checks come first.
@@ -94,15 +98,21 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	listener := framework.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
 	scheme := "http"
 	// Use HTTPS if the entry point or one of its routers asks for TLS. A router alone cannot turn port 80 into HTTPS.
-	if e.terminatesTLS() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
+	routerEnablesTLS := e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil })
+	if e.terminatesTLS() || routerEnablesTLS {
 		listener.Protocol = gatewayv1.HTTPSProtocolType
 		scheme = "https"
 	}
 	var routers []*router
 	for _, r := range e.routers {
-		if (r.tls != nil || e.terminatesTLS()) == (scheme == "https") {
+		routerScheme := "http"
+		if r.tls != nil || e.terminatesTLS() {
+			routerScheme = "https"
+		}
+		if routerScheme == scheme {
 			// Put the entry point's middlewares before the router's own. Work on a copy, because other entry points share the router.
-			combined, entryMiddlewares := *r, e.option("http.middlewares")
+			combined := *r
+			entryMiddlewares := e.option("http.middlewares")
 			combined.steps = slices.Concat(t.resolveMiddlewareNames(e.installation, entryMiddlewares.value, entryMiddlewares.from), r.steps)
 			routers = append(routers, &combined)
 		} else {
@@ -142,7 +152,8 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	selectsGRPC := slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") })
 	// A GRPCRoute has no filters for rewrites, redirects or CORS.
 	needsHTTPFilter := slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
-	if len(handler.service.h2c) > 0 && onlyMatchesHeaders && selectsGRPC && !needsHTTPFilter {
+	fitsGRPCRoute := onlyMatchesHeaders && selectsGRPC && !needsHTTPFilter
+	if len(handler.service.h2c) > 0 && fitsGRPCRoute {
 		return "GRPCRoute"
 	}
 	for _, p := range handler.service.h2c {
@@ -171,7 +182,8 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 			m = r.reviewMatch(m, routers[i+1:])
 			// branches splits the match into parts that each have a single rewrite or redirect (their effect).
 			for _, b := range r.chain(m).branches(m, scheme, port) {
-				claims = append(claims, claimsFor(target{r, b.effect, r.clientsOf(m), strings.Join(m.DeniedClients, ",")}, b.Match, hosts)...)
+				handler := target{router: r, effect: b.effect, allowedClients: r.clientsOf(m), deniedClients: strings.Join(m.DeniedClients, ",")}
+				claims = append(claims, claimsFor(handler, b.Match, hosts)...)
 			}
 		}
 	}
@@ -186,12 +198,14 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	if m.NotMethod {
 		anyMethod := m
 		anyMethod.Method = ""
-		if r.restrictsAccess() && slices.ContainsFunc(lowerPriority, func(other *router) bool {
-			return !other.restrictsAccess() && slices.ContainsFunc(other.matches, func(open rule.Match) bool {
-				both, found := open.Intersect(anyMethod)
-				return found && both.Method == ""
-			})
-		}) {
+		takesAllMethods := func(other rule.Match) bool {
+			both, found := other.Intersect(anyMethod)
+			return found && both.Method == ""
+		}
+		isOpenFallback := func(other *router) bool {
+			return !other.restrictsAccess() && slices.ContainsFunc(other.matches, takesAllMethods)
+		}
+		if r.restrictsAccess() && slices.ContainsFunc(lowerPriority, isOpenFallback) {
 			r.from.Close(
 				"methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
 			return anyMethod
@@ -258,8 +272,9 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			if m.Clients != "" || len(m.DeniedClients) > 0 || m.OmittedMatcher != "" {
 				r.from.Close("a route for streams can match only by names and wildcards")
 			}
-			// A router without a hostname cannot share the port with HTTP routers, and a hostname is visible only with TLS (as SNI).
-			if m.Host.Name == "" && len(e.routers) > 0 || m.Host.Name != "" && r.tls == nil {
+			clashesWithHTTP := m.Host.Name == "" && len(e.routers) > 0
+			hostIsInvisible := m.Host.Name != "" && r.tls == nil // a hostname is sent only with TLS, as SNI
+			if clashesWithHTTP || hostIsInvisible {
 				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.port)
 				continue
 			}
@@ -298,8 +313,9 @@ func (t *translation) routeFor(
 	source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field,
 ) *framework.Route {
 	for _, r := range t.routes {
-		// Until addRoutes merges them, each route has one listener (On) and at most one hostname, which cmp.Or returns.
-		if r.Source == source && r.Kind == kind && r.On[0] == listener && cmp.Or(r.Hostnames...) == host {
+		sameOrigin := r.Source == source && r.Kind == kind
+		// Until addRoutes merges them, each route has exactly one listener in On.
+		if sameOrigin && r.On[0] == listener && onlyHostname(r) == host {
 			return r
 		}
 	}
@@ -309,22 +325,28 @@ func (t *translation) routeFor(
 	return t.routes[len(t.routes)-1]
 }
 
+// onlyHostname returns the hostname of a route that has not been merged yet, or "" if the route serves all hosts.
+func onlyHostname(r *framework.Route) string { return cmp.Or(r.Hostnames...) }
+
 // copyHTTPRoutesToMTLSGateways handles hosts that were moved to a separate Gateway because they require client certificates. A
 // hostname resolves to only one Gateway, so that Gateway must serve the host's plain HTTP routes too.
 func (t *translation) copyHTTPRoutesToMTLSGateways() {
 	for _, plain := range slices.Clone(t.routes) {
 		for _, secure := range slices.Clone(t.routes) {
-			host := cmp.Or(secure.Hostnames...)
+			host := onlyHostname(secure)
 			listener := plain.On[0]
 			// Look for pairs in which secure has moved away from the Gateway base, and plain serves the same host there over HTTP.
 			base, verifies := t.mtlsGateways[secure.On[0].Gateway]
-			if !verifies || base != listener.Gateway || listener.Protocol != gatewayv1.HTTPProtocolType ||
-				!(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
+			if !verifies || base != listener.Gateway {
+				continue
+			}
+			plainHost := rule.Host{Name: onlyHostname(plain)}
+			if listener.Protocol != gatewayv1.HTTPProtocolType || !plainHost.Includes(host) {
 				continue
 			}
 			listener.Gateway = secure.On[0].Gateway
-			// Rules is nil for a new route.
-			if copied := t.routeFor(plain.Source, plain.Kind, cmp.Or(plain.Hostnames...), listener, plain.From); copied.Rules == nil {
+			copied := t.routeFor(plain.Source, plain.Kind, plainHost.Name, listener, plain.From)
+			if copied.Rules == nil { // the route is new
 				copied.Rules = plain.Rules
 				copied.Installation = plain.Installation
 			}
@@ -336,31 +358,29 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 // the routes that differ only in their hostnames.
 func (t *translation) addRoutes() {
 	t.copyHTTPRoutesToMTLSGateways()
-	mergeRoutes := func(tryMerge func(into, r *framework.Route) bool) {
+	mergeRoutes := func(canMerge func(into, r *framework.Route) bool, merge func(into, r *framework.Route)) {
 		var kept []*framework.Route
 		for _, r := range t.routes {
-			if at := slices.IndexFunc(kept, func(into *framework.Route) bool {
-				return into.Source == r.Source && into.Kind == r.Kind && reflect.DeepEqual(into.Rules, r.Rules) && tryMerge(into, r)
-			}); at >= 0 {
-				kept[at].From = append(kept[at].From, r.From...)
-			} else {
+			at := slices.IndexFunc(kept, func(into *framework.Route) bool {
+				sameOrigin := into.Source == r.Source && into.Kind == r.Kind
+				return sameOrigin && reflect.DeepEqual(into.Rules, r.Rules) && canMerge(into, r)
+			})
+			if at < 0 {
 				kept = append(kept, r)
+				continue
 			}
+			merge(kept[at], r)
+			kept[at].From = append(kept[at].From, r.From...)
 		}
 		t.routes = kept
 	}
-	mergeRoutes(func(into, r *framework.Route) (same bool) {
-		if same = slices.Equal(into.Hostnames, r.Hostnames); same {
-			into.On = append(into.On, r.On...)
-		}
-		return same
-	})
-	mergeRoutes(func(into, r *framework.Route) (same bool) {
-		if same = slices.Equal(into.On, r.On) && len(into.Hostnames) > 0 && len(r.Hostnames) > 0; same {
-			into.Hostnames = append(into.Hostnames, r.Hostnames...)
-		}
-		return same
-	})
+	sameHostnames := func(a, b *framework.Route) bool { return slices.Equal(a.Hostnames, b.Hostnames) }
+	mergeRoutes(sameHostnames, func(into, r *framework.Route) { into.On = append(into.On, r.On...) })
+	sameListeners := func(a, b *framework.Route) bool {
+		bothHaveHostnames := len(a.Hostnames) > 0 && len(b.Hostnames) > 0 // an empty list means all hosts, and cannot be merged
+		return bothHaveHostnames && slices.Equal(a.On, b.On)
+	}
+	mergeRoutes(sameListeners, func(into, r *framework.Route) { into.Hostnames = append(into.Hostnames, r.Hostnames...) })
 	for _, r := range t.routes {
 		// A route whose rules all redirect gets a name that says so.
 		if !slices.ContainsFunc(r.Rules, func(out *framework.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }) {

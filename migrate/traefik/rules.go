@@ -22,7 +22,7 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	routeRule.Filters = slices.Clone(handler.service.mirrors)
 	routeRule.SessionPersistence = handler.service.session
 	// Gateway API cannot match on the client IP, so Traefik's ClientIP matcher becomes an allow or deny list.
-	if handler.allowedClients+handler.deniedClients != "" {
+	if handler.allowedClients != "" || handler.deniedClients != "" {
 		clients := framework.Map{}
 		for key, list := range map[string]string{"allow": handler.allowedClients, "deny": handler.deniedClients} {
 			if list != "" {
@@ -68,7 +68,8 @@ func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 	case b.replacesWholePath || kind == rule.Exact:
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(b.applyTo(path).path)}, true
 	case kind == rule.SegmentPrefix: // a Gateway API PathPrefix
-		prefix := strings.TrimSuffix(b.applyTo(strings.TrimSuffix(path, "/")+"/").path, "/")
+		matchedPrefix := strings.TrimSuffix(path, "/") + "/"
+		prefix := strings.TrimSuffix(b.applyTo(matchedPrefix).path, "/")
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(withLeadingSlash(prefix))}, true
 	}
 	return nil, false
@@ -86,12 +87,12 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		routeRule.Filters = nil
 		routeRule.SessionPersistence = nil
 	}
+	rewritesPath := path != nil && !redirects
+	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.rewrites }
 	var requestHeaders, responseHeaders []header
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
-		if middleware.callsAuthServer && path != nil && !redirects && slices.ContainsFunc(steps[:i], func(earlier *step) bool {
-			return earlier.urlTransform != nil && earlier.rewrites
-		}) {
+		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
 			routeRule.From[0].Close(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
@@ -108,7 +109,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			return slices.ContainsFunc(middleware.identityHeaders, func(name string) bool { return strings.EqualFold(name, h.name) })
 		})
 		// A redirect keeps only the policies that restrict access.
-		if middleware.policy != nil && (!redirects || middleware.restrictsAccess) && !slices.Contains(routeRule.Policies, middleware.policy) {
+		needsPolicy := !redirects || middleware.restrictsAccess
+		if middleware.policy != nil && needsPolicy && !slices.Contains(routeRule.Policies, middleware.policy) {
 			routeRule.Policies = append(routeRule.Policies, middleware.policy)
 		}
 		if redirects {
