@@ -82,7 +82,7 @@ type Source struct {
 	token     fingerprint             // the tokenFile's content when the last session began; owned by Run
 	current   atomic.Pointer[session] // nil until the first session has synced
 
-	otherCluster fingerprint                 // a kubeconfig that was rejected for naming another cluster; owned by Run
+	otherCluster fingerprint                 // it names another cluster; owned by Run
 	confirmed    atomic.Pointer[fingerprint] // see ConfirmKubeconfig
 
 	// searchMetUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
@@ -223,7 +223,8 @@ func (s *Source) Health() Health {
 		}
 		// Report a replaced kubeconfig whose session has not synced yet. A mere reconnect is no problem, and neither is a switch with
 		// UseKubeconfig that is going well.
-		if candidate != nil && !renewing && kubeconfigProblem == "" && !candidate.isPlannedSwitch(current) {
+		triesNewKubeconfig := candidate != nil && !renewing
+		if triesNewKubeconfig && kubeconfigProblem == "" && !candidate.isPlannedSwitch(current) {
 			kubeconfigProblem = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
 				kubeconfigProblem += ": " + tried.LastError
@@ -235,7 +236,8 @@ func (s *Source) Health() Health {
 		h = Health{Since: since, LastError: kubeconfigProblem}
 	}
 	h.Kubeconfig = kubeconfigProblem
-	h.UnknownCA = !h.Healthy && (h.UnknownCA || s.searchMetUnknownCA.Load())
+	metUnknownCA := h.UnknownCA || s.searchMetUnknownCA.Load()
+	h.UnknownCA = metUnknownCA && !h.Healthy
 	h.LastFault, h.FaultReason = s.callbacks.lastFault()
 	return h
 }
@@ -308,7 +310,8 @@ func (s *Source) Run(ctx context.Context) error {
 				return nil
 			}
 		case <-s.candidateSynced():
-			if s.refuseOtherCluster(ctx) {
+			refused := s.refuseOtherCluster(ctx)
+			if refused {
 				lastTried = s.current.Load().kubeconfig.identity
 			} else {
 				s.promoteCandidate()
@@ -331,7 +334,8 @@ func (s *Source) Run(ctx context.Context) error {
 // renewed. It returns the new value for lastTried.
 func (s *Source) connectIfChanged(ctx context.Context, credentials *folderwatch.Watch, lastTried fingerprint) fingerprint {
 	file, err := loadKubeconfig(s.config)
-	if credentials.Follow(file.files) {
+	watchAdded := credentials.Follow(file.files)
+	if watchAdded {
 		// Read again, because a change before the file watch was added caused no event.
 		file, err = loadKubeconfig(s.config)
 	}
@@ -353,7 +357,8 @@ func (s *Source) connectIfChanged(ctx context.Context, credentials *folderwatch.
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
-	if file.identity == lastTried && (file.token == s.token || !s.credentialsRejected()) {
+	rejectedTokenRenewed := file.token != s.token && s.credentialsRejected()
+	if file.identity == lastTried && !rejectedTokenRenewed {
 		return lastTried
 	}
 	s.token = file.token
@@ -390,8 +395,8 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	old := s.candidate
 	s.candidate = candidate
 	s.renewing = current != nil && current.kubeconfig.identity == kubeconfig.identity
-	// This kubeconfig is tried for the first time.
-	if !s.renewing && (old == nil || old.kubeconfig.identity != kubeconfig.identity) {
+	triedBefore := old != nil && old.kubeconfig.identity == kubeconfig.identity
+	if !s.renewing && !triedBefore {
 		s.since = time.Now()
 	}
 	candidate.tables.setControllers(s.controllers)
@@ -404,7 +409,8 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 		old.stop()
 	}
 	// If headgate served Gateways before, watch their kinds at once, without waiting for a GatewayClass.
-	if candidate.tables.usesGateways(s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind }).lists) {
+	previous := s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind })
+	if candidate.tables.usesGateways(previous.lists) {
 		candidate.enableGatewayWatches()
 	}
 	candidate.start(ctx)

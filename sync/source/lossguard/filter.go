@@ -104,20 +104,34 @@ const (
 
 // Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a
 // connection fault, the filter holds the deleted objects: it adds them back to each snapshot until they are released.
-// It is a state machine without a clock or I/O, and is not safe for concurrent use.
+// For example, a watch breaks off, and the next snapshot has only 3 of 40 Ingresses. The filter goes on serving all 40.
+// Right after a start, there are no old objects to hold. The filter then "withholds" a suspicious first snapshot as a whole, so that
+// the proxy keeps its stored state.
+// Filter is a state machine without a clock or I/O, and is not safe for concurrent use.
 type Filter struct {
 	limits Limits
 
-	inputCounter, outputCounter               counter            // count the source's snapshot and the served one
-	latest                                    *snapshot.Snapshot // the source's most recent snapshot
-	in, out                                   *snapshot.Snapshot // out is the served snapshot, built from in; in is nil if out must be rebuilt
-	checkpoints                               []checkpoint       // recent outputs, oldest first
-	withheldSince                             time.Time          // when the whole first snapshot was withheld, or zero
-	remembered                                Sizes              // the counts that the previous process served
-	holdReason                                string             // why the current loss is suspicious
-	lastRelease                               ReleaseReason
-	heldByKind                                []heldSet // the held objects
-	sourceSizes, sizesBeforeLoss, servedSizes Sizes
+	// The input: the source's most recent snapshot.
+	latest       *snapshot.Snapshot
+	sourceSizes  Sizes
+	inputCounter counter
+
+	// The output: the input plus the held objects.
+	out           *snapshot.Snapshot // nil until the first snapshot is served
+	servedSizes   Sizes
+	outputCounter counter
+	needsRebuild  bool         // held objects were released since the output was built
+	checkpoints   []checkpoint // recent outputs, oldest first
+
+	// The current hold.
+	heldByKind      []heldSet
+	sizesBeforeLoss Sizes
+	holdReason      string // why the loss is suspicious
+	lastRelease     ReleaseReason
+
+	// The first snapshot after a start.
+	remembered    Sizes     // the counts that the previous process served
+	withheldSince time.Time // zero unless that snapshot is being withheld
 }
 
 // checkpoint is an earlier output of the filter, against which losses are measured.
@@ -140,11 +154,13 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 // Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each
 // snapshot, and periodically while something is held.
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
-	f.inputCounter.controllers, f.outputCounter.controllers = f.limits.Controllers, f.limits.Controllers
-	f.inputCounter.gateways, f.outputCounter.gateways = f.limits.Gateways, f.limits.Gateways
-	f.inputCounter.setClass(f.limits.Class)
-	f.outputCounter.setClass(f.limits.Class)
+	for _, c := range []*counter{&f.inputCounter, &f.outputCounter} {
+		c.controllers = f.limits.Controllers
+		c.gateways = f.limits.Gateways
+		c.setClass(f.limits.Class)
+	}
 	f.sourceSizes = f.inputCounter.measure(s)
+	inputChanged := s != f.latest
 	f.latest = s
 	if f.out == nil {
 		return f.passFirst(now, s, health)
@@ -158,8 +174,8 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 	if unstable && !released && f.limits.isMassDeletion(peak, f.sourceSizes) {
 		heldMore = f.holdLostObjects(now, s, why)
 	}
-	if s != f.in || released || heldMore {
-		f.in = s
+	if inputChanged || heldMore || f.needsRebuild {
+		f.needsRebuild = false
 		f.out = f.withHeldObjects(s)
 		f.servedSizes = f.outputCounter.measure(f.out)
 	}
@@ -179,25 +195,29 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 		why = "the daemon has just started"
 	}
 	isMassDeletion := f.limits.isMassDeletion(f.remembered, f.sourceSizes)
-	switch {
-	case !isMassDeletion && !f.withheldSince.IsZero():
-		f.lastRelease = CameBack
-	case !isMassDeletion || (f.withheldSince.IsZero() && !unstable): // There is no mass deletion, or no reason to doubt it.
-	case f.withheldSince.IsZero(): // Start withholding.
+	isWithholding := !f.withheldSince.IsZero()
+	if isWithholding {
+		switch {
+		case !isMassDeletion:
+			f.lastRelease = CameBack
+		case now.Sub(f.withheldSince) >= f.limits.Hold:
+			f.lastRelease = TimeOver
+		case !f.remembered.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
+			// A second listing confirms the loss. That is not enough for a total loss, which waits for the timeout or the administrator.
+			f.lastRelease = Confirmed
+		default:
+			return nil // Keep withholding.
+		}
+	} else if isMassDeletion && unstable { // Start withholding.
 		f.withheldSince = now
 		f.holdReason = why
 		f.sizesBeforeLoss = f.remembered
 		return nil
-	case now.Sub(f.withheldSince) >= f.limits.Hold:
-		f.lastRelease = TimeOver
-	case !f.remembered.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
-		// A second listing confirms the loss. That is not enough for a total loss, which waits for the timeout or the administrator.
-		f.lastRelease = Confirmed
-	default:
-		return nil // Keep withholding.
 	}
+
 	f.withheldSince = time.Time{}
-	f.in, f.out = s, s
+	f.out = s
+	f.needsRebuild = false
 	f.servedSizes = f.outputCounter.measure(s)
 	f.addCheckpoint(now)
 	return s
@@ -206,7 +226,8 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
 func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
 	before := f.heldCount()
-	for _, earlier := range append(slices.Clip(f.checkpoints), checkpoint{out: f.out}) {
+	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{out: f.out})
+	for _, earlier := range recentOutputs {
 		for _, held := range f.heldByKind {
 			held.holdLost(earlier.out, s, now)
 		}
@@ -216,10 +237,11 @@ func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string
 	}
 	f.holdReason = why
 	f.lastRelease = ""
-	if before == 0 {
+	if before == 0 { // A new hold begins.
 		f.sizesBeforeLoss = f.peakSizes()
+	} else {
+		f.sizesBeforeLoss = f.sizesBeforeLoss.maxWith(f.peakSizes())
 	}
-	f.sizesBeforeLoss = f.sizesBeforeLoss.maxWith(f.peakSizes())
 	return true
 }
 
@@ -235,11 +257,11 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 	returned, dropped := 0, 0
 	for _, held := range f.heldByKind {
 		kindReturned, kindDropped := held.release(s, keep)
-		returned = returned + kindReturned
-		dropped = dropped + kindDropped
+		returned += kindReturned
+		dropped += kindDropped
 	}
 	if returned+dropped > 0 {
-		f.in = nil
+		f.needsRebuild = true
 	}
 	if f.heldCount() == 0 {
 		f.lastRelease = CameBack
@@ -263,7 +285,8 @@ func (f *Filter) Accept() {
 	}
 	f.withheldSince = time.Time{}
 	f.remembered = Sizes{}
-	f.checkpoints, f.in = nil, nil
+	f.checkpoints = nil
+	f.needsRebuild = true
 	f.lastRelease = Accepted
 	if f.out != nil { // Measure future losses against the accepted state.
 		f.out = f.withHeldObjects(f.latest)
@@ -294,7 +317,7 @@ func (f *Filter) dropOldCheckpoints(now time.Time) {
 func (f *Filter) addCheckpoint(now time.Time) {
 	if n := len(f.checkpoints); n > 0 {
 		last := &f.checkpoints[n-1]
-		if last.out == f.out {
+		if last.out == f.out { // The last checkpoint is the current output.
 			last.until = time.Time{}
 			return
 		}

@@ -107,7 +107,8 @@ func newScenario(t *testing.T, apps int) *scenario {
 func (s *scenario) pass() *snapshot.Snapshot { return s.filter.Pass(s.now, s.snapshot(), s.health) }
 func (s *scenario) advance(d time.Duration)  { s.now = s.now.Add(d) }
 func (s *scenario) injectFault() {
-	s.health.LastFault, s.health.FaultReason = s.now, "a watch broke off"
+	s.health.LastFault = s.now
+	s.health.FaultReason = "a watch broke off"
 }
 
 // expectServed passes the cluster's snapshot through the filter, and checks the numbers of routes and endpoints in the output.
@@ -148,12 +149,19 @@ func TestLosses(t *testing.T) {
 			}
 			s.advance(c.sinceFault)
 			s.removeApps(c.from, c.to)
-			if left := 40 - c.to; c.wantHeld {
+			left := 40 - c.to
+			if c.wantHeld {
 				s.expectServed(40, 80)
-				r := s.filter.Report()
-				if r.Held() != (Sizes{Routes: c.to, Endpoints: 2 * c.to, Services: c.to}) || r.Now.Routes != left || r.Why != "a watch broke off" ||
-					!r.Until.Equal(s.now.Add(10*time.Minute)) {
-					t.Errorf("report %+v", r)
+				report := s.filter.Report()
+				deleted := Sizes{Routes: c.to, Endpoints: 2 * c.to, Services: c.to}
+				if report.Held() != deleted || report.Now.Routes != left {
+					t.Errorf("want %s held and %d routes left, got %+v", deleted, left, report)
+				}
+				if report.Why != "a watch broke off" {
+					t.Errorf("want the fault as the reason, got %q", report.Why)
+				}
+				if !report.Until.Equal(s.now.Add(10 * time.Minute)) {
+					t.Errorf("the hold lasts %v, want 10 minutes", report.Until.Sub(s.now))
 				}
 			} else {
 				s.expectServed(left, 2*left)
@@ -198,6 +206,7 @@ func TestLosses(t *testing.T) {
 			t.Errorf("%d are served", got)
 		}
 	})
+	// The fault is reported only after the deletion. The objects must then return to service.
 	t.Run("the sign comes after the loss", func(t *testing.T) {
 		s := newScenario(t, 40)
 		s.removeApps(0, 40)
@@ -249,11 +258,12 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.expectServed(40, 80)
 	s.addApp(50)
 	s.setEndpoints(35, 5)
+	s.expectServed(41, 85) // one more app with two endpoints, and three more endpoints in app 35
+	s.addApp(3)            // one comes back
 	s.expectServed(41, 85)
-	s.addApp(3) // one comes back
-	s.expectServed(41, 85)
-	if got := s.filter.Report().Held().Routes; got != 28 {
-		t.Errorf("%d held", got)
+	const wantHeld = 40 - 12 // the source now has 10 old apps, app 50 and app 3
+	if got := s.filter.Report().Held().Routes; got != wantHeld {
+		t.Errorf("%d routes are held, want %d", got, wantHeld)
 	}
 	s.removeApps(36, 40) // The fault is still recent, so these deletions are held too.
 	s.expectServed(41, 85)
@@ -280,6 +290,8 @@ func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
 	}
 }
 
+// A "reading" is a full listing of the cluster, which the test simulates by setting health.Listed. "In good order" means without a
+// recent fault.
 func TestHowAHoldEnds(t *testing.T) {
 	startHold := func(t *testing.T, deletedApps int) *scenario {
 		s := newScenario(t, 40)
@@ -304,7 +316,7 @@ func TestHowAHoldEnds(t *testing.T) {
 	})
 	t.Run("the time is over", func(t *testing.T) {
 		s := startHold(t, 40)
-		for range 599 {
+		for range 10*60 - 1 {
 			s.advance(time.Second)
 			s.injectFault() // The faults continue throughout the 10 minutes.
 			s.expectServed(40, 80)
@@ -347,6 +359,7 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
+	// No listing can confirm the loss of all objects, so the hold lasts until its timeout.
 	t.Run("that nothing is left is confirmed by no reading", func(t *testing.T) {
 		s := startHold(t, 40)
 		s.advance(5 * time.Minute)
@@ -409,6 +422,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s.health.IsRemote = false
 		s.expectServed(1, 2)
 	})
+	// A local folder is doubted too if it reports a fault.
 	t.Run("and his empty folder is not", func(t *testing.T) {
 		s := start(t, 0)
 		s.health.IsRemote = false
@@ -471,8 +485,12 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 				served[o.Key] = o
 			}
 			for o := range s.EndpointSlices.All() {
-				if got := served[o.Key]; got == nil || (got != o && countEndpoints(got) <= countEndpoints(o)) {
-					r.Fatalf("%s is served as %v", o.Key, got)
+				got := served[o.Key]
+				if got == nil {
+					r.Fatalf("%s is not served", o.Key)
+				}
+				if got != o && countEndpoints(got) <= countEndpoints(o) {
+					r.Fatalf("%s is served in an old version that has no additional endpoints: %v", o.Key, got)
 				}
 			}
 			for _, i := range out.Ingresses {
@@ -491,6 +509,7 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 	})
 }
 
+// Losing 12 of 100 apps is no mass deletion, unless those 12 are all the Services of the type LoadBalancer.
 func TestLoadBalancersAreCountedSeparately(t *testing.T) {
 	s := newScenario(t, 100)
 	for i := range 12 {
@@ -506,18 +525,22 @@ func TestLoadBalancersAreCountedSeparately(t *testing.T) {
 
 // Losing headgate's GatewayClass would disable all 20 routes, so the class must be held. Another controller's class is not held.
 func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
-	class, gateway := &snapshot.GatewayClass{}, &snapshot.Gateway{}
-	class.Name, class.Spec.ControllerName, gateway.Spec.GatewayClassName = "edge", "example.org/ours", "edge"
+	class := &snapshot.GatewayClass{}
+	class.Name = "edge"
+	class.Spec.ControllerName = "example.org/ours"
+	gateway := &snapshot.Gateway{}
+	gateway.Spec.GatewayClassName = "edge"
 	complete := snapshot.Snapshot{GatewayClasses: []*snapshot.GatewayClass{class}, Gateways: []*snapshot.Gateway{gateway}}
 	for i := range 20 {
 		complete.HTTPRoutes = append(complete.HTTPRoutes, &snapshot.HTTPRoute{Meta: snapshot.Meta{Key: appKey(i)}})
 	}
-	withoutClass, now := complete, time.Unix(10_000, 0)
+	now := time.Unix(10_000, 0)
+	withoutClass := complete
 	withoutClass.GatewayClasses = nil
 	for controller, want := range map[string]int{"example.org/ours": 1, "example.org/other": 0} {
 		f := NewFilter(Limits{Controllers: []string{controller}}, Sizes{})
 		f.Pass(now, &complete, SourceHealth{Healthy: true})
-		if got := len(f.Pass(now, &withoutClass, SourceHealth{}).GatewayClasses); got != want {
+		if got := len(f.Pass(now, &withoutClass, SourceHealth{Healthy: false}).GatewayClasses); got != want {
 			t.Errorf("as %s: %d classes are served, want %d", controller, got, want)
 		}
 	}

@@ -155,17 +155,20 @@ func (g *Guard) resetIfSourceChanged(s *snapshot.Snapshot) {
 
 // logChanges logs when a hold begins, grows or ends. A Report's Since is zero while nothing is held.
 func (g *Guard) logChanges(now time.Time, before, after Report) {
+	wasHolding := !before.Since.IsZero()
+	isHolding := !after.Since.IsZero()
+	hasGrown := after.Held().minus(g.loggedSizes) != Sizes{}
 	switch {
-	case before.Since.IsZero() && !after.Since.IsZero():
+	case isHolding && !wasHolding:
 		g.holds++
 		g.loggedSizes = after.Held()
 		g.loggedAt = now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
 			"advice", "headgate accept lets them go at once")
-	case !before.Since.IsZero() && after.Since.IsZero():
+	case wasHolding && !isHolding:
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastReleaseReason()), "serves", after.Now.String())
-	case after.Held().minus(g.loggedSizes) != (Sizes{}) && now.Sub(g.loggedAt) >= growthPeriod:
+	case hasGrown && now.Sub(g.loggedAt) >= growthPeriod:
 		g.loggedSizes = after.Held()
 		g.loggedAt = now
 		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(),
@@ -173,14 +176,18 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	}
 }
 
-func (g *Guard) markUpToDate(now time.Time) { g.upToDateAt, g.wasUpToDate = now, true }
+func (g *Guard) markUpToDate(now time.Time) {
+	g.upToDateAt = now
+	g.wasUpToDate = true
+}
 
 // checkAge logs when the source has been out of date for longer than MaxAge, and when it recovers.
 func (g *Guard) checkAge(now time.Time) {
 	if g.config.MaxAge <= 0 {
 		return
 	}
-	switch old := now.Sub(g.upToDateAt) > g.config.MaxAge; {
+	old := now.Sub(g.upToDateAt) > g.config.MaxAge
+	switch {
 	case old && !g.tooOld:
 		g.tooOld = true
 		g.log.Error("the served state is older than lossGuard.maxAge: still serving it", "age", now.Sub(g.upToDateAt).Round(time.Second),
@@ -315,7 +322,10 @@ func (g *Guard) currentRecord() (r record, ok bool) {
 // needsSave reports whether the file is outdated.
 func (g *Guard) needsSave() bool {
 	next, ok := g.currentRecord()
-	return ok && (next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= timestampPeriod)
+	if !ok {
+		return false
+	}
+	return next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= timestampPeriod
 }
 
 // save writes the counts of the served objects to the file.

@@ -10,8 +10,8 @@ import (
 
 // Sizes counts the objects that traffic depends on. If one of the counts drops sharply during a connection fault, the guard keeps
 // serving the deleted objects of every kind.
-// Among the kinds that RBAC may forbid, only Gateway API's are counted, because they are saved on disk. Losing access to the others
-// must not look like a mass deletion.
+// RBAC may forbid optional kinds, such as Nodes. They are not counted, because losing access to them must not look like a mass
+// deletion. Gateway API's kinds are the exception, because their saved copies stay in use.
 type Sizes struct {
 	// Routes are paths of Ingresses whose class exists or is the configured one, default backends included.
 	Routes int `json:"routes"`
@@ -69,7 +69,8 @@ func (s Sizes) minus(o Sizes) Sizes {
 
 // isTotalLoss reports whether all Ingress routes, all endpoints or all Gateway routes are gone in now.
 func (s Sizes) isTotalLoss(now Sizes) bool {
-	return (s.Routes > 0 && now.Routes == 0) || (s.Endpoints > 0 && now.Endpoints == 0) || (s.GatewayRoutes > 0 && now.GatewayRoutes == 0)
+	allGone := func(before, after int) bool { return before > 0 && after == 0 }
+	return allGone(s.Routes, now.Routes) || allGone(s.Endpoints, now.Endpoints) || allGone(s.GatewayRoutes, now.GatewayRoutes)
 }
 
 // measure counts a snapshot incrementally, from its differences to the snapshot of the previous call.
@@ -83,6 +84,7 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 		c.sizes.Routes = 0
 		c.last.Ingresses = nil
 	}
+	// In each change, old is nil for an added object, and next is nil for a deleted one.
 	snapshot.EachChange(c.last.Ingresses, s.Ingresses, ingressKey, func(_ snapshot.Key, old, next *snapshot.Ingress) {
 		c.sizes.Routes += c.countRoutes(next) - c.countRoutes(old)
 	})
@@ -165,8 +167,10 @@ func countEndpoints(slice *snapshot.EndpointSlice) int {
 	}
 	n := 0
 	for i := range slice.Endpoints {
-		if e := &slice.Endpoints[i]; e.Ready || (e.Serving && e.Terminating) {
-			n += len(e.Addresses)
+		endpoint := &slice.Endpoints[i]
+		isDraining := endpoint.Serving && endpoint.Terminating
+		if endpoint.Ready || isDraining {
+			n += len(endpoint.Addresses)
 		}
 	}
 	return n
