@@ -42,7 +42,8 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 		keepsVIP: make([]bool, hosts), duringMove: func() {},
 	}
 	if hosts == 3 {
-		r.hosts, r.addresses = append(r.hosts, newEdge(t, l.lan, "third", n.third, n)), append(r.addresses, n.third.Addr())
+		r.hosts = append(r.hosts, newEdge(t, l.lan, "third", n.third, n))
+		r.addresses = append(r.addresses, n.third.Addr())
 	}
 	for _, e := range r.hosts {
 		e.startServer()
@@ -59,13 +60,15 @@ func (c *hostRing) configureForwarding(host int) {
 	// because they would otherwise respond to the copy with a reset.
 	copiesAllowed := true
 	for i := range c.hosts {
-		if i == c.owner || i == host || i == c.previousOwner || c.keepsVIP[i] {
+		ownsOrKeepsVIP := i == c.owner || c.keepsVIP[i]
+		if ownsOrKeepsVIP || i == host || i == c.previousOwner {
 			ring = append(ring, i)
-			copiesAllowed = copiesAllowed && (i == c.owner || c.keepsVIP[i])
+			copiesAllowed = copiesAllowed && ownsOrKeepsVIP
 		}
 	}
 	next := ring[(slices.Index(ring, host)+1)%len(ring)]
-	e, ringConfig := c.hosts[host], drain.Ring{Hosts: len(ring), Copies: copiesAllowed}
+	e := c.hosts[host]
+	ringConfig := drain.Ring{Hosts: len(ring), Copies: copiesAllowed}
 	if host == c.owner {
 		ringConfig.TakeoverID = c.takeoverID
 	}
@@ -80,7 +83,9 @@ func (c *hostRing) moveTo(host int) {
 	from := c.owner
 	e := c.hosts[host]
 	c.takeoverID++
-	c.previousOwner, c.keepsVIP[host], c.owner = from, false, host
+	c.previousOwner = from
+	c.owner = host
+	c.keepsVIP[host] = false
 	c.configureForwarding(host) // no copies yet, because the previous owner does not keep the VIP yet
 	e.addVIP(c.net.vip)
 	e.announce(c.net.vip)
@@ -114,7 +119,10 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 				}
 				r.moveTo(host)
 			}
-			if reusedFlow.server == r.hosts[r.owner].name || !reusedFlow.isAlive(waitTimeout) {
+			if reusedFlow.server == r.hosts[r.owner].name {
+				t.Errorf("%v: the connection leads to the current owner %s, want the previous owner", path, reusedFlow.server)
+			}
+			if !reusedFlow.isAlive(waitTimeout) {
 				t.Errorf("%v: the connection to %s is cut", path, reusedFlow.server)
 			}
 			if err := echoBytes(reusedFlow, 1<<20); err != nil {
@@ -125,7 +133,7 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 }
 
 // The same must work if the other host runs an older release, which does not recognize copies and resets unknown connections. Here the
-// VIP moves from the host "old" to the host "fresh", which plays the older release, and back.
+// VIP moves from l.oldOwner (named "old") to l.newOwner (named "fresh"), which plays the older release, and back.
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -155,7 +163,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 			}
 		}
 		sent := l.oldOwner.forwardedPackets()
-		l.leaveTimeWait(0)
+		l.leaveTimeWait(0) // 0 picks any client port
 		if l.oldOwner.forwardedPackets() != sent {
 			t.Error("packets of a new connection were forwarded")
 		}
@@ -355,7 +363,15 @@ const flagRST = 0x04
 func (l *lab) responseToUnknownACK() byte {
 	l.t.Helper()
 	const clientPort, ack, flagsOffset = 0xf000, 0x10, 13
-	header := []byte{clientPort >> 8, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
+	header := []byte{
+		clientPort >> 8, 0, // source port
+		port >> 8, port & 0xff, // destination port
+		0, 0, 0, 1, // sequence number
+		0, 0, 0, 1, // acknowledgment number
+		5 << 4, ack, // a header of five words, and the flags
+		1, 0, // window
+		0, 0, 0, 0, // checksum (set below) and urgent pointer
+	}
 	// Compute the TCP checksum over the pseudo-header and the header.
 	sum := uint32(unix.IPPROTO_TCP + len(header))
 	for _, part := range [][]byte{l.net.client.Addr().AsSlice(), l.net.vip.AsSlice(), header} {
@@ -383,7 +399,8 @@ func (l *lab) responseToUnknownACK() byte {
 		if _, err := conn.Write(header); err != nil {
 			return err
 		}
-		for b := make([]byte, 1500); ; {
+		b := make([]byte, 1500)
+		for {
 			n, _, err := conn.ReadFrom(b) // strips the IPv4 header
 			if err != nil {
 				return fmt.Errorf("no answer: %w", err)

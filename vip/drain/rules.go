@@ -1,3 +1,6 @@
+// MaxHops limits how many hosts may forward a packet in search of its TCP connection.
+// For example, a virtual IP address (VIP) moves from host A to B, and then to C. A client that is still connected to A now sends its
+// packets to C. The nftables rules in this file make C forward them to B, and B to A.
 package drain
 
 import (
@@ -94,15 +97,17 @@ func (t target) encode() []byte {
 func parseTarget(b []byte, addressBytes int) (target, bool) {
 	oldLength := addressBytes + wordBytes
 	length := addressBytes + 4*wordBytes
-	if addressBytes == 0 || len(b) != oldLength && len(b) != length {
+	knownFormat := len(b) == oldLength || len(b) == length
+	if addressBytes == 0 || !knownFormat {
 		return target{}, false
 	}
 	host, ok := netip.AddrFromSlice(b[:addressBytes])
 	t := target{host: host, linkIndex: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
 	if len(b) == length {
-		t.ring = Ring{
-			Hosts: int(b[oldLength]) - 1, Copies: b[oldLength+wordBytes] != 0, TakeoverID: binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:]),
-		}
+		forwardHopLimit := b[oldLength]
+		copyHopLimit := b[oldLength+wordBytes]
+		takeoverID := binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:])
+		t.ring = Ring{Hosts: int(forwardHopLimit) - 1, Copies: copyHopLimit != 0, TakeoverID: takeoverID}
 	}
 	return t, ok
 }
@@ -176,6 +181,8 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	}
 	accept := accept()
 	drop := drop()
+	copiesOn := fam.copiesEnabled(expr.CmpOpNeq)
+	copiesOff := fam.copiesEnabled(expr.CmpOpEq)
 	// "away" hands a packet to the next host, by sending a duplicate and dropping the original.
 	add(away, fam.lowerHopLimit())
 	add(away, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
@@ -185,16 +192,16 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	// "remembered" handles packets whose local socket is in its handshake or in TIME_WAIT.
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(),
 		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
-	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.copiesEnabled(expr.CmpOpEq), verdict(expr.VerdictGoto, away.Name))
-	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq),
+	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, away.Name))
+	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn,
 		fam.copyWith(fam.regCopies()))
 	// A forwarded packet is copied only if there is another host to visit before it would return to the first host.
 	add(remembered, fam.hopLimitBetween(lastCopyHops-copyHopsOffset+1, maxForwardedHops), fam.lookupTarget(),
-		fam.copiesEnabled(expr.CmpOpNeq), computeCopyHops(), fam.copyWith(regCopyHops))
+		copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
 	add(remembered, accept)
 	// "copied" handles a copy from another host. A copy that matches no connection is dropped, so that it causes no reset.
 	add(copied, connectedSocket(), accept)
-	add(copied, fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), fam.duplicate())
+	add(copied, fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), copiesOn, fam.duplicate())
 	add(copied, onlyListener(), drop)
 	add(copied, anySocket(), accept)
 	add(copied, drop)
@@ -365,7 +372,7 @@ func (fam family) duplicate() []expr.Any {
 	return []expr.Any{&expr.Dup{RegAddr: regTarget, RegDev: fam.regInterface(), IsRegDevSet: true}}
 }
 
-// copiesEnabled matches if the other hosts recognize copies when op is CmpOpNeq, and if they do not when op is CmpOpEq.
+// compareCopyLimitWithZero compares the target's hop limit for copies with 0, which means that the other hosts do not recognize copies.
 func (fam family) copiesEnabled(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopies(), Data: []byte{0}}}
 }

@@ -79,7 +79,8 @@ func ipv6() family {
 func (fam family) isIPv4() bool { return fam.table == nftables.TableFamilyIPv4 }
 
 func familyOf(ip netip.Addr) (family, error) {
-	switch ip = ip.Unmap(); {
+	ip = ip.Unmap()
+	switch {
 	case ip.Is4():
 		return ipv4(), nil
 	case ip.Is6():
@@ -194,8 +195,8 @@ func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, 
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
 func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
-	return fam.replaceElements(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keptSetElements(old, now),
-		keptSetElements(kept, now))
+	set := fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName})
+	return fam.replaceElements(s, set, keptSetElements(old, now), keptSetElements(kept, now))
 }
 
 // replaceElements deletes the old elements of a set and adds the new ones, in one transaction.
@@ -267,7 +268,8 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 		vip, isValidKey := netip.AddrFromSlice(e.Key)
 		t, isValidValue := parseTarget(e.Val, vip.BitLen()/8)
 		// Expires is the element's remaining lifetime.
-		if t.until = now.Add(e.Expires); isValidValue && isValidKey && e.Expires > 0 {
+		if isValidValue && isValidKey && e.Expires > 0 {
+			t.until = now.Add(e.Expires)
 			found[vip] = t
 		}
 	}

@@ -102,7 +102,8 @@ func NewTunnel(c TunnelConfig) *Tunnel {
 
 // Set replaces the plan. It does not block.
 func (t *Tunnel) Set(p Plan) {
-	if !reflect.DeepEqual(t.plan.Swap(&p), &p) {
+	previous := t.plan.Swap(&p)
+	if !reflect.DeepEqual(previous, &p) {
 		t.wakeUp()
 	}
 }
@@ -142,8 +143,10 @@ func (t *Tunnel) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	t.adoptPeers(time.Now())
-	for listening := false; ; {
-		if next := t.reconcile(time.Now()); next.IsZero() {
+	listening := false
+	for {
+		next := t.reconcile(time.Now())
+		if next.IsZero() {
 			timer.Stop()
 		} else {
 			timer.Reset(time.Until(next))
@@ -184,8 +187,9 @@ func (t *Tunnel) adoptPeers(now time.Time) {
 	}
 	if len(t.peers) > 0 {
 		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
+			t.socket = socket
 			// Wait for as long as it takes to declare a host lost: probeMisses unanswered probes.
-			t.socket, t.notBefore = socket, now.Add(probeMisses*fastProbeInterval)
+			t.notBefore = now.Add(probeMisses * fastProbeInterval)
 		}
 	}
 }
@@ -200,16 +204,7 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 	}
 	t.syncPeers(plan.Hosts, now)
 	t.dropLostPeers(now)
-	// Verify the kernel state on request, and once per probeInterval. The periodic check also reads the packet counters.
-	if due := !t.checkAt.After(now); t.written != nil && (t.checkRequested.Swap(false) || due) {
-		if !t.tables.intact() || !deviceIntact(t.linkIndex) {
-			t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again",
-				"iface", TunnelName, "table", ringTable)
-			t.written = nil
-		} else if due {
-			t.packets, t.checkAt = t.tables.counters(), now.Truncate(probeInterval).Add(probeInterval)
-		}
-	}
+	t.verifyKernelStateIfDue(now)
 	if !t.notBefore.After(now) {
 		t.applyPlan(plan, now)
 	}
@@ -223,6 +218,29 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 		return t.notBefore
 	}
 	return next
+}
+
+// verifyKernelStateIfDue checks on request, and once per probeInterval, that nobody has changed the interface or the rules.
+// The periodic check also reads the packet counters.
+func (t *Tunnel) verifyKernelStateIfDue(now time.Time) {
+	if t.written == nil {
+		return
+	}
+	requested := t.checkRequested.Swap(false)
+	due := !t.checkAt.After(now)
+	if !requested && !due {
+		return
+	}
+	if !t.tables.intact() || !deviceIntact(t.linkIndex) {
+		t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again",
+			"iface", TunnelName, "table", ringTable)
+		t.written = nil
+		return
+	}
+	if due {
+		t.packets = t.tables.counters()
+		t.checkAt = now.Truncate(probeInterval).Add(probeInterval)
+	}
 }
 
 // syncPeers makes the peers match the hosts of the plan. A peer that was adopted from a previous process has no name, and is kept for
@@ -247,7 +265,8 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 		t.peers[id].Host = h
 	}
 	maps.DeleteFunc(t.peers, func(id hostID, p *peer) bool {
-		return !members[id] && (p.Name != "" || now.Sub(t.started) > adoptedPeerGrace)
+		recentlyAdopted := p.Name == "" && now.Sub(t.started) <= adoptedPeerGrace
+		return !members[id] && !recentlyAdopted
 	})
 }
 
@@ -275,20 +294,24 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 	if rehashPending && err == nil {
 		err = t.tables.markRehash()
 	}
-	// Log an error only once while it repeats.
-	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
-		t.Log.Error("connections are cut when routers rehash them", "err", err)
-	}
-	t.written, t.err = next, err
 	if err != nil {
-		t.written, t.notBefore = nil, now.Add(probeInterval)
+		repeated := t.err != nil && t.err.Error() == err.Error()
+		if !repeated {
+			t.Log.Error("connections are cut when routers rehash them", "err", err)
+		}
+		t.err = err
+		t.written = nil
+		t.notBefore = now.Add(probeInterval)
 		return
 	}
+	t.err = nil
+	t.written = next
 	t.appliedRehashes.Store(rehashes)
-	// Shares lists the host names in ring order. Fill it with this host's name, and then overwrite the other hosts' positions.
-	shares := slices.Repeat(Shares{t.Host}, len(next.ring))
+	shares := make(Shares, len(next.ring)) // the host names in ring order
 	for at, id := range next.ring {
-		if id != t.self {
+		if id == t.self {
+			shares[at] = t.Host
+		} else {
 			shares[at] = t.peers[id].Name
 		}
 	}
@@ -324,7 +347,7 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 	for id, address := range l.members {
 		to := remote{t.linkIndex, id, address}
 		errs = append(errs, to.add(usedFamilies))
-		// fullSize is the size of the padded probes, which test whether a client's largest packets get through.
+		// fullSizeBytes is the size of the padded probes, which test whether a client's largest packets get through.
 		t.peers[id].fullSize = min(to.mtu(), ethernetMTU)
 	}
 	if t.socket == nil {
@@ -336,7 +359,8 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 // tearDown removes the tunnel, even if a previous process has created it.
 func (t *Tunnel) tearDown() {
 	// Without a status or adopted peers, there is no tunnel to remove.
-	if t.status.Swap(nil) == nil && len(t.peers) == 0 {
+	lastStatus := t.status.Swap(nil)
+	if lastStatus == nil && len(t.peers) == 0 {
 		return
 	}
 	clear(t.peers)
@@ -366,7 +390,10 @@ func (t *Tunnel) publishStatus(now time.Time) {
 			s.FullSizeLost = append(s.FullSizeLost, p.Name)
 		}
 		// Each live peer must be in this host's ring, and must have confirmed that this host is in its own ring (includesUs).
-		joined = joined && (!p.Alive || p.inRing && p.includesUs)
+		mutual := p.inRing && p.includesUs
+		if p.Alive && !mutual {
+			joined = false
+		}
 	}
 	slices.Sort(s.Unreachable)
 	slices.Sort(s.FullSizeLost)

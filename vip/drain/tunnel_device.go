@@ -67,12 +67,15 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 		LinkAttrs: netlink.NewLinkAttrs(), VxlanId: tunnelVNI, SrcAddr: listen.Addr().AsSlice(),
 		Port: int(listen.Port()), PortLow: firstSourcePort, PortHigh: lastSourcePort,
 	}
-	want.Name, want.MTU, want.HardwareAddr = TunnelName, tunnelMTU, self.macAddress()
+	want.Name = TunnelName
+	want.MTU = tunnelMTU
+	want.HardwareAddr = self.macAddress()
 	link, _ := netlink.LinkByName(TunnelName) // treat any error as "missing"; LinkAdd reports real failures
 	existing, ok := link.(*netlink.Vxlan)
 	// Recreate the interface if it is missing, or if the listen address or the host's name (and so its MAC address) has changed.
-	if !ok || existing.Port != want.Port || !existing.SrcAddr.Equal(want.SrcAddr) ||
-		existing.HardwareAddr.String() != want.HardwareAddr.String() {
+	sameListenAddress := ok && existing.Port == want.Port && existing.SrcAddr.Equal(want.SrcAddr)
+	sameMAC := ok && existing.HardwareAddr.String() == want.HardwareAddr.String()
+	if !sameListenAddress || !sameMAC {
 		if err := errors.Join(removeDevice(), netlink.LinkAdd(want)); err != nil {
 			return 0, fmt.Errorf("make the interface %s (kernel module vxlan): %w", TunnelName, err)
 		}
@@ -93,13 +96,15 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	}
 	var errs []error
 	for key, value := range settings {
-		// Ignore sysctls that this kernel does not have. A successful write appends nil, which errors.Join discards.
-		if err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(key, TunnelName), []byte(value), 0o644); !errors.Is(err, fs.ErrNotExist) {
+		err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(key, TunnelName), []byte(value), 0o644)
+		// Ignore sysctls that this kernel does not have.
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}
 	own := &netlink.Addr{IPNet: netlink.NewIPNet(tunnelAddress().AsSlice()), Scope: unix.RT_SCOPE_HOST}
-	if err := errors.Join(append(errs, netlink.AddrReplace(link, own), netlink.LinkSetUp(link))...); err != nil {
+	errs = append(errs, netlink.AddrReplace(link, own), netlink.LinkSetUp(link))
+	if err := errors.Join(errs...); err != nil {
 		return 0, fmt.Errorf("bring up %s on UDP port %d (vip.flowPort): %w", TunnelName, listen.Port(), err)
 	}
 	return link.Attrs().Index, nil
@@ -195,7 +200,8 @@ func (r remote) add(usedFamilies []family) error {
 func (r remote) remove() {
 	_ = netlink.NeighDel(r.fdbEntry())
 	for _, fam := range families() {
-		_, _ = netlink.RouteDel(r.route(fam)), netlink.NeighDel(r.neighbor(fam))
+		_ = netlink.RouteDel(r.route(fam))
+		_ = netlink.NeighDel(r.neighbor(fam))
 	}
 }
 

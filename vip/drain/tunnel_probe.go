@@ -13,9 +13,11 @@ import (
 // unknown connections are forwarded. Independently of the probes, a host counts as alive while its heartbeats arrive.
 const (
 	// A host is probed every probeInterval. fastProbeInterval applies while it is joining, or while it is in the ring but not alive.
-	probeInterval, fastProbeInterval = time.Second, 50 * time.Millisecond
+	probeInterval     = time.Second
+	fastProbeInterval = 50 * time.Millisecond
 	// A host leaves the ring after probeMisses unanswered probes. If it is alive, its last reply must also be older than aliveGrace.
-	probeMisses, aliveGrace = 3, 3 * time.Second
+	probeMisses = 3
+	aliveGrace  = 3 * time.Second
 	// fullSizeMisses is how many full-size probes of a host must be lost in a row before that is reported.
 	fullSizeMisses = 4
 	// adoptedPeerGrace is how long a host that was taken over from a previous process is kept if it does not appear as a group member.
@@ -49,7 +51,10 @@ func (p *peer) nextProbeTime() time.Time {
 
 // lost reports whether the peer has missed enough probes to leave the ring.
 func (p *peer) lost(now time.Time) bool {
-	return p.misses >= probeMisses && (!p.Alive || now.Sub(p.lastReply) > aliveGrace)
+	if p.misses < probeMisses {
+		return false
+	}
+	return !p.Alive || now.Sub(p.lastReply) > aliveGrace
 }
 
 // A probe is an ARP probe (RFC 5227) for the tunnel's address, sent to one host. That host's kernel replies even if headgate is not
@@ -76,9 +81,12 @@ func probeFrame(from, to hostID, p *peer) []byte {
 	}
 	// The header has the EtherType, the hardware type (Ethernet), the protocol type (IPv4), both address lengths, and the operation.
 	header := []byte{arpType >> 8, arpType & 0xff, 0, 1, 0x08, 0, hardwareBytes, 4, 0, arpRequest}
-	// The header is followed by the sender's MAC and IP address, and the target's MAC and IP address.
-	return slices.Concat(to.macAddress(), from.macAddress(), header, from.macAddress(), netip.IPv4Unspecified().AsSlice(), target,
-		tunnelAddress().AsSlice())
+	return slices.Concat(
+		to.macAddress(), from.macAddress(), // the Ethernet destination and source
+		header,
+		from.macAddress(), netip.IPv4Unspecified().AsSlice(), // the ARP sender
+		target, tunnelAddress().AsSlice(), // the ARP target
+	)
 }
 
 // probeMessage is a received probe, or a received reply to a probe of this host.
@@ -103,8 +111,11 @@ func receiveProbes(ctx context.Context, socket *ether.Socket, messages chan<- pr
 		}
 		// The sender's ID is the last four bytes of the source MAC address, which follows the destination MAC address.
 		message := probeMessage{
-			from: hostID(frame[hardwareBytes+2:]), isReply: frame[arpOperationOffset] != arpRequest, includesUs: frame[arpTargetOffset] != 0,
-			announcesFullSize: length == arpBytes+1, fullSize: length > arpBytes+1,
+			from:              hostID(frame[hardwareBytes+2:]),
+			isReply:           frame[arpOperationOffset] != arpRequest,
+			includesUs:        frame[arpTargetOffset] != 0,
+			announcesFullSize: length == arpBytes+1,
+			fullSize:          length > arpBytes+1,
 		}
 		select {
 		case messages <- message:
@@ -126,7 +137,8 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 	case message.fullSize:
 		p.fullSizeMissed = 0
 	case message.isReply:
-		p.lastReply, p.misses = now, 0
+		p.lastReply = now
+		p.misses = 0
 		if !p.inRing {
 			p.inRing = true
 			p.lastProbe = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
@@ -175,7 +187,7 @@ func (t *Tunnel) sendDueProbes(now time.Time) time.Time {
 	for id, p := range t.peers {
 		if !p.nextProbeTime().After(now) {
 			p.lastProbe = now
-			p.misses = p.misses + 1
+			p.misses++
 			t.sendProbes(id, p, now)
 		}
 		if p.nextProbeTime().Before(next) {
