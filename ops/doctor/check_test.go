@@ -60,7 +60,8 @@ func newTestChecker(t *testing.T, root string) *checker {
 	t.Helper()
 	c := config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
-	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}, nil
+	c.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}
+	c.Listeners.HTTPS = nil
 	return &checker{Subject: Subject{Config: c, Host: Host{
 		Root: root, UID: 0, Now: func() time.Time { return testNow }, Bind: func(netip.AddrPort) error { return nil },
 	}}}
@@ -77,7 +78,9 @@ func expectFindings(t *testing.T, r *checker, want ...string) {
 			line += " -> " + finding.Fix
 		}
 		// Warnings and failures must suggest a fix, and successes must not. Findings which say that something is "not known" are exempt.
-		if (finding.Fix == "") != (finding.Verdict == OK) && !strings.Contains(finding.Message, "not known") {
+		hasFix := finding.Fix != ""
+		needsFix := finding.Verdict != OK
+		if hasFix != needsFix && !strings.Contains(finding.Message, "not known") {
 			t.Errorf("finding %q has the fix %q, which does not fit its verdict", finding.Message, finding.Fix)
 		}
 		got = append(got, line)
@@ -131,7 +134,7 @@ func FuzzParseSockets(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, s := range parseSockets(text, listen) {
 			if !s.address.IsValid() {
-				t.Errorf("%+v", s)
+				t.Errorf("the socket %+v has an invalid address", s)
 			}
 		}
 	})
@@ -154,7 +157,7 @@ func TestAddressesConflict(t *testing.T) {
 		{"127.0.0.1:80", "[::ffff:127.0.0.1]:80", true},
 	} {
 		if got := addressesConflict(netip.MustParseAddrPort(c.toBind), netip.MustParseAddrPort(c.inUse)); got != c.conflict {
-			t.Errorf("%s beside %s: %v", c.toBind, c.inUse, got)
+			t.Errorf("%s beside %s: got conflict = %t, want %t", c.toBind, c.inUse, got, c.conflict)
 		}
 	}
 }
@@ -211,18 +214,19 @@ func TestPrivilegedPorts(t *testing.T) {
 		mode  config.ProxyMode
 		want  []string
 	}{
-		"nothing": {
+		"no privilege": {
 			nil, config.Managed,
 			[]string{"fail ports below 1024 (80) need root or CAP_NET_BIND_SERVICE, and this user (UID 1000)… -> run headgate as root"},
 		},
-		"external":   {nil, config.External, []string{"warn ports below 1024 (80) need root"}},
-		"sysctl":     {map[string]string{"proc/sys/net/ipv4/ip_unprivileged_port_start": "80\n"}, config.Managed, nil},
-		"capability": {procSelfStatus("Name:\tx\nCapEff:\t0000000000000400\n"), config.Managed, []string{"ok ports below 1024"}},
-		"another":    {procSelfStatus("CapEff:\t0000000000000200\n"), config.Managed, []string{"fail ports below 1024"}},
+		"external":         {nil, config.External, []string{"warn ports below 1024 (80) need root"}},
+		"sysctl":           {map[string]string{"proc/sys/net/ipv4/ip_unprivileged_port_start": "80\n"}, config.Managed, nil},
+		"capability":       {procSelfStatus("Name:\tx\nCapEff:\t0000000000000400\n"), config.Managed, []string{"ok ports below 1024"}},
+		"wrong capability": {procSelfStatus("CapEff:\t0000000000000200\n"), config.Managed, []string{"fail ports below 1024"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestChecker(t, writeFileTree(t, c.files))
-			r.Host.UID, r.Config.Proxy.Mode = 1000, c.mode
+			r.Host.UID = 1000
+			r.Config.Proxy.Mode = c.mode
 			r.checkPrivilegedPorts(r.Config.Listeners.HTTP)
 			expectFindings(t, r, c.want...)
 		})
@@ -470,11 +474,12 @@ func TestKubeconfigCredentials(t *testing.T) {
 		want   string
 	}{
 		"good": {rest.Config{BearerToken: tokenExpiringIn(90 * 24 * time.Hour)}, "ok the token is valid until 2027-02-27T06:00:00Z"},
-		"soon": {
+		"expires soon": {
 			rest.Config{BearerToken: tokenExpiringIn(48 * time.Hour)},
 			"warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> install -m 0640 NEW ",
 		},
-		"over":      {rest.Config{BearerToken: tokenExpiringIn(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
+		"expired": {rest.Config{BearerToken: tokenExpiringIn(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
+		// A token file is renewed automatically, so its short lifetime causes no warning.
 		"renewed":   {rest.Config{BearerTokenFile: file}, "ok the token is valid until 2026-11-29T07:00:00Z"},
 		"no file":   {rest.Config{BearerTokenFile: file + "x"}, "fail the token file cannot be read"},
 		"opaque":    {rest.Config{BearerToken: "opaque"}, "ok the token has no expiry date"},
@@ -494,8 +499,9 @@ func TestKubeconfigCredentials(t *testing.T) {
 			}
 			expectFindings(t, r, c.want)
 			for _, l := range r.lines {
-				if strings.Contains(l.Message+l.Fix, "secret-key") ||
-					c.config.BearerToken != "" && strings.Contains(l.Message+l.Fix, c.config.BearerToken) {
+				text := l.Message + l.Fix
+				showsToken := c.config.BearerToken != "" && strings.Contains(text, c.config.BearerToken)
+				if showsToken || strings.Contains(text, "secret-key") {
 					t.Errorf("a secret is shown: %+v", l)
 				}
 			}
@@ -617,11 +623,15 @@ func TestInvalidConfigReport(t *testing.T) {
 	}
 	_, err := config.Load(file, nil, config.SourceOptional)
 	report := InvalidConfigReport(err)
-	if report.Count(Fail) != 2 || report.Count(Warn) != 1 || report.Lines[0].Fix != "correct "+file+":1" {
-		t.Errorf("%+v", report.Lines)
+	if report.Count(Fail) != 2 || report.Count(Warn) != 1 {
+		t.Fatalf("want two failures and one warning, got %+v", report.Lines)
 	}
-	if report := InvalidConfigReport(errors.New("one")); report.Count(Fail) != 1 || report.Lines[0].Message != "one" {
-		t.Errorf("%+v", report.Lines)
+	if fix := report.Lines[0].Fix; fix != "correct "+file+":1" {
+		t.Errorf("want a fix that names line 1, got %q", fix)
+	}
+	report = InvalidConfigReport(errors.New("one"))
+	if report.Count(Fail) != 1 || report.Lines[0].Message != "one" {
+		t.Errorf("want a plain error to become one failure, got %+v", report.Lines)
 	}
 }
 
@@ -703,7 +713,9 @@ func TestCapabilities(t *testing.T) {
 	r.checkCapabilities(t.Context())
 	expectFindings(t, r, "ok no VIP is configured")
 	r = newTestChecker(t, "")
-	r.Config.VIP.Interface, r.Config.VIP.Addresses, r.Host.UID = "eth0", []string{"192.0.2.10"}, 1000
+	r.Config.VIP.Interface = "eth0"
+	r.Config.VIP.Addresses = []string{"192.0.2.10"}
+	r.Host.UID = 1000
 	r.checkCapabilities(t.Context())
 	expectFindings(t, r, "warn no VIP process answers… -> run headgate doctor as root")
 }
@@ -732,18 +744,18 @@ func TestConflictingServices(t *testing.T) {
 			map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=/etc/systemd/network/x.network\n"}, []string{"192.0.2.10"},
 			[]string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)… -> …ManageForeignRoutes=no", "warn systemd-networkd has lo"},
 		},
-		"networkd is told": {
+		"networkd keeps foreign routes": {
 			map[string]string{
 				"run/systemd/netif/links/1":                        "NETWORK_FILE=x\n",
 				"usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules = off\n",
 			}, []string{"192.0.2.10"}, []string{"ok no other service"},
 		},
-		"it is overridden": {map[string]string{
+		"a later drop-in overrides that setting": {map[string]string{
 			"run/systemd/netif/links/1":                        "NETWORK_FILE=x\n",
 			"usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules=no\n",
 			"etc/systemd/networkd.conf.d/90-site.conf":         "[DHCP]\nManageForeignRoutes=no\n[Network]\nManageForeignRoutes=yes\n",
 		}, []string{"192.0.2.10"}, []string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)"}},
-		"networkd without it": {
+		"networkd does not manage the interface": {
 			map[string]string{"run/systemd/netif/links/1": "ADMIN_STATE=unmanaged\n"}, []string{"192.0.2.10"}, []string{"ok no other service"},
 		},
 	} {
@@ -793,10 +805,10 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 		nodes[p.node] = true
 	}
 	if len(nodes) != maxSampledPods {
-		t.Errorf("%d nodes are tried", len(nodes))
+		t.Errorf("the sample covers %d nodes, want %d", len(nodes), maxSampledPods)
 	}
 	if got := chooseSample(many[:3]); len(got) != 3 {
-		t.Errorf("%d pods of one node", len(got))
+		t.Errorf("the sample has %d pods of the only node, want all 3", len(got))
 	}
 }
 

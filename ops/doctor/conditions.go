@@ -70,8 +70,13 @@ func (r *checker) reportVIPConditions(conditions health.List) {
 
 // reportedElsewhere is true for a condition of the VIP process that another area of the report covers.
 func (r *checker) reportedElsewhere(c health.Condition) bool {
-	// The daemon may have reported the same code. BGP and forwarding have their own checks, which also report a firewall if the test
-	// between the hosts has found dropped packets.
-	return r.conditions.Has(c.Code) || c.Code == health.BGPSessionFailing || c.Code == health.ForwardingBlocked ||
-		c.Code == health.ForwardingFirewalled && len(r.portTest.Drops) > 0
+	if r.conditions.Has(c.Code) { // The daemon has reported the same code.
+		return true
+	}
+	// The check of forwarding reports a firewall only if the port test between the hosts has found dropped packets.
+	if c.Code == health.ForwardingFirewalled {
+		return len(r.portTest.Drops) > 0
+	}
+	// BGP and forwarding have their own checks.
+	return c.Code == health.BGPSessionFailing || c.Code == health.ForwardingBlocked
 }

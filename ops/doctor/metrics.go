@@ -21,7 +21,7 @@ func (r *checker) checkRemoteMetrics(context.Context) {
 	}
 	r.checkMetricsAddress(address)
 	r.checkMetricsTLSFiles()
-	if len(r.lines) == linesBefore {
+	if len(r.lines) == linesBefore { // Neither check has added a finding.
 		r.ok("%s is for Prometheus; a firewall must open it to metrics.remote.allow", address)
 	}
 }
@@ -30,17 +30,22 @@ func (r *checker) checkRemoteMetrics(context.Context) {
 // because headgate's packages set ip_nonlocal_bind, which lets a socket bind any address.
 func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	ip := address.Addr().Unmap().WithZone("")
-	if local, err := localAddresses(); err == nil && local[ip] == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
+	needsInterface := !ip.IsUnspecified() && !ip.IsLoopback()
+	interfaceByAddress, err := localAddresses()
+	if err == nil && needsInterface && interfaceByAddress[ip] == "" {
+		// The first argument of warn and fail is the suggested fix.
 		r.warn("write an address of this host in metrics.remote.listen",
 			"no interface has the address %s, so Prometheus cannot scrape this host", ip)
 	}
-	if !errors.Is(r.Host.Bind(address), unix.EADDRINUSE) {
+	bindErr := r.Host.Bind(address)
+	if !errors.Is(bindErr, unix.EADDRINUSE) {
 		return
 	}
 	held, _ := r.listeningSockets()                                                             // checkListeners reports this error
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") } // the command line of `headgate run`
 	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
-	if portOwner := holderOf(address, held, isDaemon); portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
+	portOwner := holderOf(address, held, isDaemon)
+	if portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
 		r.fail("write another port in metrics.remote.listen",
 			"%s is taken by %s (PID %d), so Prometheus cannot scrape this host", address, portOwner.name, portOwner.pid)
 	}

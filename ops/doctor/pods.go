@@ -30,7 +30,8 @@ type pod struct {
 // opens TCP connections to a sample of ready endpoints, on as many different nodes as possible.
 func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 	r.area = "pods"
-	if r.checkDaemonReachability(ctx) {
+	reportedByDaemon := r.checkDaemonReachability(ctx)
+	if reportedByDaemon {
 		return
 	}
 	namespaces := r.Config.Namespaces
@@ -51,7 +52,8 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 		}
 	}
 	if len(all) > 0 {
-		if all = r.podsToTestDirectly(ctx, client, all); len(all) == 0 {
+		all = r.podsToTestDirectly(ctx, client, all)
+		if len(all) == 0 {
 			return
 		}
 	}
@@ -61,7 +63,9 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 // readyPods returns the ready endpoints of an EndpointSlice, with the slice's first TCP port.
 func readyPods(s *discoveryv1.EndpointSlice) []pod {
 	portIndex := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool {
-		return p.Port != nil && *p.Port > 0 && *p.Port < 1<<16 && (p.Protocol == nil || *p.Protocol == "TCP")
+		isTCP := p.Protocol == nil || *p.Protocol == "TCP"
+		hasValidNumber := p.Port != nil && *p.Port > 0 && *p.Port <= 65535
+		return isTCP && hasValidNumber
 	})
 	if portIndex < 0 {
 		return nil
@@ -69,7 +73,8 @@ func readyPods(s *discoveryv1.EndpointSlice) []pod {
 	number := uint16(*s.Ports[portIndex].Port) // the range was checked above
 	var list []pod
 	for _, e := range s.Endpoints {
-		if e.Conditions.Ready != nil && !*e.Conditions.Ready || len(e.Addresses) == 0 {
+		isReady := e.Conditions.Ready == nil || *e.Conditions.Ready
+		if !isReady || len(e.Addresses) == 0 {
 			continue
 		}
 		a, err := netip.ParseAddr(e.Addresses[0])

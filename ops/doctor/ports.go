@@ -16,8 +16,11 @@ import (
 )
 
 // This file evaluates the port test, in which the gateway hosts connect to each other's ports to find firewall problems. An attempt's
-// Use says what the port is for: traffic between the hosts, a service of a local process or of the kernel's forwarding rules, or an
-// HTTP listener on the host's own address instead of a virtual IP (VIP).
+// Use says what the port is for:
+//   - BetweenHosts: traffic between the gateway hosts.
+//   - InProcess: a service that a local process, such as nginx, accepts.
+//   - InKernel: a service that the kernel forwards.
+//   - OwnListener: an HTTP listener on the host's own address instead of a virtual IP (VIP).
 //
 // attempts is a list of connection attempts from that test.
 type attempts []vipclient.Attempt
@@ -119,7 +122,8 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	})
 	all = all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(notListening, a) })
 	// Leave out OwnListener here, because nginx may listen only on the VIPs.
-	if notListening = notListening.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(notListening) > 0 {
+	notListening = notListening.failedFor(vipclient.BetweenHosts, vipclient.InProcess)
+	if len(notListening) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", notListening.describeFailure())
 	}
 	if closed := all.failedFor(vipclient.BetweenHosts); len(closed) > 0 {
@@ -132,9 +136,10 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	// If a listener could not be tested on a VIP, its result on the host's own address stands in. A failure there is only a warning,
 	// because the firewall may open the port just for the VIPs.
 	standIns := all.failedFor(vipclient.OwnListener).filter(func(own vipclient.Attempt) bool {
-		return !slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
+		testedOnVIP := slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == own.Address.Port()
 		})
+		return !testedOnVIP
 	})
 	if len(standIns) > 0 && len(r.Config.VIP.All()) > 0 {
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {

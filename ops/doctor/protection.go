@@ -29,9 +29,10 @@ const listTimeout = 30 * time.Second
 // checkProtection builds the routes that this version would serve. It lists the paths that would fail closed, which means that they
 // would return errors because their access control cannot be enforced. It is skipped if the cluster cannot be read.
 func (r *checker) checkProtection(ctx context.Context) {
-	if slices.ContainsFunc(r.lines, func(l Line) bool {
+	isClusterFailure := func(l Line) bool {
 		return l.Verdict == Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area)
-	}) {
+	}
+	if slices.ContainsFunc(r.lines, isClusterFailure) {
 		return
 	}
 	result, defaults, err := r.buildModel(ctx)
@@ -104,14 +105,16 @@ func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compo
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
 		lastGoodSettings, _ = configmap.Load(c)
 		if len(c.Manifests) > 0 {
-			if s, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now()); err != nil {
+			s, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now())
+			if err != nil { // Try again without the state folder.
 				s, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
 			}
 		}
 		if err == nil {
 			s = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, s)
 		}
-		if applied, openErr := manifeststore.Open(c.StateDir); err == nil && openErr == nil {
+		applied, openErr := manifeststore.Open(c.StateDir) // the manifests of `headgate apply`
+		if err == nil && openErr == nil {
 			s = applied.Over(s)
 		}
 		return err

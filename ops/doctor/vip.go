@@ -174,9 +174,14 @@ func (l vipCheck) owner(name string) string {
 func (l vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
 	if l.status == nil {
 		l.ok("%s is a floating IP: vip.hook assigns it once the VIP process runs", ip)
-	} else if l.status.Hook == nil {
+		return
+	}
+	if l.status.Hook == nil {
 		l.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
-	} else if assignment, _ := l.status.Assignment(group.Name); assignment.State == floating.Assigned {
+		return
+	}
+	assignment, _ := l.status.Assignment(group.Name)
+	if assignment.State == floating.Assigned {
 		l.ok("%s is a floating IP: %s", ip, assignment)
 	} else if assignment.State != "" && assignment.State != floating.Failing { // reportVIPConditions covers the other states
 		l.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
@@ -209,8 +214,11 @@ func (l vipCheck) checkBGPGroup(group config.VIPGroup) {
 		return
 	}
 	for _, v := range l.status.VIPs {
-		switch hosts := v.ServingHosts(); {
-		case v.Name != group.Name:
+		if v.Name != group.Name {
+			continue
+		}
+		hosts := v.ServingHosts()
+		switch {
 		case !v.Mode.BGP():
 			l.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
 		case len(hosts) > 0 && !v.Unrouted: // Unrouted means that a BGP session is missing.
@@ -311,10 +319,11 @@ func (l vipCheck) findPeerByMAC(ctx context.Context, link *net.Interface, mac ne
 	}
 	peers, _ := l.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
-		if slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool {
+		isPeerWithMAC := func(n netlink.Neigh) bool {
 			ip, ok := netip.AddrFromSlice(n.IP)
 			return ok && ip.Unmap() == p.address.Addr() && bytes.Equal(n.HardwareAddr, mac)
-		}) {
+		}
+		if slices.ContainsFunc(neighbours, isPeerWithMAC) {
 			return p.String()
 		}
 	}
