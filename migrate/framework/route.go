@@ -15,8 +15,9 @@ import (
 
 // Route is a converter's description of a route. The framework writes it as one or more Gateway API routes.
 //
-// Routes, rules and Gateways list in From the input fields that they were made from. A finding at an input field affects each of them
-// whose From, or whose policies' fields, contain that field. Any other finding in the Source object affects the whole route.
+// Routes, rules and Gateways list in From the input fields that they were made from. That decides what a finding of the migration
+// report affects. For example, if a middleware cannot be converted, only the rules that list it in From, or in the fields of one of
+// their policies, fail closed. Any other finding in the Source object affects the whole route.
 type Route struct {
 	// Source is the input object. It provides the namespace, labels and annotations, and gets the verdict in the report.
 	Source *Object
@@ -43,7 +44,10 @@ type Route struct {
 
 // NamespaceOf returns the namespace of a backend, which is that of the route's source unless the reference names one.
 func (r *Route) NamespaceOf(ref gatewayv1.BackendObjectReference) string {
-	return string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace))))
+	if ref.Namespace == nil {
+		return r.Source.Namespace
+	}
+	return string(*ref.Namespace)
 }
 
 // Rule is a rule of a Route. For gRPC its paths are /service/method.
@@ -145,10 +149,11 @@ func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	redirect := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool {
-		if l.Protocol == gatewayv1.HTTPProtocolType {
+		isHTTP := l.Protocol == gatewayv1.HTTPProtocolType
+		if isHTTP {
 			redirect.On = append(redirect.On, l)
 		}
-		return l.Protocol == gatewayv1.HTTPProtocolType
+		return isHTTP
 	})
 	for _, rule := range r.Rules {
 		redirect.Rules = append(redirect.Rules, &Rule{
@@ -194,10 +199,11 @@ func ToHTTPS(status int) gatewayv1.HTTPRouteFilter {
 func Duration(d time.Duration) *gatewayv1.Duration {
 	text := ""
 	d = min(d, 99999*time.Hour)
+	suffixes := []string{"h", "m", "s", "ms"}
 	for i, unit := range []time.Duration{time.Hour, time.Minute, time.Second, time.Millisecond} {
 		if d >= unit {
-			text = text + fmt.Sprint(int64(d/unit), []string{"h", "m", "s", "ms"}[i])
-			d = d % unit
+			text += fmt.Sprintf("%d%s", int64(d/unit), suffixes[i])
+			d %= unit
 		}
 	}
 	return new(gatewayv1.Duration(cmp.Or(text, "0s")))
@@ -252,7 +258,8 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 		matchesAll := false
 		for _, m := range r.Matches {
 			path := cmp.Or(m.Path, Prefix("/").Path)
-			parts := grpcPath.FindStringSubmatch(*cmp.Or(path.Value, new("/")))
+			value := cmp.Or(path.Value, new("/")) // Both the path and its value are optional.
+			parts := grpcPath.FindStringSubmatch(*value)
 			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 {
 				return nil
 			}
@@ -261,7 +268,9 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 			if path.Type != nil && *path.Type == gatewayv1.PathMatchExact && methodName == "" {
 				return nil
 			}
-			matchesAll = matchesAll || serviceName == "" && len(m.Headers) == 0
+			if serviceName == "" && len(m.Headers) == 0 {
+				matchesAll = true
+			}
 			method := &gatewayv1.GRPCMethodMatch{Service: &serviceName}
 			if methodName != "" {
 				method.Method = &methodName

@@ -79,7 +79,7 @@ type run struct {
 	names    map[objectID]string
 	renamed  map[*Object]string
 	settings map[string]*settingRequest // the requested settings of headgate.yaml, by key
-	grants   map[grant][][2]string      // the route kinds and Service names that need a ReferenceGrant
+	grants   map[grant][][2]string      // the references that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
@@ -95,7 +95,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
 		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
 		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[objectID]string{}, renamed: map[*Object]string{},
-		settings: map[string]*settingRequest{}, grants: map[grant][][2]string{}, equivalents: map[claim.Key][]*Policy{},
+		settings: map[string]*settingRequest{}, grants: map[grant][]grantedReference{}, equivalents: map[claim.Key][]*Policy{},
 	}
 	if o.InPlace != nil {
 		r.Adoption = &Adoption{}
@@ -106,8 +106,9 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	// annotations serves Ingresses. In this pass, it gets those without a class only if it is the sole candidate.
 	var found []*Conversion
 	for _, p := range products {
-		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, servesClassless: len(products) == 1 && len(p.Annotations) > 0}
-		c.exposures = map[*Object]Exposure{}
+		servesIngresses := len(p.Annotations) > 0
+		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, exposures: map[*Object]Exposure{}}
+		c.servesClassless = servesIngresses && len(products) == 1
 		c.addChartObjects()
 		if c.productInUse() {
 			found = append(found, c)
@@ -156,9 +157,18 @@ func (c *Conversion) claimIngresses() {
 // finish reports the remaining findings, adds the shared objects, and sorts the output.
 func (r *run) finish() {
 	r.writeGrants()
+	r.reportRemainingFindings()
+	r.completeGatewayManifests()
+	r.useServedAPIVersions()
+	r.sortManifestsForApply()
+}
+
+// reportRemainingFindings reports the routes that no product has converted, and the findings that are not yet listed under a route.
+func (r *run) reportRemainingFindings() {
 	for _, o := range r.in.all() {
+		isRoute := o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)
 		// isSolver recognizes cert-manager's temporary objects for ACME challenges.
-		if r.owners[o] == nil && !isSolver(o) && (o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)) {
+		if isRoute && r.owners[o] == nil && !isSolver(o) {
 			r.recordUnconverted(o)
 			continue
 		}
@@ -181,7 +191,11 @@ func (r *run) finish() {
 			r.Findings = append(r.Findings, shown)
 		}
 	}
-	// Gateways that cannot share the edge hosts' addresses get one from a pool, unless they ask for a specific address.
+}
+
+// completeGatewayManifests adds the GatewayClass if it is missing. It also gives an address pool to the Gateways that cannot share
+// the edge hosts' addresses, unless they ask for a specific address.
+func (r *run) completeGatewayManifests() {
 	gatewayManifests := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
 	for _, m := range gatewayManifests {
 		why := m.WhyOwnAddress
@@ -197,15 +211,22 @@ func (r *run) finish() {
 	if len(gatewayManifests) > 0 && r.in.objects[class] == nil {
 		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, Map{"spec": Map{"controllerName": r.options.Controller}}))
 	}
-	// Use the API versions that the cluster serves, except for BackendTLSPolicy v1alpha2, which has different fields.
+}
+
+// useServedAPIVersions gives the Gateway API objects the versions that the cluster serves.
+func (r *run) useServedAPIVersions() {
 	for _, m := range r.Manifests {
 		served := r.in.Versions[m.Kind]
-		if m.APIVersion == gatewayAPI && served != "" && (m.Kind != "BackendTLSPolicy" || !strings.HasSuffix(served, "v1alpha2")) {
+		hasDifferentFields := m.Kind == "BackendTLSPolicy" && strings.HasSuffix(served, "v1alpha2")
+		if m.APIVersion == gatewayAPI && served != "" && !hasDifferentFields {
 			m.APIVersion = served
 		}
 	}
-	// Sort dependencies first, because kubectl applies in order: the GatewayClass, the Gateways, and then each namespace with its routes
-	// last.
+}
+
+// sortManifestsForApply puts dependencies first, because kubectl applies in order: the GatewayClass, the Gateways, and then each
+// namespace with its routes last.
+func (r *run) sortManifestsForApply() {
 	const classRank, gatewayRank, otherRank, routeRank = 0, 1, 2, 3
 	rank := func(m *Manifest) int {
 		switch {
@@ -218,10 +239,16 @@ func (r *run) finish() {
 		}
 		return otherRank
 	}
+	// coarseRank treats routes like other objects, so that the objects of a namespace stay together.
+	coarseRank := func(m *Manifest) int { return min(rank(m), otherRank) }
 	slices.SortStableFunc(r.Manifests, func(a, b *Manifest) int {
-		// The first comparison treats routes like other objects, so that the objects of a namespace stay together.
-		return cmp.Or(cmp.Compare(min(rank(a), otherRank), min(rank(b), otherRank)), cmp.Compare(a.Namespace, b.Namespace),
-			rank(a)-rank(b), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(
+			cmp.Compare(coarseRank(a), coarseRank(b)),
+			cmp.Compare(a.Namespace, b.Namespace),
+			cmp.Compare(rank(a), rank(b)),
+			cmp.Compare(a.Kind, b.Kind),
+			cmp.Compare(a.Name, b.Name),
+		)
 	})
 }
 
@@ -229,13 +256,15 @@ func (r *run) finish() {
 // files lack its Gateway, it may belong to the product after all, and is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
-	// The object is another controller's if the input is a live cluster, or if it has no parents, as an Ingress. The same goes if one of
-	// its parents is in the input, or is not a Gateway.
-	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, func(f Field) bool {
-		at := objectID{snapshot.GatewayGroup, cmp.Or(f.Key("kind").peekText(), "Gateway"), cmp.Or(f.Key("namespace").peekText(),
-			o.Namespace), f.Key("name").peekText()}
-		return at.kind != "Gateway" || r.in.objects[at] != nil
-	}) {
+	// A parent belongs to another controller if it is not a Gateway, or if it is in the input and no product has claimed the route.
+	isForeignParent := func(ref Field) bool {
+		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
+		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)
+		id := objectID{snapshot.GatewayGroup, kind, namespace, ref.Key("name").peekText()}
+		return kind != "Gateway" || r.in.objects[id] != nil
+	}
+	// No Gateway can be missing if the input is a live cluster, or if the object has no parents, like an Ingress.
+	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, isForeignParent) {
 		r.Others = append(r.Others, o)
 		return
 	}

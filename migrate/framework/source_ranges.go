@@ -12,13 +12,20 @@ func (c *Conversion) servicesOf(workload *Object) []*Object {
 	labels := workload.Get("spec.template.metadata.labels")
 	return slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		selector := s.Get("spec.selector")
-		return s.Namespace != workload.Namespace || len(selector.Keys()) == 0 ||
-			slices.ContainsFunc(selector.Keys(), func(key string) bool { return selector.Key(key).peekText() != labels.Key(key).peekText() })
+		differsFromPods := func(key string) bool { return selector.Key(key).peekText() != labels.Key(key).peekText() }
+		return s.Namespace != workload.Namespace || len(selector.Keys()) == 0 || slices.ContainsFunc(selector.Keys(), differsFromPods)
 	})
 }
 
 func isSourceRanges(name string) bool {
 	return containsAny(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges"})
+}
+
+// chartValueMayHideService reports whether a chart value, such as service.type=ClusterIP, may make the proxy's Service private.
+func chartValueMayHideService(name, value string) bool {
+	isClusterOnly := strings.HasSuffix(name, ".type") && value == "ClusterIP"
+	isDisabled := containsAny(name, []string{"service.enabled", "service.create"}) && value == "false"
+	return isClusterOnly || isDisabled || strings.HasSuffix(name, ".loadBalancerClass")
 }
 
 // reportValueOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
@@ -27,9 +34,8 @@ func (c *Conversion) reportValueOverrides() {
 	// readField names the field of the release that the migration does read, to which the user should move the value.
 	reportValue := func(f Field, name, value, readField string) {
 		switch {
-		// GuardingValues are the product's chart values that can restrict access. The other values may make its Service private.
-		case hasAnyPrefix(name, c.product.GuardingValues) || isSourceRanges(name) || strings.HasSuffix(name, ".type") && value == "ClusterIP",
-			strings.HasSuffix(name, ".loadBalancerClass"), containsAny(name, []string{"service.enabled", "service.create"}) && value == "false":
+		// GuardingValues are the product's chart values that can restrict access.
+		case hasAnyPrefix(name, c.product.GuardingValues), isSourceRanges(name), chartValueMayHideService(name, value):
 			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", readField)
 		case !strings.HasPrefix(name, "global."): // k3s sets its image registry under "global.".
 			f.Differs("this value is not read; write it into %s, and convert again", readField)
@@ -40,9 +46,10 @@ func (c *Conversion) reportValueOverrides() {
 	}
 	for _, values := range c.Values() {
 		release := values.object
-		if f := release.Get("spec.postRenderers"); containsAny(report.Compact(f.value),
-			strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")) {
-			c.CloseAll(f, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
+		patches := release.Get("spec.postRenderers")
+		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
+		if containsAny(report.Compact(patches.value), accessWords) {
+			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
 		for _, name := range release.Get("spec.set").Keys() {
 			f := release.Get("spec.set").Key(name)
@@ -62,9 +69,12 @@ func (c *Conversion) reportValueOverrides() {
 // SourceRangesIn finds the loadBalancerSourceRanges in a Service or in a chart's values. It skips lists that allow everyone.
 func SourceRangesIn(f Field) (all []Field) {
 	for _, name := range f.Keys() {
-		if part := f.Key(name); !isSourceRanges(name) {
+		part := f.Key(name)
+		if !isSourceRanges(name) {
 			all = append(all, SourceRangesIn(part)...)
-		} else if networks := NetworksOf(part); len(networks) > 0 && !slices.Contains(networks, "0.0.0.0/0") {
+			continue
+		}
+		if networks := NetworksOf(part); len(networks) > 0 && !slices.Contains(networks, "0.0.0.0/0") {
 			all = append(all, part)
 		}
 	}
@@ -96,10 +106,11 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 	for _, values := range c.Values() {
 		name := values.object.Namespace + "/" + values.object.Name // k3s has two objects for one release
 		all[name] = append(all[name], SourceRangesIn(values)...)
-		// c.replaced lists the public Services that are used instead of the chart's own private Service. The release then counts as a load
-		// balancer only if it has ranges itself.
+		// Public Services may be used instead of the chart's own private Service. The release then counts as a load balancer only if it has
+		// ranges itself.
 		for _, s := range c.replaced[name] {
-			if all[s.String()] = SourceRangesIn(s.Field); len(all[name]) == 0 {
+			all[s.String()] = SourceRangesIn(s.Field)
+			if len(all[name]) == 0 {
 				delete(all, name)
 			}
 		}
@@ -117,17 +128,21 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 // IP.
 func (c *Conversion) convertSourceRanges() {
 	var lists []Field
-	convertible := c.settings["trustedProxies"] == nil
+	anyUnrestricted := false
 	for _, ranges := range c.sourceRangesByBalancer() {
 		lists = append(lists, ranges...)
-		convertible = convertible && len(ranges) > 0
+		if len(ranges) == 0 {
+			anyUnrestricted = true
+		}
 	}
 	if len(lists) == 0 || len(c.gateways) == 0 {
 		return
 	}
 	slices.SortFunc(lists, func(a, b Field) int { return strings.Compare(a.origin(), b.origin()) })
-	first, networks := lists[0], NetworksOf(lists[0])
-	if !convertible || slices.ContainsFunc(lists, func(f Field) bool { return !slices.Equal(NetworksOf(f), networks) }) {
+	first := lists[0]
+	networks := NetworksOf(first)
+	listsDiffer := slices.ContainsFunc(lists, func(f Field) bool { return !slices.Equal(NetworksOf(f), networks) })
+	if anyUnrestricted || listsDiffer || c.settings["trustedProxies"] != nil {
 		c.CloseAll(first, "it is not converted beside trusted proxies, or a load balancer with another list or none; "+
 			"convert one installation at a time, or restrict the address in a firewall and remove the list from the input")
 		return

@@ -49,8 +49,10 @@ func (c *Conversion) harmlessPaths(o *Object) (paths []string) {
 	}
 	for _, name := range o.Annotations("") {
 		matches := func(pattern string) bool {
-			prefix, isWildcard := strings.CutSuffix(pattern, "*")
-			return name == pattern || isWildcard && strings.HasPrefix(name, prefix)
+			if prefix, isWildcard := strings.CutSuffix(pattern, "*"); isWildcard {
+				return strings.HasPrefix(name, prefix)
+			}
+			return name == pattern
 		}
 		if slices.ContainsFunc(c.product.Harmless, matches) {
 			paths = append(paths, o.Annotation(name).path)
@@ -67,7 +69,8 @@ func reportUnread(f Field, harmless []string) {
 	}
 	_, isMap := f.value.(Map)
 	_, isList := f.value.([]any)
-	isEmpty := f.value == nil || f.value == "" || isList && len(children) == 0
+	isEmptyList := isList && len(children) == 0
+	isEmpty := f.value == nil || f.value == "" || isEmptyList
 	if isEmpty || f.object.used[f.path] {
 		return
 	}
@@ -75,7 +78,9 @@ func reportUnread(f Field, harmless []string) {
 	path := listIndexes.ReplaceAllString(f.path, "")
 	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && isWithin(h, path) })
 	partlyRead := f.object.entered[f.path]
-	if (isMap || isList) && (partlyRead || partlyHarmless || f.path == "spec") {
+	isContainer := isMap || isList
+	needsDetail := partlyRead || partlyHarmless || f.path == "spec"
+	if isContainer && needsDetail {
 		for _, child := range children {
 			reportUnread(child, harmless)
 		}
@@ -91,7 +96,7 @@ func reportForeignAnnotation(o *Object, name string) {
 	if other == nil || o.used[f.path] || f.peekText() == "" {
 		return
 	}
-	// Annotations and Snippets list that product's annotations that can restrict access.
+	// These two lists hold that product's annotations that can restrict access.
 	if other.Has(other.Annotations, name) || other.Has(other.Snippets, name) {
 		f.Close("it is for %s, may restrict access, and is not converted", other.Name)
 	} else {

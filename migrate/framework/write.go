@@ -50,7 +50,9 @@ func (r *Route) split() (parts []*routePart) {
 			}
 			at := slices.IndexFunc(parts, func(p *routePart) bool {
 				// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
-				return slices.Equal(p.policies, routePolicies) && len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= 2*maxMatches-MaxRules
+				const maxMatchesPerPart = 2*maxMatches - MaxRules
+				hasRoom := len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= maxMatchesPerPart
+				return hasRoom && slices.Equal(p.policies, routePolicies)
 			})
 			if at < 0 {
 				at = len(parts)
@@ -67,7 +69,7 @@ func (r *Route) split() (parts []*routePart) {
 func (c *Conversion) writeRoute(r *Route) {
 	hosts := slices.Collect(slices.Chunk(r.Hostnames, maxHostnames))
 	if len(hosts) == 0 {
-		hosts = [][]string{nil}
+		hosts = [][]string{nil} // one object without hostnames
 	}
 	for _, p := range r.split() {
 		for _, names := range hosts {
@@ -97,8 +99,11 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 		for _, rule := range p.rules {
 			for _, b := range rule.BackendRefs {
 				key := serviceOf(r, &b.BackendObjectReference)
-				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, int(*cmp.Or(b.Port, new(gatewayv1.PortNumber))),
-					"kubernetes.io/h2c")
+				port := 0
+				if b.Port != nil {
+					port = int(*b.Port)
+				}
+				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, port, "kubernetes.io/h2c")
 			}
 		}
 	case !r.IsHTTP():
@@ -116,10 +121,11 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	c.inheritMetadata(m, r.Source)
 	maps.Copy(m.Annotations, r.Annotations)
 	c.hideFromExternalDNS(m)
-	if policies := slices.Concat(r.Policies, p.policies); r.IsHTTP() {
+	policies := slices.Concat(r.Policies, p.policies)
+	if r.IsHTTP() {
 		c.annotatePolicies(m, policies, sources)
 	}
-	c.annotateReplaced(m, from, slices.Concat(r.Policies, p.policies))
+	c.annotateReplaced(m, from, policies)
 	c.annotateOriginals(m, r)
 	m.Routes = sources
 	c.Manifests = append(c.Manifests, m)
@@ -128,9 +134,12 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 // parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
-		// r.On is set if the route's listeners are generated. Such a listener for one host is named after that host.
-		return len(r.On) > 0 && ref.SectionName != nil && slices.Contains(r.Hostnames, string(*ref.SectionName)) &&
-			!slices.Contains(hosts, string(*ref.SectionName))
+		hasGeneratedListeners := len(r.On) > 0
+		if !hasGeneratedListeners || ref.SectionName == nil {
+			return false
+		}
+		host := string(*ref.SectionName) // A generated listener for one host is named after that host.
+		return slices.Contains(r.Hostnames, host) && !slices.Contains(hosts, host)
 	})
 }
 
@@ -146,9 +155,11 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
 	// Drop invalid backends, which the API server would reject. rule.closed means that the rule must reject all requests.
 	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
-		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port < 1 || *b.Port > math.MaxUint16
+		hasValidPort := b.Port != nil && *b.Port >= 1 && *b.Port <= math.MaxUint16
+		return !isService(&b.BackendObjectReference) || !hasValidPort
 	})
-	if !r.IsHTTP() && (rule.closed || len(out.BackendRefs) == 0) { // The CRDs require a backend, so use one that does not exist.
+	rejectsAll := rule.closed || len(out.BackendRefs) == 0
+	if rejectsAll && !r.IsHTTP() { // The CRDs require a backend, so use port 1 of a Service that does not exist.
 		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, ClosedPolicy, 1)}
 	}
 	out.eachBackend(func(b *gatewayv1.BackendObjectReference) {
@@ -156,8 +167,8 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		if key.Namespace == r.Source.Namespace {
 			b.Namespace = nil
 		} else if !slices.Contains(r.originalBackends, key) { // The original route's backends need no new grant.
-			at := grant{key.Namespace, r.Source.Namespace}
-			c.grants[at] = append(c.grants[at], [2]string{cmp.Or(r.Kind, "HTTPRoute"), key.Name})
+			needed := grant{to: key.Namespace, from: r.Source.Namespace}
+			c.grants[needed] = append(c.grants[needed], grantedReference{routeKind: cmp.Or(r.Kind, "HTTPRoute"), service: key.Name})
 		}
 	})
 	var policyFilters []gatewayv1.HTTPRouteFilter
@@ -165,7 +176,8 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		policyFilters = append(policyFilters, policyFilter(ClosedPolicy))
 	}
 	for _, p := range rule.Policies {
-		policyFilters = append(policyFilters, policyFilter(c.usePolicy(p, r.Source.Namespace, []*Object{r.Source})))
+		name := c.usePolicy(p, r.Source.Namespace, []*Object{r.Source})
+		policyFilters = append(policyFilters, policyFilter(name))
 	}
 	out.Filters = append(policyFilters, out.Filters...)
 	return out.HTTPRouteRule
@@ -176,7 +188,7 @@ func restoreGRPCMatches(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Ma
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
 		all = append(all, ToMap(rule))
-		if from[i].methods != nil { // methods holds the original gRPC matches.
+		if from[i].methods != nil {
 			all[i]["matches"] = from[i].methods
 		}
 	}
@@ -205,21 +217,26 @@ func dropDefaults(m *Manifest) {
 // grant identifies a ReferenceGrant from the namespace of routes to the namespace of their Services.
 type grant struct{ to, from string }
 
-// writeGrants adds the ReferenceGrants that finalizeRule has recorded as pairs of a route's kind and a Service's name.
+// grantedReference is a reference that a ReferenceGrant must allow.
+type grantedReference struct{ routeKind, service string }
+
+// writeGrants adds the ReferenceGrants that finalizeRule has recorded.
 func (r *run) writeGrants() {
-	for _, at := range slices.SortedFunc(maps.Keys(r.grants), func(a, b grant) int {
-		return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from))
-	}) {
+	byNamespaces := func(a, b grant) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) }
+	for _, g := range slices.SortedFunc(maps.Keys(r.grants), byNamespaces) {
 		kinds := map[string]bool{}
-		names := map[string]bool{}
-		for _, pair := range r.grants[at] {
-			kinds[pair[0]], names[pair[1]] = true, true
+		services := map[string]bool{}
+		for _, ref := range r.grants[g] {
+			kinds[ref.routeKind] = true
+			services[ref.service] = true
 		}
 		if kinds["GRPCRoute"] { // A GRPCRoute may have been written as an HTTPRoute.
 			kinds["HTTPRoute"] = true
 		}
-		for _, spec := range gateways.Grants(slices.Sorted(maps.Keys(kinds)), at.from, "Service", slices.Sorted(maps.Keys(names))) {
-			key := objectID{snapshot.GatewayGroup, "ReferenceGrant", at.to, "routes-of-" + at.from}
+		sortedKinds := slices.Sorted(maps.Keys(kinds))
+		sortedServices := slices.Sorted(maps.Keys(services))
+		for _, spec := range gateways.Grants(sortedKinds, g.from, "Service", sortedServices) {
+			key := objectID{snapshot.GatewayGroup, "ReferenceGrant", g.to, "routes-of-" + g.from}
 			key.name, _ = r.reserveName(key, nil)
 			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))
 		}

@@ -47,7 +47,12 @@ func Terminate(secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
 }
 
 // hostOf returns a listener's hostname, or "" if it has none.
-func hostOf(l gatewayv1.Listener) string { return string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname))) }
+func hostOf(l gatewayv1.Listener) string {
+	if l.Hostname == nil {
+		return ""
+	}
+	return string(*l.Hostname)
+}
 
 // Listen adds a listener, unless there is one for the same port, protocol and host.
 func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, tls *gatewayv1.ListenerTLSConfig) {
@@ -61,10 +66,11 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 	// On the standard ports, the listener is called "http" or is named after its host. Otherwise, or if that name is taken, it gets a
 	// name such as "https-8443-a.test".
 	protocolAndPort := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
+	usesTLS := protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType
 	switch {
 	case port == 80 && protocol == gatewayv1.HTTPProtocolType:
 		l.Name = "http"
-	case port == 443 && (protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType):
+	case port == 443 && usesTLS:
 		l.Name = gatewayv1.SectionName(Label(host))
 	}
 	if l.Name == "" || slices.ContainsFunc(y.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
@@ -86,7 +92,8 @@ func (y *Layout) Covers(port int, protocol gatewayv1.ProtocolType, host string) 
 func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) int {
 	best, longest := -1, -1
 	for i, l := range y.listeners {
-		if int(l.Port) != port || protocol != "" && l.Protocol != protocol {
+		protocolMatches := protocol == "" || l.Protocol == protocol
+		if int(l.Port) != port || !protocolMatches {
 			continue
 		}
 		name := hostOf(l)
@@ -94,9 +101,10 @@ func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) in
 			return i
 		}
 		// Otherwise the longest matching wildcard wins. A listener without a hostname counts as "*".
-		if name = cmp.Or(name, "*"); name[0] == '*' && strings.HasSuffix(host, name[1:]) && len(name) > longest {
+		suffix, isWildcard := strings.CutPrefix(cmp.Or(name, "*"), "*")
+		if isWildcard && strings.HasSuffix(host, suffix) && len(suffix) > longest {
 			best = i
-			longest = len(name)
+			longest = len(suffix)
 		}
 	}
 	return best
@@ -131,7 +139,8 @@ func (y *Layout) parentName(i int) string {
 // namespace, is enough.
 func (y *Layout) allowedRoutes(namespaces []string) *gatewayv1.AllowedRoutes {
 	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
-	if len(namespaces) == 0 || len(namespaces) == 1 && namespaces[0] == y.Key.Namespace {
+	onlyOwnNamespace := len(namespaces) == 1 && namespaces[0] == y.Key.Namespace
+	if len(namespaces) == 0 || onlyOwnNamespace {
 		return nil
 	}
 	return &gatewayv1.AllowedRoutes{Namespaces: &gatewayv1.RouteNamespaces{
@@ -148,8 +157,10 @@ func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, nam
 	secrets := map[string][]string{} // the certificates in other namespaces, by namespace
 	for i, l := range y.listeners {
 		y.listeners[i].AllowedRoutes = y.allowedRoutes(y.routeNamespaces[i])
-		// Passthrough() has no certificates, and only avoids a nil pointer
-		for _, ref := range cmp.Or(l.TLS, Passthrough()).CertificateRefs {
+		if l.TLS == nil {
+			continue
+		}
+		for _, ref := range l.TLS.CertificateRefs {
 			if namespace := string(*ref.Namespace); namespace != y.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
 				secrets[namespace] = append(secrets[namespace], string(ref.Name))
 			}

@@ -82,7 +82,8 @@ func (f *Files) buildDeployment(d deployment) *build {
 	}
 	top := s.copyFolder(d.Folder, nil)
 	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
-	isPlainFolder := d.By == byArgo && top.file == top.folder && len(s.folders) == 1
+	lacksKustomization := top.file == top.folder
+	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
 		if err := s.runKustomize(top); err != nil {
 			s.failWith(top, err)
@@ -168,21 +169,26 @@ func (s *stage) reportUnknownHashes(withoutData []object) {
 }
 
 var (
-	// failedFolder matches the in-memory folders (/k0, /k1, …) in a Kustomize error. The last match is the innermost folder.
+	// failedFolder matches the in-memory folders in a Kustomize error, such as "path '/k2': " for stage.folders[2].
+	// The last match is the innermost folder.
 	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent matches the part of a Kustomize error that quotes file contents. It matches `unknown field "name"` separately, so
-	// that the field's name can be kept.
-	quotedContent = regexp.MustCompile("(?s)unknown field \\\\*\"\\w+\\\\*\"|[\n`{\"].*|\\s\\[.*")
+	// quotedContent matches the part of a Kustomize error that quotes file contents.
+	quotedContent = regexp.MustCompile(`(?s)` +
+		`unknown field \\*"\w+\\*"|` + // matched separately, so that the name can be kept; the quotes may be escaped
+		"[\n`{\"].*|" + // everything from the first line break, backtick, brace or quote
+		`\s\[.*`) // everything from the first list
 )
 
 // failWith records an error of Kustomize for the kustomization that has caused it.
 func (s *stage) failWith(folder *stagedFolder, err error) {
 	text := err.Error()
 	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
-		last := found[len(found)-1] // last[1] is the end of the match, and last[2:4] locates the folder's number
-		if index, err := strconv.Atoi(text[last[2]:last[3]]); err == nil && index < len(s.folders) {
+		last := found[len(found)-1]
+		matchEnd := last[1]
+		folderNumber := text[last[2]:last[3]]
+		if index, err := strconv.Atoi(folderNumber); err == nil && index < len(s.folders) {
 			folder = s.folders[index]
-			text = text[last[1]:]
+			text = text[matchEnd:]
 		}
 	}
 	s.fail(folder.file, "%s", withoutContent(text))
@@ -221,7 +227,8 @@ func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	d := Document{Raw: objects[0], Built: true, file: o.file, scope: b.Folder, generator: o.generator}
 	d.Origin = o.origin
 	// A namespace from a kustomization overrides the object's own. The deployment's and the command's namespaces are only defaults.
-	d.Key.Namespace = cmp.Or(string(f.substitute([]byte(o.namespace), b.Variables)), d.Key.Namespace, b.Namespace, f.Namespace)
+	fromKustomization := string(f.substitute([]byte(o.namespace), b.Variables))
+	d.Key.Namespace = cmp.Or(fromKustomization, d.Key.Namespace, b.Namespace, f.Namespace)
 	if b.failure != "" {
 		d.Unreliable = b.failedFile + " cannot be built, and its patches may restrict access; see the finding for that file"
 	}

@@ -246,7 +246,7 @@ func (f *Files) topFolders() []string {
 		}
 	}
 	tops := slices.DeleteFunc(slices.Clone(folders), func(folder string) bool { return referenced[folder] })
-	return append(tops, folders...)
+	return append(tops, folders...) // The duplicates do no harm, because buildAll skips the folders that it has reached.
 }
 
 // findDeployments reads the Flux Kustomizations and Argo CD Applications in the result of some builds, and in all other files.
@@ -266,7 +266,11 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	deployed := filesOf(builds)
 	for _, file := range f.order {
 		mentions := func(word string) bool { return bytes.Contains(f.content[file], []byte(word)) }
-		if !deployed[file] && (mentions(fluxGroup) || mentions("argoproj.io") || f.usesFlux && mentions("ConfigMap")) {
+		if deployed[file] {
+			continue
+		}
+		mayHoldVariables := f.usesFlux && mentions("ConfigMap")
+		if mentions(fluxGroup) || mentions("argoproj.io") || mayHoldVariables {
 			documents = append(documents, f.looseDocuments(file, &notes{})...)
 		}
 	}
@@ -305,7 +309,8 @@ func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 	})
 	for _, sub := range folders {
 		switch {
-		case slices.ContainsFunc(deployments, func(d deployment) bool { return d.Folder == sub }): // it is built separately
+		case slices.ContainsFunc(deployments, func(d deployment) bool { return d.Folder == sub }):
+			continue // it is built separately
 		case f.kustomizationIn(sub) != "":
 			resources = append(resources, sub)
 		default:
@@ -321,8 +326,11 @@ func (f *Files) readVariables(documents []Document, deployments []deployment) {
 	conflicting := map[string]bool{}
 	for _, d := range documents {
 		referenced := func(by deployment) bool { return slices.Contains(by.Settings, d.Key.Name) }
+		if d.Kind != "ConfigMap" || !slices.ContainsFunc(deployments, referenced) {
+			continue
+		}
 		var o struct{ Data map[string]string }
-		if d.Kind != "ConfigMap" || !slices.ContainsFunc(deployments, referenced) || json.Unmarshal(d.JSON, &o) != nil {
+		if err := json.Unmarshal(d.JSON, &o); err != nil {
 			continue
 		}
 		for name, value := range o.Data {

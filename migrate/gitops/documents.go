@@ -21,7 +21,7 @@ import (
 const sopsValue = "ENC[AES256_GCM,"
 
 var (
-	// kindLine finds the kind in YAML or in single-line JSON.
+	// kindLine captures the kind in a YAML line such as `kind: Ingress`, or in single-line JSON such as `{"kind":"Ingress"}`.
 	kindLine          = regexp.MustCompile(`(?m)(?:^|^\{.*?\b)kind"?:\s*["']?(\w+)`)
 	documentSeparator = regexp.MustCompile(`(?m)^---.*\n`)
 )
@@ -82,20 +82,23 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 	valid = true
 	linesBefore := 0
 	start := 0
-	// Each `end` is the start and end offset of a separator. An empty one at the end of the file terminates the last document.
-	for _, end := range append(documentSeparator.FindAllIndex(content, -1), []int{len(content), len(content)}) {
-		text := content[start:end[0]]
+	separators := documentSeparator.FindAllIndex(content, -1)
+	separators = append(separators, []int{len(content), len(content)}) // an empty separator ends the last document
+	for _, separator := range separators {
+		documentEnd, nextStart := separator[0], separator[1]
+		text := content[start:documentEnd]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
 		// Pad the document with newlines, so that errors have the file's line numbers.
-		parsed, fault := manifests.Split(name, append(bytes.Repeat([]byte("\n"), linesBefore), text...))
+		padded := append(bytes.Repeat([]byte("\n"), linesBefore), text...)
+		parsed, fault := manifests.Split(name, padded)
+		// "{{" may also occur in a valid manifest, so it takes a second sign to recognize a Helm template.
 		hasBraces := bytes.Contains(text, []byte("{{"))
-		unnamed := slices.ContainsFunc(parsed, func(o manifests.Raw) bool { return o.Key.Name == "" || strings.Contains(o.Key.String(), "{{") })
+		hasSecondSign := fault != nil || suggestsHelmTemplate(parsed, name, fileRole)
 		switch {
-		// "{{" may also occur in a valid manifest. So the document only counts as a Helm template if it does not parse, or lacks a real
-		// name, or was merely discovered and either has no objects or is in a folder called templates.
-		case hasBraces && (fault != nil || unnamed || fileRole == discovered && (len(parsed) == 0 || strings.Contains("/"+name, "/templates/"))):
+		case hasBraces && hasSecondSign:
 			valid = false
-			if !f.reportTemplate(origin, text, found) && fault != nil {
+			reported := f.reportTemplate(origin, text, found)
+			if !reported && fault != nil {
 				f.reportSyntaxError(origin, text, fault, found)
 			}
 		case fault != nil:
@@ -109,10 +112,22 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 		default:
 			objects = append(objects, parsed...)
 		}
-		linesBefore += bytes.Count(content[start:end[1]], []byte("\n"))
-		start = end[1]
+		linesBefore += bytes.Count(content[start:nextStart], []byte("\n"))
+		start = nextStart
 	}
 	return objects, valid
+}
+
+// suggestsHelmTemplate reports whether a document that is valid YAML still looks like a Helm template.
+func suggestsHelmTemplate(parsed []manifests.Raw, fileName string, fileRole role) bool {
+	lacksRealName := func(o manifests.Raw) bool { return o.Key.Name == "" || strings.Contains(o.Key.String(), "{{") }
+	if slices.ContainsFunc(parsed, lacksRealName) {
+		return true
+	}
+	if fileRole != discovered {
+		return false
+	}
+	return len(parsed) == 0 || strings.Contains("/"+fileName, "/templates/")
 }
 
 // reportTemplate reports a template of a route or a policy. It returns false for any other template.
@@ -139,8 +154,11 @@ func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fa
 
 // reportMissingKind reports a manifest in which the key itself is misspelt, as in "Kind: Ingress".
 func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
+	if !bytes.Contains(text, []byte("apiVersion")) {
+		return
+	}
 	var fields framework.Map
-	if !bytes.Contains(text, []byte("apiVersion")) || yaml.Unmarshal(text, &fields) != nil || fields["kind"] != nil {
+	if err := yaml.Unmarshal(text, &fields); err != nil || fields["kind"] != nil {
 		return
 	}
 	o := framework.NewObject(origin, fields, "")
@@ -173,9 +191,10 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
 		// UDPIngress is not a typo of TCPIngress.
-		otherProtocol := typos == maxTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
-		// Either the group or the kind may be misspelt, but not both.
-		if typos < fewest && !otherProtocol && (k.Group == group || strings.EqualFold(k.Kind, d.Kind)) {
+		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
+		otherProtocol := onlyOneIsUDP && typos == maxTypos
+		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind)
+		if typos < fewest && !otherProtocol && groupOrKindIsRight {
 			closest = k
 			fewest = typos
 		}
@@ -197,8 +216,7 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 // Other objects with encrypted values become unreliable.
 func withoutEncryptedData(all []Document) (kept []Document) {
 	for _, d := range all {
-		var fields struct{ Sops json.RawMessage }
-		if bytes.Contains(d.JSON, []byte(sopsValue)) && json.Unmarshal(d.JSON, &fields) == nil && fields.Sops != nil {
+		if isEncryptedBySOPS(d) {
 			if d.Kind == "Secret" || d.Kind == "ConfigMap" {
 				continue
 			}
@@ -207,4 +225,14 @@ func withoutEncryptedData(all []Document) (kept []Document) {
 		kept = append(kept, d)
 	}
 	return kept
+}
+
+// isEncryptedBySOPS reports whether a document has an encrypted value, and the top-level field "sops".
+func isEncryptedBySOPS(d Document) bool {
+	if !bytes.Contains(d.JSON, []byte(sopsValue)) {
+		return false
+	}
+	var fields struct{ Sops json.RawMessage }
+	err := json.Unmarshal(d.JSON, &fields)
+	return err == nil && fields.Sops != nil
 }
