@@ -95,7 +95,8 @@ func (r *relay) loadTable(encoded []byte) error {
 	hash := Hash(encoded)
 	routes := tlsRoutesOf(t.Streams)
 	r.access.setPath(t.AccessLog)
-	defer r.pause()() // Pauses the loops now, and resumes them on return.
+	resume := r.pause()
+	defer resume()
 	r.encoded = encoded
 	r.hash = hash
 	r.trusted = t.TrustedProxies
@@ -135,7 +136,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s.Stream = want
 		s.removedAt = time.Time{}
 		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each.
-		s.split.update(want.allBackends(), maxBindings/max(1, len(stickyStreamsByNamespace)*stickyStreamsByNamespace[want.Namespace]))
+		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
+		s.split.update(want.allBackends(), maxBindings/max(1, parts))
 		r.listed = append(r.listed, s)
 	}
 	r.pruneServices(now)
@@ -162,7 +164,9 @@ func (r *relay) pruneServices(now time.Time) {
 		}
 		// If several services have the same address and server name, prefer a current one, and otherwise the most recently removed.
 		other := r.handedOver[k.Address][k.ServerName]
-		if other == nil || s.removedAt.IsZero() || !other.removedAt.IsZero() && s.removedAt.After(other.removedAt) {
+		isCurrent := s.removedAt.IsZero()
+		removedLater := other != nil && !other.removedAt.IsZero() && s.removedAt.After(other.removedAt)
+		if other == nil || isCurrent || removedLater {
 			r.handedOver[k.Address][k.ServerName] = s
 		}
 	}
@@ -207,7 +211,8 @@ func (r *relay) openListeners() {
 			continue
 		}
 		before := li.err
-		switch li.err = r.openListener(li); {
+		li.err = r.openListener(li)
+		switch {
 		case li.err != nil && before == nil:
 			r.log.Error("cannot listen", "address", li.Address, "transport", li.Transport, "err", li.err)
 		case li.err == nil && before != nil:
@@ -218,7 +223,8 @@ func (r *relay) openListeners() {
 
 // repair retries the ports that could not be opened, and restarts the TLS child process if it has died.
 func (r *relay) repair() {
-	defer r.pause()()
+	resume := r.pause()
+	defer resume()
 	r.superviseTLSChild()
 	r.openListeners()
 }
@@ -246,12 +252,14 @@ func (r *relay) status() Status {
 	}
 	for i, s := range r.listed {
 		out.Streams[i] = s.status()
-		switch li := r.listeners[s.port()]; {
-		case s.HandedOver || li.err == nil:
-		case errors.Is(li.err, unix.EADDRINUSE):
+		li := r.listeners[s.port()]
+		if s.HandedOver || li.err == nil {
+			continue
+		}
+		if errors.Is(li.err, unix.EADDRINUSE) {
 			out.Streams[i].Error = fmt.Sprintf("another process uses the port ('ss -lnp --%s sport = :%d' shows it); stop that process, "+
 				"or write another port", s.Transport, s.Address.Port())
-		default:
+		} else {
 			out.Streams[i].Error = "cannot listen: " + li.err.Error()
 		}
 	}
@@ -272,12 +280,13 @@ func (r *relay) descriptors() map[int]watcher {
 
 func (r *relay) stopLoops() {
 	r.stopped.Store(true)
-	_, _ = unix.Write(r.stop, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // cannot fail
+	_, _ = unix.Write(r.stop, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // An eventfd takes a 64-bit number. The write cannot fail.
 }
 
 // close closes all connections and sockets. The loops must have stopped.
 func (r *relay) close() {
-	defer r.pause()()
+	resume := r.pause()
+	defer resume()
 	defer closeFD(r.files.Lock) // release the lock last, so that the next process finds the ports free
 	r.updateTLS(&Table{})       // An empty Table releases the TLS settings.
 	for fd := range r.descriptors() {

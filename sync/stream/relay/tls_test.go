@@ -55,8 +55,10 @@ func (l testEnv) newCertificate(name string) selfSigned {
 	key, err := x509.MarshalPKCS8PrivateKey(private)
 	l.must(err)
 	return selfSigned{
-		relaytls.Certificate{Chain: [][]byte{der}, Key: key}, tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private},
-		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+		Certificate: relaytls.Certificate{Chain: [][]byte{der}, Key: key},
+		pair:        tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private},
+		certPEM:     pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		keyPEM:      pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
 	}
 }
 
@@ -119,10 +121,11 @@ func (l testEnv) dialTLS(listenerKey Key, name string) client {
 // The route with the most specific server name wins. The first listener terminates TLS, and the second passes it through. In this
 // file, an expected reply of "" means that the connection must be closed.
 func TestRoutesByServerName(t *testing.T) {
-	env := startRelay(t, 100)
+	env := startRelay(t, 100) // at most 100 connections
 	listenerKey, other := env.startFakeNginx("one"), env.startFakeNginx("two")
 	passthrough := tlsRoute(other, "*", env.startTLSPod(env.newCertificate("pod"), 0))
 	passthrough.Certificates = nil
+	// A pod from startPod sends its name, and then echoes all input.
 	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")),
 		tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")),
 		tlsRoute(listenerKey, "broken.test"), passthrough)
@@ -167,6 +170,7 @@ func TestPeersAreVerified(t *testing.T) {
 		{relaytls.Peer{Name: "sni", CA: pod.certPEM, DNSNames: []string{"x", "db.shop.test"}}, "sni 0\nhi"},
 		{relaytls.Peer{Name: "sni", CA: pod.certPEM, DNSNames: []string{"*.test"}}, "sni 0\nhi"},
 		{relaytls.Peer{Name: "sni", CA: pod.certPEM, URIs: []string{"spiffe://db.shop.test"}}, "sni 0\nhi"},
+		// The remaining cases must fail: a wrong name, a wrong URI, and two wrong CAs.
 		{relaytls.Peer{Name: "sni", CA: pod.certPEM}, ""},
 		{relaytls.Peer{Name: "db.shop.test", CA: pod.certPEM, URIs: []string{"spiffe://db.shop.test/x"}}, ""},
 		{relaytls.Peer{Name: "db.shop.test", CA: other.certPEM, DNSNames: []string{"db.shop.test"}}, ""},
@@ -185,14 +189,17 @@ func TestPeersAreVerified(t *testing.T) {
 // one retry.
 func TestEncryptedOnBothSides(t *testing.T) {
 	env := startRelay(t, 100)
-	listenerKey, pod := env.startFakeNginx("one"), env.newCertificate("pod")
+	listenerKey := env.startFakeNginx("one")
+	pod := env.newCertificate("pod")
 	s := tlsRoute(listenerKey, "a.test", env.startTLSPod(env.newCertificate("stranger"), 0), env.startTLSPod(pod, 0))
-	s.Retry, s.Backends[0].Identity = true, "id"
+	s.Retry = true
+	s.Backends[0].Identity = "id"
 	table := env.tableWithCertificates(s)
 	table.Identities = map[model.BackendTLSID]*relaytls.Peer{"id": {Name: "pod", CA: pod.certPEM}}
 	childPID := env.loadTable(table).TLSProcesses[0]
 
-	c, sent := env.dialTLS(listenerKey, "a.test"), make([]byte, 8<<20)
+	c := env.dialTLS(listenerKey, "a.test")
+	sent := make([]byte, 8<<20)
 	env.sendAndExpect(c, "", "pod 0\n")
 	_, _ = rand.Read(sent)
 	go func() {

@@ -165,15 +165,19 @@ func (k *Supervisor) send(ctx context.Context, want *desiredTable) (relay.Status
 		return relay.Status{}, nil
 	}
 	if k.sent == want || want.fromDisk {
-		// A table from the file must not replace the table of a running process, which is at least as new.
-		if status, err := relay.FetchStatus(ctx, k.cfg.Dir); err == nil && (status.Table == want.hash || want.fromDisk && status.Table != "") {
-			return status, nil
+		if status, err := relay.FetchStatus(ctx, k.cfg.Dir); err == nil {
+			// A table from the file must not replace the table of a running process, which is at least as new.
+			keepRunningTable := want.fromDisk && status.Table != ""
+			if status.Table == want.hash || keepRunningTable {
+				return status, nil
+			}
 		}
 	}
 	k.cfg.Managed.createAccessLog(want.AccessLog)
 	status, err := relay.Load(ctx, k.cfg.Dir, want.encoded)
+	loadedOrNotRunning := err == nil || relay.Absent(err)
 	switch {
-	case want.Empty() && k.stored == want && (err == nil || relay.Absent(err)):
+	case want.Empty() && k.stored == want && loadedOrNotRunning:
 		k.settledEmpty = want
 		return status, nil
 	case err == nil || want.Empty():

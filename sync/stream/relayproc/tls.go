@@ -13,15 +13,19 @@ import (
 // and the settings for TLS to backends (identities). A certificate is marked Keep if its Secret is broken. In that case the
 // certificate from the previous table stays in use.
 func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
-	table.Certificates, table.Identities = map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
+	table.Certificates = map[model.CertificateID]relaytls.Certificate{}
+	table.Identities = map[model.BackendTLSID]*relaytls.Peer{}
 	for _, s := range m.Streams {
 		for _, id := range s.Certificates {
 			index, found := slices.BinarySearchFunc(m.Certificates, id, func(c *model.Certificate, id model.CertificateID) int {
 				return cmp.Compare(c.ID, id)
 			})
-			if found && !m.Certificates[index].Keep {
-				table.Certificates[id] = relaytls.Certificate{Chain: m.Certificates[index].Chain, Key: m.Certificates[index].Key}
-			} else if kept, had := previous.Certificates[id]; found && had {
+			if !found {
+				continue
+			}
+			if certificate := m.Certificates[index]; !certificate.Keep {
+				table.Certificates[id] = relaytls.Certificate{Chain: certificate.Chain, Key: certificate.Key}
+			} else if kept, had := previous.Certificates[id]; had {
 				table.Certificates[id] = kept
 			}
 		}

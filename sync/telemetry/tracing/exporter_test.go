@@ -43,11 +43,13 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				settings := config.Tracing{Endpoint: "http://127.0.0.1", QueueSize: 4, BatchSize: 2, Interval: config.Duration(time.Second)}
-				lines, lost, began := strings.Repeat(sampleRecord, 5), uint64(1), time.Now()
+				lines := strings.Repeat(sampleRecord, 5)
+				lost := uint64(1)
+				began := time.Now()
 				e := New(Config{
 					Settings: func() config.Tracing { return settings }, Model: func() *model.Model { return nil }, Log: slog.New(slog.DiscardHandler),
 					FetchRecords: func(context.Context) ([]byte, uint64, error) {
-						defer func() { lines, lost = "", 0 }()
+						defer func() { lines, lost = "", 0 }() // Deliver the records only once.
 						return []byte(lines), lost, nil
 					},
 				})
@@ -63,10 +65,22 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 					t.Errorf("ended after %s: %v", time.Since(began), err)
 				}
 				s := e.Stats()
-				_, hasExemplar := e.Exemplar(traffic.RouteKey{}, 0)
-				if s.Exported != c.exported || s.DroppedByExport != c.dropped || s.DroppedByQueue != 1 || s.DroppedByProxy != 1 ||
-					s.Retries > 0 != c.retried || hasExemplar != (c.exported > 0) || hasExemplar != (s.Error == "") {
-					t.Errorf("%+v, exemplar: %t", s, hasExemplar)
+				if s.Exported != c.exported || s.DroppedByExport != c.dropped {
+					t.Errorf("got %+v, want %d records exported and %d dropped by the export", s, c.exported, c.dropped)
+				}
+				if s.DroppedByQueue != 1 || s.DroppedByProxy != 1 {
+					t.Errorf("got %+v, want one record dropped by the queue and one by the proxy", s)
+				}
+				if retried := s.Retries > 0; retried != c.retried {
+					t.Errorf("got %d retries, want retries: %t", s.Retries, c.retried)
+				}
+				// A successful export clears the error, and provides an exemplar, which links a metric to a trace.
+				wantSuccess := c.exported > 0
+				if _, hasExemplar := e.Exemplar(traffic.RouteKey{}, 0); hasExemplar != wantSuccess {
+					t.Errorf("there is an exemplar: %t, want %t", hasExemplar, wantSuccess)
+				}
+				if succeeded := s.Error == ""; succeeded != wantSuccess {
+					t.Errorf("the last error is %q, want success: %t", s.Error, wantSuccess)
 				}
 			})
 		})

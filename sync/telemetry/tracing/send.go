@@ -39,7 +39,11 @@ func (e *statusError) Error() string {
 
 // retryable reports whether the OTLP/HTTP specification allows a retry: for 429, 502, 503 and 504.
 func (e *statusError) retryable() bool {
-	return e.status == http.StatusTooManyRequests || e.status >= http.StatusBadGateway && e.status <= http.StatusGatewayTimeout
+	switch e.status {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return true
+	}
+	return false
 }
 
 // sender posts encoded spans to the OTLP receiver. It is not safe for concurrent use.
@@ -73,7 +77,8 @@ func (s *sender) updateTransport(caFile string) (err error) {
 		return nil
 	}
 	if caFile != "" {
-		if pool = x509.NewCertPool(); !pool.AppendCertsFromPEM(pem) {
+		pool = x509.NewCertPool()
+		if !pool.AppendCertsFromPEM(pem) {
 			return fmt.Errorf("tracing.caFile: %s holds no certificate: write them as PEM", caFile)
 		}
 	}
@@ -100,7 +105,8 @@ func readHeaders(file string) (http.Header, error) {
 		return nil, fmt.Errorf("tracing.headersFile: %w", err)
 	}
 	for i, line := range strings.Split(string(text), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		name, value, found := strings.Cut(line, ":")
@@ -137,7 +143,8 @@ func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint6
 	}
 	// Both files are read for every request, so that renewed credentials and CAs apply without a reload.
 	request.Header, err = readHeaders(c.HeadersFile)
-	if err = errors.Join(err, s.updateTransport(c.CAFile)); err != nil {
+	transportErr := s.updateTransport(c.CAFile)
+	if err := errors.Join(err, transportErr); err != nil {
 		return 0, err
 	}
 	request.Header.Set("Content-Type", "application/x-protobuf")

@@ -28,7 +28,9 @@ func (o fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, 
 		return nil, gossip.ErrOlderRelease
 	}
 	w := httptest.NewRecorder()
-	(&Group{Meter: o[host]}).Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))
+	group := &Group{Meter: o[host]}
+	request := httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text))
+	group.Handler().ServeHTTP(w, request)
 	if w.Body.Len() > gossip.MaxQueryBytes {
 		return nil, errors.New("the answer is too long")
 	}
@@ -40,7 +42,7 @@ func (o fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, 
 func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var meterA, meterB Meter
-		const hour = 3605
+		const hour = 3605 // seconds; slightly more than an hour, to fill the whole history
 		for s := 1; s <= hour; s++ {
 			meterA.Add(atSecond(s), encodeRecord(s, "a.test", 100, 0))
 			meterB.Add(atSecond(s), append(encodeRecord(s, "a.test", 50, 0), encodeRecord(s, "b.test", 50, 50)...))
@@ -50,13 +52,24 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 		g := &Group{Meter: &meterA, Host: "a", Channel: others}
 		near := func(got, want float64) bool { return got > want*0.96 && got < want*1.04 }
 
-		all, _ := g.Traffic(t.Context(), 10, "")
-		if !near(all.Now.Rate, 200) || all.Now.ErrorShare != 0.25 || *all.Hour.Rate[1] != 200 || *all.Hour.Rate[hourSteps-1] != 200 ||
-			!near(all.Busiest[0].Rate, 150) || all.Failing[0].Host != "b.test" || all.Unavailable != "" || all.Hosts[2].Unavailable == "" {
-			t.Errorf("the group: %+v", all)
+		all, _ := g.Traffic(t.Context(), 10, "") // the top 10 routes of all hosts
+		if !near(all.Now.Rate, 200) || all.Now.ErrorShare != 0.25 {
+			t.Errorf("got %+v, want 200 requests per second, of which a quarter fail", all.Now)
+		}
+		if early, last := *all.Hour.Rate[1], *all.Hour.Rate[hourSteps-1]; early != 200 || last != 200 {
+			t.Errorf("the history runs from %v to %v, want 200 throughout", early, last)
+		}
+		if !near(all.Busiest[0].Rate, 150) {
+			t.Errorf("the busiest route is %+v, want 150 requests per second", all.Busiest[0])
+		}
+		if all.Failing[0].Host != "b.test" {
+			t.Errorf("the failing route is %+v, want b.test", all.Failing[0])
+		}
+		if oldHost := all.Hosts[2]; oldHost.Unavailable == "" || all.Unavailable != "" {
+			t.Errorf("want only the old host to be unavailable, and not the group: %+v", all)
 		}
 		if one, _ := g.Traffic(t.Context(), 10, "b"); one.Now != meterB.Traffic(1).Now || len(one.Hosts) != 3 {
-			t.Errorf("one host: %+v", one)
+			t.Errorf("want the figures of host b, and a list of all three hosts: %+v", one)
 		}
 		if _, err := g.Traffic(t.Context(), 10, "c"); !errors.Is(err, ErrUnknownHost) {
 			t.Errorf("an unknown host: %v", err)
@@ -65,8 +78,12 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 		// After host b has left, its traffic is missing from the current figures, but stays in the history.
 		delete(others, "b")
 		<-time.After(readInterval)
-		if all, _ = g.Traffic(t.Context(), 10, ""); !near(all.Now.Rate, 100) || *all.Hour.Rate[1] != 200 || len(all.Failing) > 0 {
-			t.Errorf("after a host has left: %+v", all)
+		all, _ = g.Traffic(t.Context(), 10, "")
+		if !near(all.Now.Rate, 100) || len(all.Failing) > 0 {
+			t.Errorf("after b has left, want only the traffic of a: %+v", all)
+		}
+		if rate := *all.Hour.Rate[1]; rate != 200 {
+			t.Errorf("after b has left, the history has the rate %v, want 200", rate)
 		}
 	})
 }

@@ -24,7 +24,9 @@ func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * 
 func encodeRecord(second int, host model.HostName, requests, errors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
 	words := [recordBytes / 4]uint32{uint32(atSecond(second).Unix()), uint32(len(label)), requests, 0, errors, 0, math.Float32bits(1000)}
-	words[7+2], words[7+Buckets-1] = requests-errors, errors // the histogram starts at word 7
+	histogram := words[7:] // follows the seven words above
+	histogram[2] = requests - errors
+	histogram[Buckets-1] = errors
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
 }
@@ -36,14 +38,22 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	for s := 1; s <= 20; s++ {
 		m.Add(atSecond(s), append(encodeRecord(s, "a.test", 100, 0), encodeRecord(s, "b.test", 10, 5)...))
 	}
-	if got, want := m.Route("a.test", shop),
-		(Figures{Requests: 2000, Rate: 100, P50Ms: 17.5, P99Ms: 24.9, SentBytesPerSecond: 1000}); got != want {
+	// The percentiles are interpolated within the bucket from 10 to 25 ms.
+	want := Figures{Requests: 2000, Rate: 100, P50Ms: 17.5, P99Ms: 24.9, SentBytesPerSecond: 1000}
+	if got := m.Route("a.test", shop); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	all := m.Traffic(1)
-	if f := all.Failing[0]; len(all.Busiest) != 1 || all.Busiest[0].Host != "a.test" || all.Now.Rate != 110 ||
-		f.RouteKey != (RouteKey{"b.test", "Ingress", "shop/web", "web", "80"}) || f.ErrorShare != 0.5 || f.P99Ms != 10000 {
-		t.Errorf("%+v", all)
+	all := m.Traffic(1) // lists only the top route
+	if all.Now.Rate != 110 {
+		t.Errorf("the total rate is %v, want 110", all.Now.Rate)
+	}
+	if len(all.Busiest) != 1 || all.Busiest[0].Host != "a.test" {
+		t.Errorf("the busiest routes are %+v, want only a.test", all.Busiest)
+	}
+	failing := all.Failing[0]
+	wantKey := RouteKey{"b.test", "Ingress", "shop/web", "web", "80"}
+	if failing.RouteKey != wantKey || failing.ErrorShare != 0.5 || failing.P99Ms != 10000 {
+		t.Errorf("the failing route is %+v, want b.test with half errors and a p99 of 10 s", failing)
 	}
 	m.recordFetchError(atSecond(35), errors.New("no proxy"))
 	if got := m.Traffic(1).Unavailable; got != "no proxy" {
@@ -52,9 +62,16 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	m.Add(atSecond(55), nil)
 	m.Add(atSecond(60), nil)
 	all = m.Traffic(1)
-	// rate holds the last six 10-second steps. Step 1 had traffic, step 3 had the failed poll, and step 5 was measured as idle.
-	if rate := all.Hour.Rate[hourSteps-6:]; len(m.routes) > 0 || all.Now != (Figures{}) || *rate[1] != 110 || rate[3] != nil || *rate[5] != 0 {
-		t.Errorf("%d routes are kept; %+v", len(m.routes), all)
+	if len(m.routes) > 0 || all.Now != (Figures{}) {
+		t.Errorf("got %d routes and %+v, want an empty window", len(m.routes), all.Now)
+	}
+	lastMinute := all.Hour.Rate[hourSteps-6:] // in steps of 10 seconds
+	withTraffic, failedPoll, idle := lastMinute[1], lastMinute[3], lastMinute[5]
+	if *withTraffic != 110 || *idle != 0 {
+		t.Errorf("the history has the rates %v and %v, want 110 and 0", *withTraffic, *idle)
+	}
+	if failedPoll != nil {
+		t.Errorf("the failed poll has the rate %v, want a gap", *failedPoll)
 	}
 }
 
@@ -68,8 +85,13 @@ func TestTheHourSurvivesARestart(t *testing.T) {
 	}
 	restarted.load(file, atSecond(100))
 	restarted.Add(atSecond(100), encodeRecord(15, "a.test", 50, 0)) // the proxy buffered this record while the daemon was down
-	if all := restarted.Traffic(1); *all.Hour.Rate[hourSteps-10] != 10 || *all.Hour.Rate[hourSteps-9] != 5 || len(all.Busiest) > 0 {
-		t.Errorf("%+v", all)
+	all := restarted.Traffic(1)
+	saved, buffered := *all.Hour.Rate[hourSteps-10], *all.Hour.Rate[hourSteps-9]
+	if saved != 10 || buffered != 5 {
+		t.Errorf("the history has the rates %v and %v, want 10 and 5", saved, buffered)
+	}
+	if len(all.Busiest) > 0 {
+		t.Errorf("old requests count as current: %+v", all.Busiest)
 	}
 }
 
@@ -80,7 +102,7 @@ func TestClockSetBackAndTruncatedReport(t *testing.T) {
 	m.Add(atSecond(7200), encodeRecord(7200, "a.test", 100, 0))
 	m.Add(atSecond(1), append(encodeRecord(1, "a.test", 7, 0), encodeRecord(1, "b.test", 1, 0)[:recordBytes+1]...))
 	if all := m.Traffic(5); all.Now.Rate != 7 || all.Unavailable == "" {
-		t.Errorf("%+v", all)
+		t.Errorf("got %+v, want the rate 7 and a reported error", all)
 	}
 }
 

@@ -86,7 +86,9 @@ func findMessageMatches(t *testing.T, source string) (lines []int) {
 			matches = searches && slices.ContainsFunc(n.Args, isMessage)
 		case *ast.BinaryExpr:
 			literal, ok := n.Y.(*ast.BasicLit)
-			matches = (n.Op == token.EQL || n.Op == token.NEQ) && isMessage(n.X) && ok && literal.Value != `""`
+			isComparison := n.Op == token.EQL || n.Op == token.NEQ
+			isNonEmptyLiteral := ok && literal.Value != `""`
+			matches = isComparison && isNonEmptyLiteral && isMessage(n.X)
 		case *ast.SwitchStmt:
 			matches = isMessage(n.Tag)
 		}

@@ -51,17 +51,21 @@ func snippetCases(t *testing.T) []snippetCase {
 // readSnippetCase parses a row. Its columns are: the ID, the snippet kinds, the path and other annotations, the snippets,
 // the requests, and the assertions. " || " separates the entries of the last two.
 func readSnippetCase(id, line string) snippetCase {
-	cells := strings.Split(strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line), "\t")
+	line = strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line)
+	cells := strings.Split(line, "\t")
+	kinds := strings.Split(cells[1], " + ")
 	settings := strings.Split(cells[2], ", ")
+	snippets := strings.Split(cells[3], "\n---\n")
+	requests, assertions := cells[4], cells[5]
 	c := snippetCase{
 		id: id, hosts: []string{id + ".test"}, snippets: map[string]string{}, otherAnnotations: settings[1:],
-		requests: strings.Split(cells[4], " || "), expected: strings.Split(cells[5], " || "), asNginx: cells[len(cells)-1] == "nginx",
+		requests: strings.Split(requests, " || "), expected: strings.Split(assertions, " || "), asNginx: cells[len(cells)-1] == "nginx",
 	}
 	c.path, c.pathType, _ = strings.Cut(settings[0], " ")
-	for i, kind := range strings.Split(cells[1], " + ") {
-		c.snippets[kind] = strings.Split(cells[3], "\n---\n")[i]
+	for i, kind := range kinds {
+		c.snippets[kind] = snippets[i]
 	}
-	for _, host := range regexp.MustCompile(`\| Host: (\S+)`).FindAllStringSubmatch(cells[4], -1) {
+	for _, host := range regexp.MustCompile(`\| Host: (\S+)`).FindAllStringSubmatch(requests, -1) {
 		c.hosts = append(c.hosts, host[1])
 	}
 	return c
@@ -79,7 +83,7 @@ func (c snippetCase) manifest() string {
 	}
 	for _, other := range c.otherAnnotations {
 		name, value, _ := strings.Cut(other, " ")
-		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/")
+		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/") // the default is for auth-url
 		if name == "auth-type" {
 			all[prefix+"auth-secret"] = "users"
 		}
@@ -87,7 +91,8 @@ func (c snippetCase) manifest() string {
 	text, _ := json.Marshal(all)
 	var manifests []string
 	for i, host := range c.hosts {
-		manifests = append(manifests, ingress(c.id+strings.Repeat("x", i), host, c.path, c.pathType, "app", "annotations: "+string(text)))
+		uniqueName := c.id + strings.Repeat("x", i)
+		manifests = append(manifests, ingress(uniqueName, host, c.path, c.pathType, "app", "annotations: "+string(text)))
 	}
 	return join(manifests...)
 }
@@ -112,7 +117,9 @@ func respondWithPage(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	wanted, path, _ := strings.Cut(r.Header.Get("X-Want-Status"), " ")
-	if status, err := strconv.Atoi(wanted); err == nil && (path == "" || path == r.URL.Path) && r.Header.Get("X-Sent-From") == "" {
+	pathMatches := path == "" || path == r.URL.Path
+	isAuthRequest := r.Header.Get("X-Sent-From") != ""
+	if status, err := strconv.Atoi(wanted); err == nil && pathMatches && !isAuthRequest {
 		w.WriteHeader(status)
 	}
 	_, _ = io.WriteString(w, `<html><head></head><body><a href="/x">a page</a></body></html>`)
@@ -155,7 +162,9 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 	kind, rest, _ := strings.Cut(assertion, " ")
 	switch kind {
 	case "no":
-		return !e.satisfies(rest, checkOther) && e.Status != 0 && (e.upstream != nil || !strings.HasPrefix(rest, "up "))
+		// A negation must not pass merely because the response or the backend's request is missing.
+		lacksBackendRequest := strings.HasPrefix(rest, "up ") && e.upstream == nil
+		return !e.satisfies(rest, checkOther) && e.Status != 0 && !lacksBackendRequest
 	case "status":
 		return strconv.Itoa(e.Status) == rest
 	case "header":
@@ -179,7 +188,8 @@ func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, 
 	for i, written := range c.requests {
 		e := exchange{sendCase(t, address, c.hosts[0], written), takeLast(app), takeLast(auth)}
 		for assertion := range strings.SplitSeq(c.expected[i], " && ") {
-			if up := cmp.Or(e.upstream, &backend.Request{}); !e.satisfies(assertion, checkOther) {
+			if !e.satisfies(assertion, checkOther) {
+				up := cmp.Or(e.upstream, &backend.Request{})
 				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, assertion, e.Status, e.Header, e.Body, up.URI, up.Header)
 			}
 		}
@@ -194,8 +204,9 @@ func TestSnippetCases(t *testing.T) {
 	var httpSnippet, mainSnippet string
 	manifests := []string{usersSecret("users", "auth", passwordFile)}
 	for _, c := range cases {
-		httpSnippet, mainSnippet, manifests = httpSnippet+c.snippets["http-snippet"], mainSnippet+c.snippets["main-snippet"],
-			append(manifests, c.manifest())
+		httpSnippet += c.snippets["http-snippet"]
+		mainSnippet += c.snippets["main-snippet"]
+		manifests = append(manifests, c.manifest())
 	}
 	// The ConfigMap is named s60, because problems are looked up by case ID, and case s60 expects the ConfigMap's problems.
 	manifests = append(manifests,
@@ -203,7 +214,8 @@ func TestSnippetCases(t *testing.T) {
 			httpSnippet, mainSnippet))
 	empty := map[string]string{"case.yaml": entries{}.asConfigMap("s60")} // apply replaces it
 	g := startWithFiles(t, empty, trustLoopbackProxies+"compat: {ingressNginx: {configMap: default/s60}}\n")
-	app, auth := g.startBackend("app", httptest.NewServer, respondWithPage), g.startBackend("auth", httptest.NewServer, respondWithPage)
+	app := g.startBackend("app", httptest.NewServer, respondWithPage)
+	auth := g.startBackend("auth", httptest.NewServer, respondWithPage)
 	all := join(append(manifests, g.service("app"), g.service("auth"))...)
 	g.apply(all)
 	var problems map[string]string
@@ -221,12 +233,14 @@ func TestSnippetCases(t *testing.T) {
 				switch kind {
 				case "setting":
 					return strings.Contains(g.Output("explain", "http://"+c.hosts[0]+"/"), rest)
-				case "port":
+				case "port": // nginx must not listen on this port.
 					return !regexp.MustCompile(`listen [^;/]*\b` + strings.Fields(rest)[0] + `\b`).MatchString(g.NginxConf())
 				}
 				return kind == "problem" && problems[c.id] != "" && strings.Contains(problems[c.id], rest)
 			})
-			if t.Failed() || problems[c.id] != "" && !strings.Contains(strings.Join(c.expected, " "), "problem") {
+			expectsProblem := strings.Contains(strings.Join(c.expected, " "), "problem")
+			hasUnexpectedProblem := problems[c.id] != "" && !expectsProblem
+			if t.Failed() || hasUnexpectedProblem {
 				t.Errorf("problems: %s", problems[c.id])
 			}
 		})
@@ -254,7 +268,9 @@ func (g *gateway) problemMessages() map[string]string {
 
 // startPlainNginx starts Debian's nginx with the snippets pasted in as ingress-nginx would paste them, and returns its address.
 func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) string {
-	t, dir, address := g.t, g.t.TempDir(), product.FreeAddress(g.t)
+	t := g.t
+	dir := t.TempDir()
+	address := product.FreeAddress(t)
 	conf := fmt.Sprintf(`daemon off; master_process off; pid pid; events {} http {
 		access_log off; port_in_redirect off; server_names_hash_bucket_size 128; set_real_ip_from 127.0.0.0/8; real_ip_header X-Forwarded-For;
 		client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t; root t; proxy_http_version 1.1;
@@ -265,8 +281,8 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 			address, strings.Join(c.hosts, " "), c.snippets[snippet.Server], c.path, c.snippets[snippet.Configuration])
 	}
 	product.Must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600))
-	cmd, log := exec.CommandContext(t.Context(), "/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g",
-		"error_log stderr;"), &product.Log{}
+	cmd := exec.CommandContext(t.Context(), "/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;")
+	log := &product.Log{}
 	cmd.Stderr = log
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
