@@ -15,9 +15,9 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// reconcilePass makes the kernel's routes to pods match the desired routes, once. It writes only the differences, and adds new routes
-// before it removes old ones. All routes that headgate installs have the same metric, the constant Metric, which netlink calls
-// Priority.
+// reconcilePass makes the kernel's routes to pods match the desired routes, once. An example is "10.244.1.0/24 via the node
+// 10.0.0.21". It writes only the differences, and adds new routes before it removes old ones. All routes that headgate installs have
+// the same metric, the constant Metric, which netlink calls Priority.
 type reconcilePass struct {
 	*kernel                   // the netlink sockets, and yield, which lets this real-time process pause
 	current   kernelState     // the kernel's state at the start of the pass
@@ -53,7 +53,9 @@ func (p *reconcilePass) apply(routes []reach.Route) error {
 }
 
 func (p *reconcilePass) indexExistingRoutes() {
-	p.own, p.foreign, p.tunnels = map[netip.Prefix]*netlink.Route{}, map[netip.Prefix]bool{}, map[tunnelID]*tunnel{}
+	p.own = map[netip.Prefix]*netlink.Route{}
+	p.foreign = map[netip.Prefix]bool{}
+	p.tunnels = map[tunnelID]*tunnel{}
 	for i, r := range p.current.OwnRoutes {
 		if to := hostnet.Prefix(r.Dst); r.Priority == Metric && p.own[to] == nil {
 			p.own[to] = &p.current.OwnRoutes[i]
@@ -103,7 +105,9 @@ func (p *reconcilePass) install(r reach.Route) error {
 		if err != nil {
 			return err
 		}
-		want.LinkIndex, want.Gw, want.Flags = index, gateway.AsSlice(), unix.RTNH_F_ONLINK
+		want.LinkIndex = index
+		want.Gw = gateway.AsSlice()
+		want.Flags = unix.RTNH_F_ONLINK
 	}
 	// Add the route, or replace our existing one if it differs.
 	write := p.Netlink.RouteAdd
@@ -127,8 +131,9 @@ func (p *reconcilePass) removeObsoleteRoutes() error {
 	var firstErr error
 	for i, r := range p.current.OwnRoutes {
 		to := hostnet.Prefix(r.Dst)
-		// The pointer comparison keeps only the indexed route, and so removes duplicates for the same destination.
-		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.current.OwnRoutes[i] {
+		state, wanted := p.states[to]
+		isIndexed := p.own[to] == &p.current.OwnRoutes[i] // false for a duplicate, or for a route with another metric
+		if wanted && state.Error == "" && isIndexed {
 			continue
 		}
 		p.yield()

@@ -31,7 +31,11 @@ func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect 
 		case isAddressRule(d):
 			fmt.Fprintf(&rules, "%s %s;\n", d.Name, d.Args[0])
 		default:
-			nginxsyntax.Walk([]nginxsyntax.Directive{d}, func(d nginxsyntax.Directive) { failClosed = failClosed || restrictsAccess(d.Name) })
+			nginxsyntax.Walk([]nginxsyntax.Directive{d}, func(nested nginxsyntax.Directive) {
+				if restrictsAccess(nested.Name) {
+					failClosed = true
+				}
+			})
 		}
 	}
 	switch {
@@ -40,7 +44,8 @@ func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect 
 	case rules.Len() == 0:
 		return nginxconf.Include{}, "it is left out", false
 	}
-	if replacement, err = nginxconf.NewInclude(file.Context, file.Name, []byte(rules.String())); err != nil {
+	replacement, err = nginxconf.NewInclude(file.Context, file.Name, []byte(rules.String()))
+	if err != nil {
 		return failClosedFile(), "it restricts access, so all routes return 503", true
 	}
 	return replacement, "only its allow and deny rules apply", true
@@ -48,12 +53,15 @@ func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect 
 
 // isAddressRule reports whether d is a well-formed allow or deny directive. nginx always accepts it, because it depends on nothing else.
 func isAddressRule(d nginxsyntax.Directive) bool {
-	if (d.Name != "allow" && d.Name != "deny") || len(d.Args) != 1 || d.HasBlock {
+	isAllowOrDeny := d.Name == "allow" || d.Name == "deny"
+	if !isAllowOrDeny || len(d.Args) != 1 || d.HasBlock {
 		return false
 	}
 	address, addressErr := netip.ParseAddr(d.Args[0])
 	_, prefixErr := netip.ParsePrefix(d.Args[0])
-	return d.Args[0] == "all" || d.Args[0] == "unix:" || prefixErr == nil || (addressErr == nil && address.Zone() == "")
+	isKeyword := d.Args[0] == "all" || d.Args[0] == "unix:"
+	isAddress := addressErr == nil && address.Zone() == ""
+	return isKeyword || isAddress || prefixErr == nil
 }
 
 // restrictsAccess reports whether a directive can refuse a client.

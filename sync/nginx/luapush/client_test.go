@@ -20,7 +20,8 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it.
+// startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it. The daemon uses such a
+// client to push numbered revisions of the configuration into nginx. Pusher is the name by which the client identifies itself.
 func startFakeProxy(t *testing.T, h http.HandlerFunc) *Client {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -115,10 +116,13 @@ func TestErrorResponses(t *testing.T) {
 			_, err := c.Push(t.Context(), Push{Revision: 10, Records: []luastate.Record{{Op: luastate.OpRevision, Value: []byte("10")}}})
 			var responseErr *ResponseError
 			if !errors.As(err, &responseErr) || responseErr.Status != tc.status {
-				t.Fatalf("%v", err)
+				t.Fatalf("got %v, want a ResponseError with the status %d", err, tc.status)
 			}
-			if tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.wantText) {
-				t.Errorf("%v", err)
+			if tc.want != nil && !errors.Is(err, tc.want) {
+				t.Errorf("got %v, want %v", err, tc.want)
+			}
+			if !strings.Contains(err.Error(), tc.wantText) {
+				t.Errorf("got %v, want a message with %q", err, tc.wantText)
 			}
 		})
 	}
@@ -141,7 +145,8 @@ func TestPush(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		parts, headers = append(parts, b), append(headers, r.Header.Clone())
+		parts = append(parts, b)
+		headers = append(headers, r.Header.Clone())
 		// The header has the form "3/42". The fake proxy commits the new revision with the last part.
 		index, total, _ := strings.Cut(r.Header.Get("X-Headgate-Part"), "/")
 		if index == total {
@@ -164,7 +169,8 @@ func TestPush(t *testing.T) {
 	var received []luastate.Record
 	for i, part := range parts {
 		// Only the part with the single huge record may exceed the size limit.
-		if len(part) > PartBytes && part[0] != byte(luastate.OpBody) || len(part) > PartBytes && len(part) < luastate.MaxValueBytes {
+		holdsHugeRecord := len(part) >= luastate.MaxValueBytes && part[0] == byte(luastate.OpBody)
+		if len(part) > PartBytes && !holdsHugeRecord {
 			t.Errorf("part %d has %d bytes", i+1, len(part))
 		}
 		for len(part) > 0 {
@@ -172,7 +178,8 @@ func TestPush(t *testing.T) {
 			if err != nil {
 				t.Fatalf("part %d: %v", i+1, err)
 			}
-			received, part = append(received, r), rest
+			received = append(received, r)
+			part = rest
 		}
 		h := headers[i]
 		for name, want := range map[string]string{
@@ -194,7 +201,7 @@ func TestPush(t *testing.T) {
 	}
 	// A push that does not depend on the proxy's current revision sends the base "*".
 	headers = nil
-	if _, err := c.Push(t.Context(), Push{AnyBase: true, Revision: 42, Records: records[41:]}); err != nil {
+	if _, err := c.Push(t.Context(), Push{AnyBase: true, Revision: 42, Records: records[len(records)-2:]}); err != nil {
 		t.Fatal(err)
 	}
 	if got := headers[0].Get("X-Headgate-Base"); got != "*" {
@@ -253,7 +260,7 @@ func TestUnreachable(t *testing.T) {
 		t.Error(err)
 	}
 	if c.Pusher() == "" || c.Pusher() == New(Config{}).Pusher() {
-		t.Errorf("pusher %q", c.Pusher())
+		t.Errorf("pusher %q, want a unique default name", c.Pusher())
 	}
 }
 
@@ -345,8 +352,11 @@ func TestRequestsRejectedByExitingWorkersAreRetried(t *testing.T) {
 		t.Errorf("%v, %v", v, err)
 	}
 	records := []luastate.Record{{Op: luastate.OpRevision, Value: []byte("2")}}
-	if n, err := c.Push(t.Context(), Push{Base: 1, Revision: 2, Records: records}); err != nil || n != 2 || bodies.Load() != 3 {
-		t.Errorf("%d, %v, %d bodies", n, err, bodies.Load())
+	if n, err := c.Push(t.Context(), Push{Base: 1, Revision: 2, Records: records}); err != nil || n != 2 {
+		t.Errorf("got revision %d, %v; want revision 2", n, err)
+	}
+	if bodies.Load() != 3 {
+		t.Errorf("the body was sent %d times, want once for each of the 3 attempts", bodies.Load())
 	}
 }
 

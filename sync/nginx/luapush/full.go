@@ -99,7 +99,8 @@ func (c *dropDetectingConn) Read(p []byte) (int, error) {
 
 // recordIfDropped sets c.dropped if err shows that the request was never read. The caller must hold c.writeMu.
 func (c *dropDetectingConn) recordIfDropped(err error) {
-	unread := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF) && !c.wrote
+	closedBeforeWrite := errors.Is(err, io.EOF) && !c.wrote
+	unread := closedBeforeWrite || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 	if unread && !c.gotResponse.Load() {
 		c.dropped.Store(true)
 	}

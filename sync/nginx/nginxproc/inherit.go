@@ -88,7 +88,8 @@ func (l *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
 		// Also skip a Unix socket whose file was deleted, because nginx does not recreate the file of an inherited socket.
-		if address == "" || seen[address] || (isUnix && isMissing(socket)) {
+		fileDeleted := isUnix && isMissing(socket)
+		if address == "" || seen[address] || fileDeleted {
 			_ = unix.Close(copied)
 			continue
 		}

@@ -25,7 +25,11 @@ func shareLogs(dir string) error {
 	defer root.Close()
 	var errs []error
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() && isOwnedByCurrentUser(info) && info.Mode().Perm() != logMode {
+		info, err := entry.Info()
+		if err != nil || !info.Mode().IsRegular() {
+			continue
+		}
+		if isOwnedByCurrentUser(info) && info.Mode().Perm() != logMode {
 			errs = append(errs, root.Chmod(entry.Name(), logMode))
 		}
 	}

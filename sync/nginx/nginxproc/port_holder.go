@@ -134,8 +134,11 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 	}
 	// A worker is recognised by its master or, if the master has died, by its control socket.
 	parent, ok := inspect(holderProcess.parent)
-	return ok && parent.isMasterFor(p.cfg.Conf) ||
-		strings.HasPrefix(holderProcess.title, workerTitle) && hostprocess.ByPID(holderProcess.pid).HasAnySocket(p.controlInodes()...)
+	if ok && parent.isMasterFor(p.cfg.Conf) {
+		return true
+	}
+	isWorker := strings.HasPrefix(holderProcess.title, workerTitle)
+	return isWorker && hostprocess.ByPID(holderProcess.pid).HasAnySocket(p.controlInodes()...)
 }
 
 // controlInodes returns the inodes of the proxy's control socket.
@@ -147,7 +150,8 @@ func (p *Proxy) controlInodes() []uint64 {
 	return inodes
 }
 
-// listenDirective finds the addresses of a configuration (https://nginx.org/en/docs/http/ngx_http_core_module.html#listen).
+// listenDirective captures the address and the options of a directive such as "listen 0.0.0.0:443 quic reuseport;"
+// (https://nginx.org/en/docs/http/ngx_http_core_module.html#listen).
 var listenDirective = regexp.MustCompile(`(?m)^\s*listen\s+([^\s;]+)([^;\n]*)`)
 
 // listenAddress is a TCP or UDP address from a listen directive.
@@ -161,7 +165,8 @@ func parseListenAddresses(conf []byte) []listenAddress {
 	var all []listenAddress
 	for _, m := range listenDirective.FindAllSubmatch(conf, -1) {
 		a, err := netip.ParseAddrPort(string(m[1]))
-		address := listenAddress{a, slices.Contains(strings.Fields(string(m[2])), "quic")}
+		options := strings.Fields(string(m[2]))
+		address := listenAddress{AddrPort: a, udp: slices.Contains(options, "quic")}
 		if err == nil && !slices.Contains(all, address) {
 			all = append(all, address)
 		}
@@ -236,7 +241,10 @@ func (diagRequest) Len() int { return diagRequestSize }
 
 // listListeningSockets lists the sockets of this network namespace that listen (sock_diag(7)).
 func listListeningSockets() ([]listeningSocket, error) {
-	return querySockets([]diagRequest{{unix.AF_INET, false}, {unix.AF_INET6, false}, {unix.AF_INET, true}, {unix.AF_INET6, true}}...)
+	return querySockets(
+		diagRequest{family: unix.AF_INET}, diagRequest{family: unix.AF_INET6},
+		diagRequest{family: unix.AF_INET, udp: true}, diagRequest{family: unix.AF_INET6, udp: true},
+	)
 }
 
 func querySockets(requests ...diagRequest) ([]listeningSocket, error) {
@@ -245,7 +253,8 @@ func querySockets(requests ...diagRequest) ([]listeningSocket, error) {
 		request := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
 		request.AddData(query)
 		responses, err := request.Execute(unix.NETLINK_INET_DIAG, 0)
-		if errors.Is(err, unix.ENOENT) && (query.family == unix.AF_INET6 || query.udp) {
+		mayBeUnsupported := query.family == unix.AF_INET6 || query.udp
+		if mayBeUnsupported && errors.Is(err, unix.ENOENT) {
 			continue // no IPv6, or a kernel without udp_diag
 		}
 		if err != nil {
@@ -296,7 +305,9 @@ func (l listeningSocket) holder() Holder {
 		h.User = u.Username
 	}
 	if pid := openedBy(l.inode); pid != 0 {
-		h.PID, h.Name, h.Unit = pid, hostprocess.ByPID(pid).Name(), unitOf(pid)
+		h.PID = pid
+		h.Name = hostprocess.ByPID(pid).Name()
+		h.Unit = unitOf(pid)
 		return h
 	}
 	dir := cgroupFolder(l.cgroup)
@@ -306,7 +317,8 @@ func (l listeningSocket) holder() Holder {
 	h.Unit = unitOfCgroup(dir)
 	// Any process of the cgroup may have the socket, so name one only if all run the same program.
 	if pids := cgroupPIDs(dir); len(pids) > 0 && allRunSameProgram(pids) {
-		h.PID, h.Name = pids[0], hostprocess.ByPID(pids[0]).Name()
+		h.PID = pids[0]
+		h.Name = hostprocess.ByPID(pids[0]).Name()
 	}
 	return h
 }

@@ -25,8 +25,11 @@ func TestHolderOf(t *testing.T) {
 		t.Cleanup(func() { _ = l.Close() })
 		bound := netip.MustParseAddrPort(l.Addr().String())
 		h, ok := HolderOf(bound)
-		if !ok || h.PID != os.Getpid() || h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
-			t.Errorf("%s: %+v, %t", address, h, ok)
+		if !ok || h.PID != os.Getpid() {
+			t.Errorf("%s: the holder is %+v (found: %t), want this process", address, h, ok)
+		}
+		if h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
+			t.Errorf("%s: the holder is %+v, want this program's name and a user", address, h)
 		}
 		wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), bound.Port())
 		if bound.Addr().Is6() {
@@ -125,6 +128,20 @@ func TestQUICListenerIsASeparateUDPAddress(t *testing.T) {
 	}
 }
 
+// requireTakenByThisProcess checks that err names exactly one occupied address, whose holder is the test process, and returns it.
+func requireTakenByThisProcess(t *testing.T, err error) TakenAddress {
+	t.Helper()
+	var failure *ReloadError
+	if !errors.As(err, &failure) || len(failure.Taken) != 1 {
+		t.Fatalf("got %v, want a ReloadError with one occupied address", err)
+	}
+	taken := failure.Taken[0]
+	if taken.By.PID != os.Getpid() {
+		t.Fatalf("the holder is %+v, want this process", taken.By)
+	}
+	return taken
+}
+
 // If another program occupies the UDP port for HTTP/3, the error must name that program, not the nginx on the same TCP port.
 //
 // This test and the following tests use a real nginx. conf(name, "", "") is a minimal nginx.conf that responds with its name.
@@ -143,9 +160,8 @@ func TestUDPPortIsTaken(t *testing.T) {
 	env.runInBackground(proxy)
 	expectUDPConflict := func(err error) {
 		t.Helper()
-		var failure *ReloadError
-		if !errors.As(err, &failure) || len(failure.Taken) != 1 || !failure.Taken[0].UDP || failure.Taken[0].By.PID != os.Getpid() {
-			t.Errorf("%v", err)
+		if taken := requireTakenByThisProcess(t, err); !taken.UDP {
+			t.Errorf("got %v, want a conflict on the UDP port", err)
 		}
 	}
 	expectUDPConflict(proxy.Apply(t.Context(), env.quicConf("one")))
@@ -161,7 +177,9 @@ func TestUDPPortIsTaken(t *testing.T) {
 func TestPortConflictInExternalMode(t *testing.T) {
 	env := newNginxTestEnv(t)
 	cfg := env.proxyConfig()
-	cfg.Mode, cfg.ErrorLog, cfg.ReloadTimeout = External, "", time.Minute
+	cfg.Mode = External
+	cfg.ErrorLog = ""
+	cfg.ReloadTimeout = time.Minute
 	proxy := New(cfg)
 	env.startIndependently(env.conf("one", "", ""))
 	env.eventually("the proxy", func() bool {
@@ -173,14 +191,13 @@ func TestPortConflictInExternalMode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
+	// Add a listen directive for the occupied port.
 	conflicting := env.conf("two", "", "")
 	conflicting.Text = []byte(strings.Replace(string(conflicting.Text), "listen 127.0.0.1:",
 		"listen "+l.Addr().String()+";\n        listen 127.0.0.1:", 1))
 	err = proxy.Apply(t.Context(), conflicting)
-	var failure *ReloadError
-	if !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].Address != l.Addr().String() ||
-		failure.Taken[0].By.PID != os.Getpid() {
-		t.Fatalf("%v", err)
+	if taken := requireTakenByThisProcess(t, err); taken.Address != l.Addr().String() {
+		t.Fatalf("the occupied address is %s, want %s", taken.Address, l.Addr())
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the conflict was reported only after the timeout: %v", err)
@@ -205,10 +222,10 @@ func TestPortConflictWhileNginxIsNotRunning(t *testing.T) {
 	}
 	defer func() { _ = l.Close() }()
 	err = proxy.Apply(t.Context(), env.conf("one", "", ""))
-	var failure *ReloadError
-	if !errors.Is(err, ErrNotRunning) || !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].By.PID != os.Getpid() {
-		t.Errorf("%v", err)
+	if !errors.Is(err, ErrNotRunning) {
+		t.Errorf("got %v, want ErrNotRunning", err)
 	}
+	requireTakenByThisProcess(t, err)
 }
 
 // A port of a Proxy's own nginx is not a conflict. For a Proxy with a different nginx.conf, the same port is a conflict.

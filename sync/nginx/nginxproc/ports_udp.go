@@ -28,7 +28,8 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	// Index the sockets by port. Loopback sockets do not conflict, because loopback traffic is not forwarded.
 	byPort := map[uint16][]listeningSocket{}
 	for _, s := range sockets {
-		if s.address = netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port()); !s.address.Addr().IsLoopback() {
+		s.address = netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port())
+		if !s.address.Addr().IsLoopback() {
 			byPort[s.address.Port()] = append(byPort[s.address.Port()], s)
 		}
 	}
@@ -40,7 +41,9 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 				continue
 			}
 			// Replace an earlier match only if that gets us from a specific address to a wildcard.
-			if earlier, ok := found[a]; ok && (earlier.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
+			earlier, hasEarlier := found[a]
+			isBetter := s.address.Addr().IsUnspecified() && !earlier.Address.Addr().IsUnspecified()
+			if hasEarlier && !isBetter {
 				continue
 			}
 			// Finding a socket's process is expensive, so reuse the result of the previous call.
