@@ -248,7 +248,11 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 	}
 	e.Listener = listenerName(listener)
 	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe.
-	if e.explainTLSRoute(ctx, port) || e.openToIngresses(port) && e.explainPassthrough(listener) {
+	explained := e.explainTLSRoute(ctx, port)
+	if !explained && e.openToIngresses(port) {
+		explained = e.explainPassthrough(listener)
+	}
+	if explained {
 		return e.Explanation, nil
 	}
 	probeResult, err := proxy.Explain(ctx, e.input.buildProbe(listener))
@@ -354,7 +358,8 @@ func (e *explainer) addRoute() {
 	if routing.Host != nil {
 		e.Host = &Host{Name: string(model.ParseHostKey(*routing.Host).Name)}
 		if h := e.modelHost(); h != nil {
-			e.Host.TLS = h.TLS || e.Gateway != nil && e.input.scheme == model.HTTPS
+			onHTTPSGateway := e.Gateway != nil && e.input.scheme == model.HTTPS
+			e.Host.TLS = h.TLS || onHTTPSGateway
 		}
 	}
 	if routing.Route != nil && routing.Route.Type == restOfHost && e.probeResult.Status == http.StatusNotFound {
@@ -460,8 +465,8 @@ func isSamePathMatch(p model.PathMatch, found *luapush.RouteView) bool {
 // addCertificate describes the certificate of the probe's TLS handshake, and adds a hint if clients would reject it.
 func (e *explainer) addCertificate() {
 	leaf := e.probeResult.Certificate
-	// Show no certificate for plain HTTP, or if the proxy closes the connection without a response.
-	if leaf == nil || e.probeResult.Router != nil && e.probeResult.Router.Closed {
+	closedWithoutResponse := e.probeResult.Router != nil && e.probeResult.Router.Closed
+	if leaf == nil || closedWithoutResponse { // leaf is nil for plain HTTP.
 		return
 	}
 	cert := &Certificate{
@@ -527,7 +532,9 @@ func (e *explainer) addProblems() {
 	}
 	if c := e.Certificate; c != nil {
 		ids := []string{c.ID}
-		if h := findHost(e.Result.Model.Hosts, model.HostName(strings.ToLower(e.input.urlHost)).In(model.ClassName(e.Class))); h != nil {
+		hostName := model.HostName(strings.ToLower(e.input.urlHost))
+		hostKey := hostName.In(model.ClassName(e.Class))
+		if h := findHost(e.Result.Model.Hosts, hostKey); h != nil {
 			// a problem with the host's own Secret may explain why another certificate was presented
 			ids = append(ids, string(h.Certificate))
 		}
@@ -538,16 +545,16 @@ func (e *explainer) addProblems() {
 	}
 	for _, p := range e.Result.Problems {
 		o := object{p.Object.Kind, p.Object.Namespace, p.Object.Name}
-		switch {
-		case involved[o]:
-		case sameHost[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
-			// Without its problem, this Ingress might have served the request.
-		case e.Source == nil && p.Reason == problem.UnreadableInput:
-			// The unreadable file might contain the missing route.
-		default:
-			continue
+		noRouteMatched := e.Source == nil
+		isConflict := p.Reason == problem.HostConflict || p.Reason == problem.PathConflict
+		mayHaveLostRequest := noRouteMatched || isConflict
+		// Without its problem, another Ingress of the host might have served the request.
+		fromRivalIngress := sameHost[o] && mayHaveLostRequest
+		// An unreadable file might contain the missing route.
+		mayHideRoute := noRouteMatched && p.Reason == problem.UnreadableInput
+		if involved[o] || fromRivalIngress || mayHideRoute {
+			e.Problems = append(e.Problems, assemble.Problem(p))
 		}
-		e.Problems = append(e.Problems, assemble.Problem(p))
 	}
 	// List errors before warnings.
 	slices.SortStableFunc(e.Problems, func(a, b admin.Problem) int {
