@@ -26,6 +26,13 @@ type monitorFixture struct {
 
 const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100 ms
 
+// These are positions in the fixture's status(), and in each member's list of Detectors.
+const (
+	alphaStatusIndex = 0
+	betaStatusIndex  = 1
+	udpDetectorIndex = 1
+)
+
 func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
 	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond},
@@ -117,7 +124,7 @@ func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.advance(time.Second, allDetectors(), "alpha")
 	f.wantEvents("heartbeats alone", "")
-	if got := f.status()[0]; got.Detectors[1].Unproven == 0 || got.VerdictName != "unknown" {
+	if got := f.status()[alphaStatusIndex]; got.Detectors[udpDetectorIndex].Unproven == 0 || got.VerdictName != "unknown" {
 		t.Errorf("status %+v: want heartbeats counted as unproven", got)
 	}
 	f.respond("alpha", f.incarnationOf("alpha"))
@@ -137,7 +144,7 @@ func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f.wantEvents("alpha heard on the link alone", "alpha lost session, alpha lost udp")
 	f.advance(step, allDetectors(), "alpha")
 	f.wantEvents("alpha heard on all detectors again", "alpha regained session, alpha regained udp")
-	if s := f.status()[0].Detectors[1]; s.Losses != 1 || s.Regains != 1 || s.Lost {
+	if s := f.status()[alphaStatusIndex].Detectors[udpDetectorIndex]; s.Losses != 1 || s.Regains != 1 || s.Lost {
 		t.Errorf("counted %+v, want one loss and one regain", s)
 	}
 }
@@ -155,10 +162,14 @@ func TestNextDeadlineMatchesTheTimeouts(t *testing.T) {
 		want  string
 	}{{200 * time.Millisecond, "alpha quiet"}, {300 * time.Millisecond, "alpha silent"}} {
 		at, ok := f.nextDeadline()
-		if late := at.Sub(heard.Add(c.after)); !ok || late <= 0 || late > time.Millisecond {
-			t.Errorf("due %v after %s, %t; want at once", late, c.after, ok)
+		if !ok {
+			t.Fatalf("there is no deadline for %q", c.want)
 		}
-		f.advance(heard.Add(c.after).Sub(f.now), nil)
+		timeoutEnd := heard.Add(c.after)
+		if late := at.Sub(timeoutEnd); late <= 0 || late > time.Millisecond {
+			t.Errorf("the deadline is %v after the timeout of %s, want it within 1 ms after", late, c.after)
+		}
+		f.advance(timeoutEnd.Sub(f.now), nil)
 		f.tick(at)
 		f.wantEvents("at that time", c.want)
 	}
@@ -175,7 +186,9 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 			f.sendFrom("alpha", via, kindHeartbeat)
 		}
 		f.now = f.now.Add(f.interval / 2)
-		if f.tick(f.now); f.advanceNextTick(f.now) {
+		f.tick(f.now)
+		wantsExtraTick := f.advanceNextTick(f.now)
+		if wantsExtraTick {
 			t.Fatal("a healthy member caused an extra tick")
 		}
 	}
@@ -187,8 +200,14 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 		f.advanceNextTick(f.now)
 	}
 	f.wantEvents("silence", "alpha quiet, alpha silent")
-	if took := f.now.Sub(heard); took > f.memberTimeout()+time.Millisecond || len(f.challenges) != challengesPerInterval || f.stalls != 0 {
-		t.Errorf("silent after %v, with %d challenges and %d stalls", took, len(f.challenges), f.stalls)
+	if took := f.now.Sub(heard); took > f.memberTimeout()+time.Millisecond {
+		t.Errorf("silent after %v, want %v", took, f.memberTimeout())
+	}
+	if len(f.challenges) != challengesPerInterval {
+		t.Errorf("%d challenges were sent, want %d", len(f.challenges), challengesPerInterval)
+	}
+	if f.stalls != 0 {
+		t.Errorf("%d stalls counted, want none", f.stalls)
 	}
 }
 
@@ -205,7 +224,8 @@ func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 				f.now = f.now.Add(phase)
 				f.tick(f.now)
 				f.advanceNextTick(f.now)
-				if f.tick(f.nextTick.Add(late)); f.members["alpha"].verdict != Up {
+				f.tick(f.nextTick.Add(late))
+				if f.members["alpha"].verdict != Up {
 					t.Fatalf("%d misses: silent at a tick that is %v late, %v after a heartbeat", misses, late, phase)
 				}
 			}
@@ -232,7 +252,7 @@ func TestOnlyAChallengeResponseRevivesAMember(t *testing.T) {
 	f.wantEvents("newer heartbeats of the same process", "")
 	f.respond("beta", f.incarnationOf("beta"))
 	f.wantEvents("after the response", "beta up")
-	if s := f.status()[1]; s.Silences != 1 || s.FalseSilences != 1 {
+	if s := f.status()[betaStatusIndex]; s.Silences != 1 || s.FalseSilences != 1 {
 		t.Errorf("counted %+v, want one false silence", s)
 	}
 }
@@ -245,11 +265,15 @@ func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 		"another nonce":    func(_ *monitorFixture, p *packet) { p.nonce[0]++ },
 		"for another host": func(_ *monitorFixture, p *packet) { p.to = "alpha" },
 		"of another host":  func(_ *monitorFixture, p *packet) { p.from = "alpha" },
-		"no answer":        func(_ *monitorFixture, p *packet) { p.kind = kindHeartbeat },
+		"not a response":   func(_ *monitorFixture, p *packet) { p.kind = kindHeartbeat },
 		"too late":         func(f *monitorFixture, _ *packet) { f.now = f.now.Add(nonceLifetime + 1) },
-		"no host of ours":  func(_ *monitorFixture, p *packet) { p.from = "gamma" },
-		"answered before":  func(f *monitorFixture, p *packet) { f.handlePacket(f.now, UDP, *p); f.takeEvents(); p.incarnation = 78 },
-		"an older question": func(f *monitorFixture, p *packet) {
+		"not a member":     func(_ *monitorFixture, p *packet) { p.from = "gamma" },
+		"a nonce that another process has used": func(f *monitorFixture, p *packet) {
+			f.handlePacket(f.now, UDP, *p)
+			f.takeEvents()
+			p.incarnation++
+		},
+		"an older challenge": func(f *monitorFixture, p *packet) {
 			f.members["beta"].nonceCreated = time.Time{}
 			f.challenge(f.now, f.members["beta"])
 		},
@@ -320,7 +344,7 @@ func TestAFalseCrashIsCounted(t *testing.T) {
 	f.confirmCrashes(f.now)
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("dead and back", "beta crashed, beta up")
-	if s := f.status()[1]; s.Crashes != 1 || s.FalseCrashes != 1 {
+	if s := f.status()[betaStatusIndex]; s.Crashes != 1 || s.FalseCrashes != 1 {
 		t.Errorf("counted %+v, want one false crash", s)
 	}
 }
@@ -362,15 +386,19 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	f.handlePacket(f.now, UDP, newest)
 	f.wantEvents("a new state", "beta state")
 	old := newest
-	old.counter, old.state = 9, []byte("nine")
+	old.counter = 9
+	old.state = []byte("nine")
 	for _, p := range []packet{newest, old} {
 		f.handlePacket(f.now.Add(time.Second), UDP, p)
 	}
 	f.handlePacket(f.now, Session, old) // a slower channel
 	f.wantEvents("a duplicate, a reordered packet, a slower channel", "")
-	s := f.status()[1]
-	if s.Detectors[1].StalePackets != 2 || !s.Detectors[1].LastReceived.Equal(f.now) {
-		t.Errorf("%+v: want two old packets that do not update Heard", s.Detectors[1])
+	udp := f.status()[betaStatusIndex].Detectors[udpDetectorIndex]
+	if udp.StalePackets != 2 {
+		t.Errorf("%d stale packets counted, want 2", udp.StalePackets)
+	}
+	if !udp.LastReceived.Equal(f.now) {
+		t.Errorf("a stale packet has moved LastReceived to %v", udp.LastReceived)
 	}
 	f.advance(time.Second, allDetectors())
 	f.takeEvents()
@@ -421,6 +449,7 @@ func TestRemovedMemberCausesNoEvents(t *testing.T) {
 	}
 }
 
+// While events wait unread, a member's newer state replaces its queued state. Events such as "left" and "up" are never dropped.
 func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
@@ -496,7 +525,8 @@ func TestUDPSufficesOnlyInALargeGroup(t *testing.T) {
 	if !f.udpSuffices(f.now, "alpha") {
 		t.Error("a large group does not skip TCP heartbeats")
 	}
-	if f.advance(f.quietThreshold(), []Via{Session}, "alpha"); f.udpSuffices(f.now, "alpha") {
+	f.advance(f.quietThreshold(), []Via{Session}, "alpha")
+	if f.udpSuffices(f.now, "alpha") {
 		t.Error("TCP heartbeats are skipped although no UDP packet arrives")
 	}
 }

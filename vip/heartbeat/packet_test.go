@@ -108,6 +108,7 @@ func TestRejectionReasons(t *testing.T) {
 }
 
 func TestKeyringAcceptsAllItsKeys(t *testing.T) {
+	// During a key rotation, a keyring has a new and an old key. The first key signs.
 	both, old := testKeyring(t, "n", "o"), testKeyring(t, "o")
 	p := packet{kind: kindHeartbeat, channel: overUDP, counter: 1, from: "alpha"}
 	if _, err := both.open(old[0].seal(p), overUDP); err != nil {
@@ -139,8 +140,13 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte(magic), byte(0))
 	f.Fuzz(func(t *testing.T, b []byte, over byte) {
 		p, err := ring.open(b, channel(over))
-		if p.from != "" && !validHost(p.from) || p.to != "" && !validHost(p.to) || len(p.state) > MaxState {
-			t.Fatalf("decoded an invalid field: %+v", p)
+		for _, host := range []string{p.from, p.to} {
+			if host != "" && !validHost(host) {
+				t.Fatalf("decoded the invalid host name %q", host)
+			}
+		}
+		if len(p.state) > MaxState {
+			t.Fatalf("decoded a state of %d bytes, want at most %d", len(p.state), MaxState)
 		}
 		if err != nil {
 			return

@@ -6,5 +6,8 @@ import "golang.org/x/sys/unix"
 // by other load, so it can use a shorter heartbeat interval.
 func hasRealTimeScheduling() bool {
 	attr, err := unix.SchedGetAttr(0, 0)
-	return err == nil && (attr.Policy == unix.SCHED_FIFO || attr.Policy == unix.SCHED_RR)
+	if err != nil {
+		return false
+	}
+	return attr.Policy == unix.SCHED_FIFO || attr.Policy == unix.SCHED_RR
 }

@@ -106,8 +106,9 @@ func (d *Detector) keepSession(ctx context.Context, peer Member, redialNow <-cha
 		case err == nil:
 			wait = d.cfg.Interval
 			begun := time.Now()
+			end := d.runSession(ctx, s)
 			// A session that ended within one interval gets the normal backoff, so that the loop cannot spin.
-			if d.runSession(ctx, s) == endedByMember && time.Since(begun) > wait {
+			if end == endedByMember && time.Since(begun) > wait {
 				continue // redial at once, because the result shows whether the member has crashed
 			}
 		case indicatesCrash(err):
@@ -178,12 +179,13 @@ func (d *Detector) clientHandshake(s *session) error {
 			Detector: Session, From: s.conn.RemoteAddr().String(), ClaimedHost: greeting.from, Reason: "at this address " + s.host + " was expected",
 		}, time.Now())
 		return errors.New("another host answers at this address")
-		// Respond to the member's challenge, and send this host's challenge in the same write. seal encodes and signs a packet.
 	}
+
+	// Respond to the member's challenge, and send this host's challenge in the same write. seal encodes and signs a packet.
+	response := outgoing{kind: kindResponse, nonce: greeting.nonce, to: s.host}
 	ownChallenge := outgoing{kind: kindChallenge, to: s.host}
 	_, _ = rand.Read(ownChallenge.nonce[:]) // never fails (crypto/rand)
-	if err := s.write(d.seal(outgoing{kind: kindResponse, nonce: greeting.nonce, to: s.host}, overSession),
-		d.seal(ownChallenge, overSession)); err != nil {
+	if err := s.write(d.seal(response, overSession), d.seal(ownChallenge, overSession)); err != nil {
 		return err
 	}
 	return d.awaitResponse(s, ownChallenge.nonce)
@@ -196,8 +198,10 @@ func (d *Detector) awaitResponse(s *session, nonce [nonceBytes]byte) error {
 		if err != nil {
 			return fmt.Errorf("handshake: %w", err)
 		}
-		// The response must be addressed to this host. The dialer also checks the sender's name, whereas the accepting side learns it here.
-		if p.kind == kindResponse && p.nonce == nonce && p.to == d.cfg.Host && (s.host == "" || p.from == s.host) {
+		answersChallenge := p.kind == kindResponse && p.nonce == nonce && p.to == d.cfg.Host
+		// The dialer also checks the sender's name, whereas the accepting side learns it here.
+		isExpectedSender := s.host == "" || p.from == s.host
+		if answersChallenge && isExpectedSender {
 			s.host = p.from
 			s.incarnation = p.incarnation
 			return nil
@@ -264,8 +268,9 @@ func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot fun
 		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return
 	}
+	end := d.runSession(ctx, s)
 	// If the member has closed the session, dial it at once to find out whether it has crashed.
-	if d.runSession(ctx, s) == endedByMember {
+	if end == endedByMember {
 		d.withLock(func(time.Time) {
 			if loop := d.dialLoops[s.host]; loop != nil {
 				wakeup.Send(loop.redialNow)
@@ -290,7 +295,8 @@ func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 	err := s.conn.SetDeadline(time.Time{}) // no deadline is needed, because sendHeartbeats closes idle sessions
 	for err == nil {
 		var p packet
-		if p, err = d.readPacket(s); err == nil && p.from == s.host {
+		p, err = d.readPacket(s)
+		if err == nil && p.from == s.host {
 			s.idleNanos.Store(0)
 			d.handleAuthenticated(Session, p, &s.from, reply)
 		}
@@ -325,7 +331,8 @@ func (d *Detector) addSession(now time.Time, s *session) {
 // sendSession sends a message, and closes the session if the send buffer is full because the member has stopped reading. Other errors
 // are ignored here, because runSession gets them when it reads.
 func (d *Detector) sendSession(s *session, message outgoing) {
-	if errors.Is(s.write(d.seal(message, overSession)), rawio.ErrFull) {
+	err := s.write(d.seal(message, overSession))
+	if errors.Is(err, rawio.ErrFull) {
 		_ = s.conn.Close() // half a frame may have been sent
 	}
 }
@@ -379,5 +386,7 @@ func closedByMember(err error) bool {
 	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
 		return false
 	}
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	gotFIN := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	gotRST := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return gotFIN || gotRST
 }

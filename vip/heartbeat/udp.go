@@ -25,11 +25,13 @@ func (d *Detector) listen() error {
 	d.listener = tcp.(*net.TCPListener)
 	udp, err := lc.ListenPacket(ctx, "udp", d.Address().String())
 	if err != nil {
-		return explainListenError(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
+		err = fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err)
+		return explainListenError(errors.Join(err, tcp.Close()))
 	}
 	d.udp = udp.(*net.UDPConn)
 	// All further I/O on the UDP socket goes through this wrapper, whose sends never block.
-	if d.datagrams, err = rawio.New(d.udp); err != nil {
+	d.datagrams, err = rawio.New(d.udp)
+	if err != nil {
 		return errors.Join(err, d.Close())
 	}
 	return nil
@@ -63,9 +65,13 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 
 // isTemporary reports whether the socket can still be used after the read error.
 func isTemporary(err error) bool {
-	var timeout net.Error
-	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) ||
-		errors.Is(err, syscall.EMSGSIZE) || errors.As(err, &timeout) && timeout.Timeout()
+	for _, temporary := range []error{syscall.ECONNREFUSED, syscall.ENOBUFS, syscall.ENOMEM, syscall.EMSGSIZE} {
+		if errors.Is(err, temporary) {
+			return true
+		}
+	}
+	var netErr net.Error
+	return errors.As(err, &netErr) && netErr.Timeout()
 }
 
 func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {

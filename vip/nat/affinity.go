@@ -24,8 +24,8 @@ func affinityMaps(s *forward.Service) [2]string {
 func (t *table) clearAffinityChain() {
 	// addAffinityRule appends a rule to the chain. It is set only between this call and refillAffinityChain.
 	if t.addAffinityRule == nil {
-		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting,
-			*nftables.ChainPriorityNATSource-20)
+		priority := *nftables.ChainPriorityNATSource - 20 // before source NAT, while the packet still has the client's IP
+		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priority)
 	}
 }
 
@@ -46,17 +46,22 @@ func (t *table) refillAffinityChain() {
 			})
 		}
 		// Recognize the service by the connection's original protocol, port and address, which conntrack has kept.
-		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)),
-			compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), addressMatch)
-		if clients := affinityMaps(s); HasAffinity(s) {
+		hasProtocol := compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key))
+		hasPort := compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...)
+		match := slices.Concat(hasProtocol, hasPort, addressMatch)
+		if HasAffinity(s) {
+			mapNames := affinityMaps(s)
+			storeAddress := update(mapNames[0], t.loadIP(destination, regSpare))
+			storePort := update(mapNames[1], loadPort(destination, regSpare))
 			// The protocol is matched twice, because nft omits the match before a port when it lists the rule.
-			addRule(match, isServiceFlow(), update(clients[0], t.loadIP(destination, regSpare)), protocol(protocolOf(s.Key)),
-				update(clients[1], loadPort(destination, regSpare)))
+			addRule(match, isServiceFlow(), storeAddress, protocol(protocolOf(s.Key)), storePort)
 		}
 		addRule(match, accept()) // a separate rule, so that it also applies if the maps are full
 	}
 	// Skip the connections that were not translated.
-	addRule(compare(masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0)), expr.CmpOpEq, nativeEndian(0)...), accept())
+	dnatBit := masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0))
+	notTranslated := compare(dnatBit, expr.CmpOpEq, nativeEndian(0)...)
+	addRule(notTranslated, accept())
 	// Services on a specific address come first, so that a wildcard service on the same port does not record their clients.
 	wildcards := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
@@ -65,7 +70,11 @@ func (t *table) refillAffinityChain() {
 		}
 	}
 	for key, s := range t.services {
-		if ip := key.Address.Addr(); !ip.IsUnspecified() && (HasAffinity(s.Service) || wildcards[key.Address.Port()] != nil) {
+		ip := key.Address.Addr()
+		if ip.IsUnspecified() {
+			continue
+		}
+		if HasAffinity(s.Service) || wildcards[key.Address.Port()] != nil {
 			addServiceRules(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
 		}
 	}
@@ -85,7 +94,8 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 	// Read both maps. A client's backend is represented by the bytes of the address, followed by the bytes of the port.
 	for i, set := range affinityMaps(s) {
 		var err error
-		if elements[i], err = t.conn.GetSetElements(t.set(set)); err != nil {
+		elements[i], err = t.conn.GetSetElements(t.set(set))
+		if err != nil {
 			return err
 		}
 		for _, e := range elements[i] {
@@ -95,7 +105,8 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 	for _, p := range s.Peers {
 		ip := string(p.Address.Addr().AsSlice())
 		port := string(bigEndian(p.Address.Port()))
-		isValidBackend[ip+port], isValidBackend[port] = true, true // a client that arrived between the two listings has only a port
+		isValidBackend[ip+port] = true
+		isValidBackend[port] = true // a client that arrived between the two listings has only a port
 	}
 	for i, set := range affinityMaps(s) {
 		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return isValidBackend[backendByClient[string(e.Key)]] })

@@ -20,6 +20,7 @@ import (
 // in a firewall reload. It is owned by a netlink socket of this process, so a flush skips it. The kernel keeps translating established
 // connections as long as any table has a NAT chain. Without one, the host would reset them.
 //
+// The type table represents both the main table and its anchor. In all methods of this file, the receiver is the anchor.
 // anchorName deliberately ends with a space, which nft prints but drops when it reads the name. Loading a saved rule set therefore
 // creates a separate table, which disappears when nft exits. If the names were equal, the kernel would reject the whole file.
 const anchorName = "headgate_anchor "
@@ -27,11 +28,15 @@ const anchorName = "headgate_anchor "
 // vipSet names the anchor's set of this host's configured virtual IP addresses.
 const vipSet = "vips"
 
-// newAnchor returns the anchor for the address family of the main table t. It is created in the kernel by the first updateAnchor.
-func newAnchor(t *table) *table {
-	f := t.family
-	f.table = &nftables.Table{Family: f.table.Family, Name: anchorName}
-	return &table{family: f, yieldCPU: t.yieldCPU}
+// The anchor has two more sets. kernelSet holds the address, protocol and port of each forwarded service, such as 192.0.2.1 tcp 5432.
+// anchorWildcardSet holds only the protocol and port of each forwarded service on the wildcard address.
+const anchorWildcardSet = kernelSet + anyAddress
+
+// newAnchor returns the anchor for the address family of a main table. It is created in the kernel by the first updateAnchor.
+func newAnchor(mainTable *table) *table {
+	anchorFamily := mainTable.family
+	anchorFamily.table = &nftables.Table{Family: mainTable.table.Family, Name: anchorName}
+	return &table{family: anchorFamily, yieldCPU: mainTable.yieldCPU}
 }
 
 // updateAnchor fills the anchor with the current service ports. While the main table is missing, new connections to these ports reach
@@ -42,21 +47,25 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 			return err
 		}
 	}
-	// Collect the keys of each set. kernelSet has the address, protocol and port of each forwarded service. Its variant with the suffix
-	// anyAddress is for services on the wildcard address. t.includes tests for the table's address family.
-	sets := map[string]map[string]bool{kernelSet: {}, kernelSet + anyAddress: {}, vipSet: {}}
+	// Collect the keys of each set. t.includes tests for the table's address family.
+	sets := map[string]map[string]bool{kernelSet: {}, anchorWildcardSet: {}, vipSet: {}}
 	isVirtual := map[netip.Addr]bool{}
-	for i, a := range slices.Concat(n.VIPs, n.Pooled) {
-		isVirtual[a] = true
-		// Only the configured VIPs go into vipSet, not the addresses from load balancer pools.
-		if i < len(n.VIPs) && t.includes(a) {
-			sets[vipSet][string(a.AsSlice())] = true
+	for _, address := range n.VIPs {
+		isVirtual[address] = true
+		if t.includes(address) {
+			sets[vipSet][string(address.AsSlice())] = true
 		}
 	}
-	for k, s := range services {
-		// Protect the services on virtual or wildcard addresses, unless a local process serves them.
-		if a := k.Address.Addr(); t.includes(a) && !s.Local && (isVirtual[a] || a.IsUnspecified()) {
-			key, suffix := serviceSetKey(k)
+	for _, address := range n.Pooled { // Addresses from load balancer pools are virtual too, but do not go into vipSet.
+		isVirtual[address] = true
+	}
+	for serviceKey, service := range services {
+		address := serviceKey.Address.Addr()
+		if !t.includes(address) || service.Local { // A Local service is served by a process on this host, and is not forwarded.
+			continue
+		}
+		if isVirtual[address] || address.IsUnspecified() {
+			key, suffix := serviceSetKey(serviceKey) // For the wildcard address, the suffix selects anchorWildcardSet.
 			sets[kernelSet+suffix][string(key)] = true
 		}
 	}
@@ -68,7 +77,8 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 
 // openAnchor creates the anchor with its empty sets and its rules. The socket stays open, because the table lives only as long as it.
 func (t *table) openAnchor() (err error) {
-	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
+	t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket))
+	if err != nil {
 		return err
 	}
 	if err := t.addOwnedTable(); err != nil {
@@ -78,15 +88,19 @@ func (t *table) openAnchor() (err error) {
 	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.address})
 	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService)})
 	t.addSet(&nftables.Set{
-		Name: kernelSet + anyAddress, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
+		Name: anchorWildcardSet, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
 	})
-	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-20)
+	priority := *nftables.ChainPriorityNATSource - 20 // A lower number runs earlier, so this precedes the host's usual NAT chains.
+	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, priority)
+	// These expressions load fields of the packet into the first nftables register, from which a set lookup reads its key.
+	destinationIP := t.loadIP(destination, regFirst)
+	protocolAndPort := loadPortKey(destination, regFirst)
 	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
 	addRule(ctState(expr.CtStateBitNEW), inSet(t.loadServiceKey(destination), kernelSet), drop())
 	// For a service on the wildcard address, drop only connections to a virtual IP address for which no local program listens.
-	addRule(notInSet(loadPortKey(destination, regFirst), kernelSet+anyAddress), accept())
+	addRule(notInSet(protocolAndPort, anchorWildcardSet), accept())
 	addRule(hasSocket(), accept())
-	addRule(inSet(t.loadIP(destination, regFirst), vipSet), drop())
+	addRule(inSet(destinationIP, vipSet), drop())
 	return nil
 }
 
@@ -101,12 +115,14 @@ func (t *table) addOwnedTable() error {
 			Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
 		}
 	}
+	nfgenmsg := []byte{byte(t.table.Family), unix.NFNETLINK_V0, 0, 0}
+	name := nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)
+	flags := nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, owner)...)
 	add := netlink.Message{
 		Header: netlink.Header{
 			Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE, Flags: netlink.Request | netlink.Acknowledge | netlink.Create,
 		},
-		Data: slices.Concat([]byte{byte(t.table.Family), unix.NFNETLINK_V0, 0, 0}, []byte(nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)),
-			[]byte(nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, owner)...))),
+		Data: slices.Concat(nfgenmsg, []byte(name), []byte(flags)),
 	}
 	if _, err := t.socket.SendMessages([]netlink.Message{batch(unix.NFNL_MSG_BATCH_BEGIN), add, batch(unix.NFNL_MSG_BATCH_END)}); err != nil {
 		return err

@@ -68,7 +68,8 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 		return nil, err
 	}
 	r := &Rules{stateFile: stateFile, changes: c}
-	if r.reader, err = nfnetlink.Open(); err != nil {
+	r.reader, err = nfnetlink.Open()
+	if err != nil {
 		return nil, err
 	}
 	// A previous process may have left addresses whose connections are still being passed to another host. Keep allowing that.
@@ -76,7 +77,8 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 	for _, f := range families() {
 		t := &table{family: f, yieldCPU: yield, reader: r.reader, kept: map[string]bool{}}
 		t.allowDraining(inherited...)
-		r.tables, r.anchors = append(r.tables, t), append(r.anchors, newAnchor(t))
+		r.tables = append(r.tables, t)
+		r.anchors = append(r.anchors, newAnchor(t))
 	}
 	return r, nil
 }
@@ -111,13 +113,20 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 			t.close() // makes the next Apply rewrite the table
 			r.network[i] = nil
 			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
-		} else if !r.forwards[i] || r.anchors[i].updateAnchor(services, n) != nil {
-			// The anchor is not needed, or could not be written. The services work without it, and the next Apply tries again.
-			r.anchors[i].close()
+			continue
+		}
+		anchor := r.anchors[i]
+		if !r.forwards[i] {
+			anchor.close() // There are no forwarded connections to protect.
+			continue
+		}
+		if err := anchor.updateAnchor(services, n); err != nil {
+			anchor.close() // The services work without it, and the next Apply tries again.
 		}
 	}
 	// Once neither family forwards, turn conntrack's liberal TCP mode off again if this package has turned it on.
-	if r.changes.Liberal && r.forwards == [2]bool{} && len(errs) == 0 {
+	anyForwards := slices.Contains(r.forwards[:], true)
+	if r.changes.Liberal && !anyForwards && len(errs) == 0 {
 		r.changes.Liberal = false
 		return errors.Join(setSysctl(liberalKey, "0"), r.changes.store(r.stateFile))
 	}
@@ -140,10 +149,13 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 		}
 	}
 	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
-	forwards = forwards || needsTable && (r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{}))
+	wasForwarding := r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{})
+	if needsTable && wasForwarding {
+		forwards = true
+	}
 	// The general setup must be redone if the network or the need for forwarding has changed, or if the table must be created or removed.
-	// t.conn is set while this process maintains the table.
-	needsSetup := r.network[i] != n || r.forwards[i] != forwards || needsTable != (t.conn != nil)
+	hasTable := t.conn != nil
+	needsSetup := r.network[i] != n || r.forwards[i] != forwards || needsTable != hasTable
 	r.network[i] = n
 	r.forwards[i] = forwards
 	switch {
@@ -186,7 +198,8 @@ func (r *Rules) configure(i int, n *Network) error {
 	spread := t.coveringRanges(n, n.Spread)
 	unanswered := t.coveringRanges(n, n.Unanswered)
 	spreadChanged := isNewTable || !slices.Equal(t.spread, spread)
-	if spreadChanged || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered) {
+	replyPathsChanged := !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered)
+	if spreadChanged || replyPathsChanged {
 		t.returns = n.Returns
 		t.routed = routed
 		t.spread = spread
@@ -226,21 +239,26 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 		r.changes = next
 	}
-	return errors.Join(setSysctl(liberalKey, "1"), t.forwardingSysctls().set(t.forwarding, n.Links, "1"), routing.apply())
+	liberalErr := setSysctl(liberalKey, "1")
+	forwardingErr := t.forwardingSysctls().set(t.forwarding, n.Links, "1")
+	routingErr := routing.apply()
+	return errors.Join(liberalErr, forwardingErr, routingErr)
 }
 
 // fillAddresses updates the nftables sets with the shared addresses and with the MAC addresses of the host.
 func (t *table) fillAddresses(n *Network) {
 	pooled := map[string]bool{}
 	shared := map[string]bool{}
-	for i, a := range slices.Concat(n.Pooled, n.VIPs) {
-		if !t.includes(a) {
-			continue
-		}
-		key := string(a.AsSlice())
-		shared[key] = true
-		if i < len(n.Pooled) {
+	for _, a := range n.Pooled {
+		if t.includes(a) {
+			key := string(a.AsSlice())
 			pooled[key] = true
+			shared[key] = true
+		}
+	}
+	for _, a := range n.VIPs {
+		if t.includes(a) {
+			shared[string(a.AsSlice())] = true
 		}
 	}
 	hardware := map[string]bool{}

@@ -20,6 +20,9 @@ import (
 // A rule is a list of parts, which are nftables matches and actions. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP
 // packet. isServiceFlow matches the connections that these rules have translated. The package vip/drain has its own table, which
 // passes the packets of unknown connections to another host, such as a VIP's previous owner.
+//
+// For example, addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed")) is "ip daddr @service_addresses goto closed".
+// regFirst is the nftables register that carries the loaded value to the match.
 const (
 	pooledSet   = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
 	sharedSet   = "shared_addresses"   // all VIPs, pooled or configured
@@ -107,13 +110,16 @@ func (t *table) addInheritedServices() {
 // wildcard service matches all local addresses except for loopback and pooled addresses. condition may be nil.
 func (t *table) dispatchToService(addRule func(...part), e packetEnd, mapName string, condition part) {
 	addRule(condition, dispatch(t.loadServiceKey(e), mapName))
-	notLoopback := compare(part{&expr.Payload{
-		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: t.sourceOffset + uint32(e)*t.address.Bytes,
-		Len: uint32(len(t.loopback)),
-	}}, expr.CmpOpNeq, t.loopback...)
-	addRule(condition, inSet(loadPortKey(e, regFirst), serviceSet+anyAddress), notInSet(t.loadIP(e, regFirst), pooledSet), notLoopback,
-		isLocal(e, expr.CmpOpEq),
-		dispatch(loadPortKey(e, regFirst), mapName+anyAddress))
+
+	ipOffset := t.sourceOffset + uint32(e)*t.address.Bytes // In the IP header, the destination address follows the source address.
+	startOfIP := part{&expr.Payload{
+		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopback)),
+	}}
+	notLoopback := compare(startOfIP, expr.CmpOpNeq, t.loopback...)
+	hasWildcardService := inSet(loadPortKey(e, regFirst), serviceSet+anyAddress)
+	notPooled := notInSet(t.loadIP(e, regFirst), pooledSet)
+	goToService := dispatch(loadPortKey(e, regFirst), mapName+anyAddress)
+	addRule(condition, hasWildcardService, notPooled, notLoopback, isLocal(e, expr.CmpOpEq), goToService)
 }
 
 // preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port
@@ -128,7 +134,8 @@ func (t *table) preferLocalListeners(addRule func(...part)) {
 
 // mayBeReply matches TCP packets to a port in the NAT source range. If they are addressed to a VIP, they may be replies from a backend.
 func mayBeReply() part {
-	return append(protocol(unix.IPPROTO_TCP), compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...)...)
+	inNATRange := compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...)
+	return append(protocol(unix.IPPROTO_TCP), inNATRange...)
 }
 
 // writeExemption marks the packets that the kernel forwards, so that vip/drain ignores them. They have no local socket, so vip/drain
@@ -157,8 +164,9 @@ const markBits = drain.Exempt | drain.Foreign
 
 // setDrainMark sets the two bits of the packet mark that vip/drain reads, and keeps all other bits.
 func setDrainMark(bits uint32) part {
-	return append(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^markBits), nativeEndian(bits)),
-		&expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true})
+	computeMark := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^markBits), nativeEndian(bits))
+	storeMark := &expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true}
+	return append(computeMark, storeMark)
 }
 
 // writeScreen writes the base chains that pass each packet to its service's chain "screen", and that handle packets without a service.
@@ -238,8 +246,9 @@ func (t *table) writeSource(returns []Return) {
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)         // the client is this host itself
 	// A flow without the bit Active must not get a VIP as its source. The bit replaces a set lookup of the original destination, which
 	// would crash "nft list" in the form in which the library encodes it.
-	addRule(isServiceFlow(),
-		compare(masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0)), expr.CmpOpEq, nativeEndian(0)...), masquerade)
+	activeBit := masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0))
+	notActive := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
+	addRule(isServiceFlow(), notActive, masquerade)
 	// A NAT chain sees only a connection's first packet. If that is no SYN, the connection has arrived without its replicated entry.
 	addRule(isServiceFlow(), syn(expr.CmpOpNeq), count(uncopiedCounter))
 	// Backends cannot reply to VIPs for which no host answers ARP.
@@ -253,8 +262,8 @@ func (t *table) writeSource(returns []Return) {
 			addRule(isServiceFlow(), goTo("movable"))
 		}
 		for _, addresses := range t.returnRanges(r) {
-			addRule(isServiceFlow(), compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...),
-				addresses.matches(serviceAddress), goTo("movable"))
+			leavesByInterface := compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...)
+			addRule(isServiceFlow(), leavesByInterface, addresses.matches(serviceAddress), goTo("movable"))
 		}
 	}
 	addRule(isServiceFlow(), count(unprotectedCounter), masquerade)
@@ -269,11 +278,13 @@ func (t *table) writeForward(scope forwardingScope) {
 	t.unmarkRouted(addRule)
 	t.addStateEventRules(addRule)
 
-	addRule = t.resetBaseChain(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, -1000)
+	const beforeFirewalls = -1000
+	addRule = t.resetBaseChain(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, beforeFirewalls)
 	addRule(isServiceFlow(), goTo("translated"))
 	addRule(bridged(), accept())
 	for _, index := range scope.Interfaces {
-		addRule(compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpEq, nativeEndian(uint32(index))...), drop())
+		arrivesOnInterface := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpEq, nativeEndian(uint32(index))...)
+		addRule(arrivesOnInterface, drop())
 	}
 	if scope.All {
 		addRule(drop())
