@@ -30,16 +30,16 @@ func TestProxyMetrics(t *testing.T) {
 		err           error
 		wantUp        bool
 	}{
-		"an answer":          {proxyResponse: good, wantUp: true},
+		"valid metrics":      {proxyResponse: good, wantUp: true},
 		"nothing counted":    {proxyResponse: "", wantUp: true},
-		"no answer":          {err: errors.New("the control socket is gone")},
+		"no response":        {err: errors.New("the control socket is gone")},
 		"garbage":            {proxyResponse: "<html>503</html>"},
 		"compact lines":      {proxyResponse: string(routeLines(2)) + "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n", wantUp: true},
 		"a bad compact line": {proxyResponse: "#route\tx\n"},
 		"cut in a line":      {proxyResponse: good[:len(good)-10]},
 		"a foreign family":   {proxyResponse: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
-		"our own word":       {proxyResponse: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
-		"twice the same":     {proxyResponse: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", wantUp: true},
+		"forged proxy_up":    {proxyResponse: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
+		"duplicate series":   {proxyResponse: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", wantUp: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := NewMetrics(healthyStatus)
@@ -48,12 +48,12 @@ func TestProxyMetrics(t *testing.T) {
 			m.serveDaemonScrape(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 			body := w.Body.String()
 			if w.Code != http.StatusOK || !strings.Contains(body, "\nheadgate_reconcile_ready 1\n") || !strings.Contains(body, "\ngo_goroutines ") {
-				t.Fatalf("%d %s", w.Code, body)
+				t.Fatalf("want 200 with the daemon's metrics, got %d %s", w.Code, body)
 			}
 			if got := strings.Contains(body, "\nheadgate_proxy_up 1\n"); got != c.wantUp {
 				t.Errorf("up: %v, want %v", got, c.wantUp)
 			}
-			if got, want := strings.Contains(body, `{host="a\"\\b\n.test"} 7`), c.proxyResponse == good; want && !got {
+			if c.proxyResponse == good && !strings.Contains(body, `{host="a\"\\b\n.test"} 7`) {
 				t.Errorf("what the proxy counted is missing:\n%s", body)
 			}
 			parser := expfmt.NewTextParser(model.LegacyValidation)
@@ -75,6 +75,7 @@ func TestProxyMetrics(t *testing.T) {
 
 // Proxy metrics that are too large to parse must reach the scraper unchanged, with and without compression.
 func TestLargeProxyMetrics(t *testing.T) {
+	// The repeated line has more than 30 bytes, so the text exceeds maxParsedBytes.
 	text := strings.Repeat("# a comment, which a parser would drop\n", maxParsedBytes/30) + "headgate_proxy_workers 2\n"
 	m := NewMetrics(healthyStatus)
 	m.IncludeProxy(func(context.Context) ([]byte, error) { return []byte(text), nil })
@@ -88,9 +89,19 @@ func TestLargeProxyMetrics(t *testing.T) {
 		}
 		body, err := io.ReadAll(res.Body)
 		_ = res.Body.Close()
+		if err != nil {
+			t.Fatal(err)
+		}
 		daemonMetricsText, unchanged := strings.CutSuffix(string(body), text)
-		if err != nil || !unchanged || res.Uncompressed == plain || expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
-			t.Fatalf("%v; whole: %t, compressed: %t, %v", err, unchanged, res.Uncompressed, res.Header)
+		if !unchanged {
+			t.Fatal("the response does not end with the proxy's unchanged text")
+		}
+		wasCompressed := res.Uncompressed // set if the transport has decompressed the body
+		if wantCompressed := !plain; wasCompressed != wantCompressed {
+			t.Fatalf("compressed: %t, want %t", wasCompressed, wantCompressed)
+		}
+		if expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
+			t.Fatalf("want the text format, got the headers %v", res.Header)
 		}
 		if !strings.Contains(daemonMetricsText, "\nheadgate_proxy_up 1\n") ||
 			!strings.Contains(daemonMetricsText, "\nheadgate_reconcile_ready 1\n") {
@@ -114,7 +125,8 @@ func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 		m.IncludeForHost(hang)
 		m.IncludeProxy(func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
 		m.SetTranslator(func(w *proxymetrics.Writer, _ proxymetrics.Report) { w.Sample("translated", 1) })
-		w, began := httptest.NewRecorder(), time.Now()
+		w := httptest.NewRecorder()
+		began := time.Now()
 		m.ServeHostScrape(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 		if took := time.Since(began); took != proxyTimeout {
 			t.Errorf("the scrape took %s", took)

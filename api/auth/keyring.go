@@ -80,7 +80,8 @@ type Keyring struct {
 func Open(stateDir string, log *slog.Logger) *Keyring {
 	k := &Keyring{file: filepath.Join(stateDir, "credentials.json"), log: log}
 	var err error
-	if k.issued, err = statefile.Load(k.file, statefile.JSON[[]entry]); err != nil {
+	k.issued, err = statefile.Load(k.file, statefile.JSON[[]entry])
+	if err != nil {
 		log.Warn("tokens and sessions are lost: create them again", "file", k.file, "err", err)
 	}
 	return k
@@ -108,9 +109,12 @@ func (k *Keyring) Check(kind Kind, secret string) (Credential, bool) {
 
 // find returns the valid entry with this hash. It needs no constant-time comparison, because a hash reveals nothing about its secret.
 func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
+	if hash == "" {
+		return entry{}, false
+	}
 	for _, list := range [][]entry{k.configured, k.issued, k.links} {
 		for _, e := range list {
-			if hash != "" && e.Hash == hash && e.Kind == kind && !k.hasEnded(e) {
+			if e.Hash == hash && e.Kind == kind && !k.hasEnded(e) {
 				return e, true
 			}
 		}

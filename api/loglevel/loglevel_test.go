@@ -30,22 +30,27 @@ func serveOnSocket(t *testing.T, h http.Handler) string {
 	return socket
 }
 
+// GetOrSet sets the log level of a running process, and returns the level in effect. With the level "", it only reads.
 func TestTheLevelIsShownAndSet(t *testing.T) {
-	level, out := new(slog.LevelVar), new(bytes.Buffer)
+	level := new(slog.LevelVar)
+	out := new(bytes.Buffer)
 	log := slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))
 	mux := http.NewServeMux()
 	mux.Handle(Path, Handler(level, log))
 	socket := serveOnSocket(t, mux)
 
 	if got, err := GetOrSet(t.Context(), socket, ""); err != nil || got != config.Info {
-		t.Fatalf("at first %q, %v", got, err)
+		t.Fatalf("the initial level is %q (%v), want info", got, err)
 	}
 	for _, l := range []config.LogLevel{config.Debug, config.Error, config.Warn, config.Info} {
 		if got, err := GetOrSet(t.Context(), socket, l); err != nil || got != l {
 			t.Errorf("set %q: %q, %v", l, got, err)
 		}
-		if got, err := GetOrSet(t.Context(), socket, ""); err != nil || got != l || level.Level() != ToSlog(l) {
-			t.Errorf("after %q: %q, %v, %v", l, got, err, level.Level())
+		if got, err := GetOrSet(t.Context(), socket, ""); err != nil || got != l {
+			t.Errorf("the reported level is %q (%v), want %q", got, err, l)
+		}
+		if level.Level() != ToSlog(l) {
+			t.Errorf("the logger has the level %v, want %q", level.Level(), l)
 		}
 	}
 	// Of the four changes, the one from the level "error" is not logged, because the message is a warning.

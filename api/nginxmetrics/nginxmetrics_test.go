@@ -31,7 +31,7 @@ func translate(t *testing.T, proxy string, status admin.Status, m *model.Model) 
 	}
 	var out strings.Builder
 	w := proxymetrics.NewWriter(&out)
-	Controller{"n", "c", "p"}.Translate(w, report, status, m)
+	Controller{"n", "c", "p"}.Translate(w, report, status, m) // the namespace, class and pod of controllerLabels
 	w.Flush()
 	text := out.String()
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
@@ -58,6 +58,7 @@ headgate_proxy_workers 2
 		Hosts: []*model.Host{
 			{Name: "a.test", Certificate: "shop/tls"}, {Name: "a.test", Certificate: "shop/tls"}, {Name: "b.test"},
 			{Name: "c.test", Certificate: "shop/broken"},
+			// Only a.test gets a series for its certificate, and only one. b.test has no certificate, and that of c.test is broken.
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", NotAfter: time.Unix(2e9, 0)}, {ID: "shop/broken", Keep: true}},
 	}
@@ -81,12 +82,15 @@ ssl_expire_time_seconds{…,host="a.test",namespace="shop",secret_name="tls"} 20
 func TestAFailedReloadAndTheProcesses(t *testing.T) {
 	status := admin.Status{LastReload: &admin.Reload{Error: "refused"}, Proxy: admin.Proxy{Reachable: true, MasterPID: os.Getpid()}}
 	got := translate(t, "", status, new(model.Model))
-	if !strings.Contains(got, "config_last_reload_successful{…} 0\n") || strings.Contains(got, "timestamp") ||
-		!strings.Contains(got, "num_procs{…} 1\n") {
-		t.Error(got)
+	if !strings.Contains(got, "config_last_reload_successful{…} 0\n") || strings.Contains(got, "timestamp") {
+		t.Errorf("want a failed reload, and no timestamp of a successful one:\n%s", got)
+	}
+	if !strings.Contains(got, "num_procs{…} 1\n") {
+		t.Errorf("want one process, the test itself, which stands in for nginx:\n%s", got)
 	}
 }
 
+// The route has received 10 bytes and sent 20. Its 3 + 4 requests took 30 ms in total, and its 6 upstream responses took 25 ms.
 func TestHistogramsAndSizes(t *testing.T) {
 	got := translate(t, "#route|10|20|30 3 4|25 6|||b|shop/web|s|80\n", admin.Status{}, new(model.Model))
 	got = strings.ReplaceAll(got, `…,host="b",ingress="web",kind="Ingress",namespace="shop",port="80",service="s"`, "…")

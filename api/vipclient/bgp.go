@@ -43,8 +43,11 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	}
 	// Each configured VIP must be announced in the configured way: by all hosts, only by its owner, or not by BGP at all.
 	for _, configured := range c.VIP.All() {
-		wanted, actual := configured.Mode(plan), runningModes[configured.Name]
-		if (wanted == bgpconfig.All) != (actual == speaker.ByAll) || (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner) {
+		wanted := configured.Mode(plan)
+		actual := runningModes[configured.Name]
+		byAllDiffers := (wanted == bgpconfig.All) != (actual == speaker.ByAll)
+		byOwnerDiffers := (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner)
+		if byAllDiffers || byOwnerDiffers {
 			return "the VIP process does not announce " + configured.Name + " as bgp.advertisements says", restart
 		}
 		delete(runningModes, configured.Name)
@@ -56,13 +59,7 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}
-	// Each configured router needs a session. An unnumbered peer has no configured address, so its session is matched by interface.
-	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p bgpconfig.Peer) bool {
-		return !slices.ContainsFunc(s.BGP, func(session bgpconfig.Session) bool {
-			discovered := p.Unnumbered() && session.Address.Zone() == p.Interface()
-			return session.Peer == p.Name && (session.Address == p.Address.Addr() || discovered)
-		})
-	})
+	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p bgpconfig.Peer) bool { return !s.hasBGPSessionWith(p) })
 	switch {
 	case !lacksPeer:
 		return "", ""
@@ -70,4 +67,16 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 		return "the VIP process was started before VIPs or pools were configured, so it has no BGP peers", restart
 	}
 	return "the VIP process does not have the BGP peers of the configuration yet", "headgate reload"
+}
+
+// hasBGPSessionWith reports whether the process has a session for a configured router. An unnumbered peer has no configured address,
+// so its session is matched by interface.
+func (s Status) hasBGPSessionWith(peer bgpconfig.Peer) bool {
+	return slices.ContainsFunc(s.BGP, func(session bgpconfig.Session) bool {
+		if session.Peer != peer.Name {
+			return false
+		}
+		discovered := peer.Unnumbered() && session.Address.Zone() == peer.Interface()
+		return session.Address == peer.Address.Addr() || discovered
+	})
 }

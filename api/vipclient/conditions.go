@@ -82,8 +82,9 @@ func (s Status) ownConditions() (list health.List) {
 // vipCondition explains why no host holds a VIP, or why this host could not take it. It returns false if neither is the case.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	switch {
-	// Other machines use all Service addresses of this VIP. The conditions of the Services already report that.
 	case len(v.Occupied) > 0 && len(v.Addresses) == 0:
+		// Other machines use all Service addresses of this VIP. The conditions of the Services already report that.
+		return health.Condition{}, false
 	case v.Owner == "" && v.Occupant != "": // Another machine, with this MAC address, uses the VIP.
 		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.describeOccupant(v.Occupant)), true
 	case v.Unrouted:

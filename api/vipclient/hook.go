@@ -40,6 +40,7 @@ func (s Status) failingHooks() (list health.List) {
 	for _, assignment := range s.assignments() {
 		switch {
 		case assignment.State != floating.Failing:
+			continue
 		case assignment.Owner == string(s.Host):
 			list = append(list, health.New(health.VIPHookFailing, "%s", assignment).About(assignment.VIP))
 		default:

@@ -34,12 +34,14 @@ func (s Status) pendingVIPs() (list health.List) {
 	for _, v := range s.VIPs {
 		_, hasFault := s.vipCondition(v)
 		joining := slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})
+		aboutToAnnounce := v.State == speaker.Init || joining
+		releasedToOtherHost := v.Released && v.Owner != ""
 		switch {
-		case hasFault, v.Released && v.Owner != "": // AllConditions reports both cases.
+		case hasFault || releasedToOtherHost:
+			continue // AllConditions reports both cases.
 		case v.Owner == "" && len(v.Addresses) > 0:
 			list = append(list, health.New(health.VIPPending, "%s has no owner yet: the VIP process is starting", v.Name).About(v.Name))
-		// All hosts announce this VIP by BGP, but this host is still starting or about to announce it.
-		case v.Mode == speaker.ByAll && (v.State == speaker.Init || joining):
+		case v.Mode == speaker.ByAll && aboutToAnnounce: // In the mode ByAll, all hosts announce the VIP by BGP.
 			list = append(list, health.New(health.VIPPending, "%s is not announced by this host yet", v.Name).About(v.Name))
 		}
 	}

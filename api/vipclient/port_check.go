@@ -100,8 +100,11 @@ func (o Outcome) Failed() bool { return o == Refused || o == Rejected || o == Si
 func CheckPorts(ctx context.Context, p Paths) (PortCheck, error) {
 	var result PortCheck
 	code, text, err := call(ctx, p, http.MethodPost, PortCheckPath, nil)
-	if err == nil && (code != http.StatusOK || json.Unmarshal(text, &result) != nil) {
-		err = errors.New("the VIP process is of an older release")
+	if err != nil {
+		return result, err
 	}
-	return result, err
+	if code != http.StatusOK || json.Unmarshal(text, &result) != nil {
+		return result, errors.New("the VIP process is of an older release")
+	}
+	return result, nil
 }

@@ -83,7 +83,8 @@ func (c client) send(ctx context.Context, r request, serial int64, body io.Write
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", r.path, err)
 	}
-	if res.StatusCode >= http.StatusBadRequest || protocol(res.ProtoMajor) != c.protocol || r.size > 0 && size != int64(r.size) {
+	wrongSize := r.size > 0 && size != int64(r.size) // an expected size of 0 accepts any body
+	if res.StatusCode >= http.StatusBadRequest || protocol(res.ProtoMajor) != c.protocol || wrongSize {
 		return nil, fmt.Errorf("the answer to %s is %s %s with %d bytes", r.path, res.Proto, res.Status, size)
 	}
 	return res, nil

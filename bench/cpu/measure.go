@@ -38,7 +38,7 @@ func measure(ctx context.Context, opts options) ([]rowResult, error) {
 	for i, r := range chosen {
 		results[i].row = r
 		for range opts.starts * max(1, r.starts) {
-			s, err := stage.New()
+			s, err := stage.New() // owns the processes and files of one start
 			if err != nil {
 				return nil, err
 			}
@@ -115,14 +115,15 @@ func (o *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCoun
 	if err != nil {
 		return err
 	}
-	var requests [2]int
+	var baseRequests, candidateRequests int
 	for range sampleCount {
 		s, err := measurePair(ctx, o.row, sides)
 		if err != nil {
 			return err
 		}
 		o.samples = append(o.samples, s)
-		requests[0], requests[1] = requests[0]+s[0].requests, requests[1]+s[1].requests
+		baseRequests += s[0].requests
+		candidateRequests += s[1].requests
 	}
 	if f := o.site.feature; f == nil || !f.makesSubrequest {
 		return nil
@@ -130,7 +131,9 @@ func (o *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCoun
 	// The backend should have received two requests for each client request. Static nginx never drops a subrequest, so any missing
 	// requests were dropped by the candidate.
 	after, err := backendRequests(ctx)
-	o.dropped = max(o.dropped, float64(2*(requests[0]+requests[1])-(after-before))/float64(requests[1]))
+	expected := 2 * (baseRequests + candidateRequests)
+	missing := expected - (after - before)
+	o.dropped = max(o.dropped, float64(missing)/float64(candidateRequests))
 	return err
 }
 

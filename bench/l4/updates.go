@@ -38,19 +38,22 @@ func measureUpdates(ctx context.Context, b *bench) error {
 			began := time.Now()
 			host.Daemon(t).Set(ctx, desired)
 			took := time.Since(began)
-			if s := host.Status(t).Services; !desired.Empty() && (s == nil || s.InKernel != serviceCount || len(s.Problems) > 0) {
-				t.Fatalf("the services are not in the kernel: %+v", s)
+			status := host.Status(t).Services
+			allInKernel := status != nil && status.InKernel == serviceCount && len(status.Problems) == 0
+			if !desired.Empty() && !allInKernel {
+				t.Fatalf("the services are not in the kernel: %+v", status)
 			}
 			return figure.Milliseconds(took)
 		}
 		desired := viplab.DesiredState(services...)
 		for range fullLoads {
-			applyAndTime(forward.Desired{})
+			applyAndTime(forward.Desired{}) // removes all services first
 			fullLoadMs = append(fullLoadMs, applyAndTime(desired))
 		}
 		lab.AwaitSettled(t)
 		for _, s := range services[:podRemovals] {
-			s.Peers, desired.Services = s.Peers[1:], maps.Clone(desired.Services)
+			s.Peers = s.Peers[1:]                           // remove the first pod
+			desired.Services = maps.Clone(desired.Services) // leave the previous state unchanged
 			desired.Services[s.Key] = &s
 			removalMs = append(removalMs, applyAndTime(desired))
 		}

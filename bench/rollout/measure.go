@@ -52,14 +52,15 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	if err := deploy(ctx, c, opts); err != nil {
 		return measurements{}, err
 	}
-	gateway, err := edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
-	}, func(status admin.Status) error {
+	servesAllPods := func(status admin.Status) error {
 		if status.Counts.Routes != 1 || status.Counts.Peers != int(opts.replicas) || len(status.Problems) > 0 {
 			return fmt.Errorf("%d routes, %d peers, problems: %v", status.Counts.Routes, status.Counts.Peers, status.Problems)
 		}
 		return nil
-	})
+	}
+	gateway, err := edge.Start(ctx, s, edge.Config{
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
+	}, servesAllPods)
 	if err != nil {
 		return measurements{}, err
 	}
@@ -80,7 +81,7 @@ func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gat
 	for results.Requests < opts.requests && err == nil {
 		results.rollouts++
 		err = rollOut(ctx, c, opts, results.rollouts+1)
-		results.Add(generator.Cut())
+		results.Add(generator.Cut()) // the statistics since the previous call
 	}
 	results.Add(generator.Stop())
 	if err != nil {
@@ -148,8 +149,8 @@ func awaitRollout(ctx context.Context, c *cluster.Cluster, opts options) error {
 			return fmt.Errorf("read the deployment: %w", err)
 		}
 		s := d.Status
-		if s.ObservedGeneration == d.Generation && s.UpdatedReplicas == opts.replicas && s.AvailableReplicas == opts.replicas &&
-			s.Replicas == opts.replicas {
+		allReplaced := s.UpdatedReplicas == opts.replicas && s.AvailableReplicas == opts.replicas && s.Replicas == opts.replicas
+		if s.ObservedGeneration == d.Generation && allReplaced {
 			return nil
 		}
 		if time.Now().After(deadline) {
