@@ -72,7 +72,8 @@ http {
 }
 `))
 
-// nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends.
+// nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends. The type under
+// test, Proxy, supervises nginx: Apply starts or reloads it, and Resume takes over an nginx that an earlier daemon has left running.
 type nginxTestEnv struct {
 	t            *testing.T
 	dir          string
@@ -158,7 +159,8 @@ func (b *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
 	stop = func() error {
 		cancel()
 		if !ended {
-			runErr, ended = <-done, true
+			runErr = <-done
+			ended = true
 		}
 		return runErr
 	}
@@ -177,6 +179,7 @@ func (b *nginxTestEnv) startIndependently(c Conf) {
 	if err := os.WriteFile(b.path("nginx.conf"), c.Text, confMode); err != nil {
 		b.t.Fatal(err)
 	}
+	// The shell starts its arguments in the background, and then waits until its standard input is closed.
 	parent := exec.CommandContext(b.t.Context(), "/bin/sh", "-c", `"$0" "$@" >/dev/null 2>&1 & read end`,
 		b.installation.Binary, "-p", b.dir+"/", "-c", b.path("nginx.conf"))
 	parent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -248,7 +251,7 @@ func TestStartReloadStop(t *testing.T) {
 	}()
 	env.apply(proxy, env.conf("two", "", ""))
 	env.eventually("the new generation", env.serves("two"))
-	if got := <-slow; got != "slow\n<nil>" {
+	if got := <-slow; got != "slow\n<nil>" { // the body, followed by a nil error
 		t.Errorf("a request during the reload: %s", got)
 	}
 	if proxy.Condition().MasterPID != pid {
@@ -282,10 +285,9 @@ func TestBrokenConfKeepsLastGood(t *testing.T) {
 		conf Conf
 		want string
 	}{
-		"syntax":       {env.conf("bad", "", "no_such_directive on;"), `unknown directive "no_such_directive"`},
-		"Lua at start": {env.conf("bad", `error("as if a module were missing")`, ""), "as if a module were missing"},
-		"never reports": {env.conf("bad", `ngx.shared.meta:set("lie", 1)`, `init_worker_by_lua_block { }
-			`), "is duplicate"},
+		"syntax":              {env.conf("bad", "", "no_such_directive on;"), `unknown directive "no_such_directive"`},
+		"Lua at start":        {env.conf("bad", `error("as if a module were missing")`, ""), "as if a module were missing"},
+		"duplicate directive": {env.conf("bad", "", "init_worker_by_lua_block { }"), "is duplicate"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := proxy.Apply(t.Context(), tc.conf)
@@ -299,7 +301,7 @@ func TestBrokenConfKeepsLastGood(t *testing.T) {
 			if name == "syntax" {
 				var refused *ConfError
 				if !errors.As(err, &refused) || refused.Line == 0 {
-					t.Errorf("%T %v", err, err)
+					t.Errorf("got %T %v, want a ConfError with a line number", err, err)
 				}
 			}
 		})
@@ -441,7 +443,8 @@ func TestHandOver(t *testing.T) {
 	env.eventually("a master that serves", func() bool {
 		got, err := env.get("/")
 		c := proxy.Condition()
-		return err == nil && got == "one" && c.MasterPID != next && c.MasterPID != 0
+		hasOtherMaster := c.MasterPID != next && c.MasterPID != 0
+		return err == nil && got == "one" && hasOtherMaster
 	})
 }
 
@@ -674,7 +677,7 @@ func TestSocketRemovedExternal(t *testing.T) {
 	cfg := env.proxyConfig()
 	cfg.Mode = External
 	env.startIndependently(env.conf("one", "", ""))
-	for name, adoptedBefore := range map[string]bool{"known": true, "found": false} {
+	for name, adoptedBefore := range map[string]bool{"deleted after adoption": true, "deleted before adoption": false} {
 		t.Run(name, func(t *testing.T) {
 			proxy := New(cfg)
 			if adoptedBefore {
@@ -738,15 +741,16 @@ func TestAddressTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = proxy.Apply(t.Context(), env.conf("one", "", ""))
-	var failure *ReloadError
-	if !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].Address != address || failure.Taken[0].By.PID != os.Getpid() {
-		t.Errorf("error %v", err)
+	if taken := requireTakenByThisProcess(t, err); taken.Address != address {
+		t.Errorf("the occupied address is %s, want %s", taken.Address, address)
 	}
 	pid := strconv.Itoa(os.Getpid())
 	text := fmt.Sprint(err)
-	if !strings.HasPrefix(text, "start nginx: "+address+" is taken by ") || !strings.Contains(text, "PID "+pid) ||
-		strings.Count(text, address) != 1 {
-		t.Errorf("error %v", err)
+	if !strings.HasPrefix(text, "start nginx: "+address+" is taken by ") || !strings.Contains(text, "PID "+pid) {
+		t.Errorf("the error does not name the address and its holder: %v", err)
+	}
+	if strings.Count(text, address) != 1 {
+		t.Errorf("the error must name the address exactly once: %v", err)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
