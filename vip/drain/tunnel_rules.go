@@ -17,7 +17,8 @@ const MaxTunnelHosts = 31
 // sends the packet through a tunnel around the ring of all hosts. The host that has the connection accepts the packet, and returns a
 // "notice", so that later packets can be sent to it directly.
 //
-// The hop limit with which a packet arrives from the tunnel encodes the packet's purpose. Each forwarding host subtracts one.
+// The hop limit with which a packet arrives from the tunnel encodes the packet's purpose. Each forwarding host subtracts one. For
+// example, in the ring A, B, C, a search that A starts reaches B with 66 and C with 65. If nobody accepts it, it returns to A with 64.
 const (
 	// searchHops+n marks a search with n hosts still to visit, including the host that started it.
 	searchHops = 64
@@ -98,7 +99,8 @@ func (r ringRules) write() {
 	}
 	// If this host is alone, or announces no address of this family, there is nothing to search for. Only block the tunnel.
 	if len(r.ring) == 1 || len(r.addressElements(r.routed)) == 0 {
-		r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)(tunneled(expr.CmpOpEq), drop())
+		add := r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
+		add(fromTunnel(), drop())
 		return
 	}
 	r.writeSending()
@@ -178,7 +180,7 @@ func (r ringRules) writeArriving() {
 	add(protocol(unix.IPPROTO_TCP), setMark(Unclassified), accept())
 	add(protocol(unix.IPPROTO_UDP), setMark(Unclassified), accept())
 	add(protocol(r.icmp), r.isICMPError(), setMark(Unclassified), accept())
-	add(tunneled(expr.CmpOpEq), drop())
+	add(fromTunnel(), drop())
 	add(setMark(0), accept())
 
 	// "unclaimed" accepts a packet that has gone around the whole ring without finding its flow.
@@ -204,7 +206,7 @@ func (r ringRules) writeArriving() {
 
 	// "arriving" is the entry point.
 	add = r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
-	add(tunneled(expr.CmpOpEq), goTo("tunneled"))
+	add(fromTunnel(), goTo("tunneled"))
 	add(r.loadDestination(), notInSet(routedSet), accept())
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), goTo("opening"))
 	add(notFromLoopback(), goTo("sort"))
@@ -217,8 +219,9 @@ func (r ringRules) writeUnknown() {
 	add := r.addRegularChain("stray")
 	shares := make(Shares, len(r.ring)) // divides the ports equally; only the number of hosts matters here
 	for at, id := range r.ring {
-		if lowest, highest := shares.Ports(at); id != r.self {
-			add(tunneled(expr.CmpOpNeq), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
+		if id != r.self {
+			lowest, highest := shares.Ports(at)
+			add(notFromTunnel(), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
 				r.send(portOwnerHops, id), count(forwardedCounter), drop())
 		}
 	}
@@ -269,7 +272,7 @@ func (r ringRules) writeKnown() {
 
 	// "known" accepts a packet of a local flow. If the packet came through the tunnel, it goes through "tell" first.
 	add := r.addRegularChain("known")
-	add(setMark(0), tunneled(expr.CmpOpEq), goTo("tell"))
+	add(setMark(0), fromTunnel(), goTo("tell"))
 	add(accept())
 
 	// "remembered" handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish. In TIME_WAIT, the
@@ -296,7 +299,7 @@ func (r ringRules) recordFlow(set string, timeout time.Duration) []expr.Any {
 
 // tunneledWithHops matches packets from the tunnel whose hop limit is in the given range.
 func (r ringRules) tunneledWithHops(lowest, highest byte) []expr.Any {
-	return append(tunneled(expr.CmpOpEq), r.hopLimitBetween(lowest, highest)...)
+	return append(fromTunnel(), r.hopLimitBetween(lowest, highest)...)
 }
 
 func (r ringRules) hopsAre(hops int) []expr.Any { return r.hopLimitBetween(byte(hops), byte(hops)) }
@@ -361,6 +364,10 @@ func rehashIsRecent() []expr.Any {
 func withinAmbiguousRate() []expr.Any {
 	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: ambiguousRate, Burst: ambiguousBurst, Unit: expr.LimitTimeSecond}}
 }
+
+func fromTunnel() []expr.Any { return tunneled(expr.CmpOpEq) }
+
+func notFromTunnel() []expr.Any { return tunneled(expr.CmpOpNeq) }
 
 // tunneled matches packets from the tunnel interface if op is CmpOpEq, and all other packets if op is CmpOpNeq.
 func tunneled(op expr.CmpOp) []expr.Any {

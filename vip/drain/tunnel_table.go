@@ -97,7 +97,8 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 	}
 	for _, s := range sets {
 		// Rules refer to the sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
-		s.Table, s.ID = fam.ringTable(), 1
+		s.ID = 1
+		s.Table = fam.ringTable()
 	}
 	return sets
 }
@@ -145,8 +146,10 @@ func (r *ringTables) write(l, old *layout) error {
 			errs = append(errs, changeInChunks(conn.SetAddElements, set, fam.addressElements(addresses)))
 		}
 		// The cached distances are invalid if the ring has changed.
-		for steps := 1; steps < len(l.ring) && (old == nil || !slices.Equal(old.ring, l.ring)); steps++ {
-			conn.FlushSet(&nftables.Set{Table: table, Name: foundSet(steps)})
+		if old == nil || !slices.Equal(old.ring, l.ring) {
+			for steps := 1; steps < len(l.ring); steps++ {
+				conn.FlushSet(&nftables.Set{Table: table, Name: foundSet(steps)})
+			}
 		}
 		// Replace the rules. FlushTable deletes all rules, but leaves the sets alone.
 		conn.FlushTable(table)
@@ -157,10 +160,14 @@ func (r *ringTables) write(l, old *layout) error {
 		return errors.Join(errs...)
 	}
 	err := r.transact(build)
-	if err != nil && old == nil && removeRingTables() == nil { // another release may have left incompatible tables
-		return r.transact(build)
+	if err == nil || old != nil {
+		return err
 	}
-	return err
+	// Another release may have left incompatible tables. Remove them, and try again.
+	if removeErr := removeRingTables(); removeErr != nil {
+		return err
+	}
+	return r.transact(build)
 }
 
 // markRehash records that a rehash has just happened. Until the entries expire, the rules also ask the other hosts about packets that
@@ -179,10 +186,16 @@ func (r *ringTables) markRehash() error {
 // intact reports whether both tables still have the last written stamp, so nobody has deleted, flushed or replaced them.
 func (r *ringTables) intact() bool {
 	conn, err := r.open()
-	return err == nil && !slices.ContainsFunc(families(), func(fam family) bool {
+	if err != nil {
+		return false
+	}
+	for _, fam := range families() {
 		rules, err := conn.GetRules(fam.ringTable(), &nftables.Chain{Name: stampChain})
-		return err != nil || len(rules) != 1 || !bytes.Equal(rules[0].UserData, r.stamp)
-	})
+		if err != nil || len(rules) != 1 || !bytes.Equal(rules[0].UserData, r.stamp) {
+			return false
+		}
+	}
+	return true
 }
 
 // counters returns each counter, summed over both families. It skips a family whose counters cannot be read.

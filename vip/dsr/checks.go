@@ -20,14 +20,16 @@ import (
 // faults, which exclude a node from DSR. The probes themselves are in experiments.go.
 const (
 	// A check runs every checkInterval, and every retryInterval while a failure is not confirmed yet.
-	checkInterval, retryInterval = 10 * time.Second, 500 * time.Millisecond
+	checkInterval = 10 * time.Second
+	retryInterval = 500 * time.Millisecond
 	// confirmFailures is the number of consecutive failures after which a node is excluded.
 	confirmFailures = 3
 	// An excluded node is used again when a check passes and none has failed for the hold time. The hold time starts at minHold, and
 	// doubles with each new exclusion up to maxHold. After maxHold without a failure, an inconclusive check is enough.
 	minHold, maxHold = 15 * time.Second, 10 * time.Minute
 	// However many ports and nodes there are, a host starts at most checksPerSecond checks, and tracks at most maxChecks.
-	checksPerSecond, maxChecks = 8, 8192
+	checksPerSecond = 8
+	maxChecks       = 8192
 	// routinePerSecond is the lower limit that applies to checks which are neither new nor suspicious. Each check costs about 1 ms of CPU
 	// time, and routine checks run forever, even on an idle host.
 	routinePerSecond = 4
@@ -89,7 +91,10 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 		c.lastFailure = now
 	case c.failing:
 		// The node stays excluded until a check passes after the hold time, or until maxHold has gone by without a failure.
-		c.failing = sinceFailure < maxHold && (result != passed || sinceFailure < c.hold)
+		recovered := result == passed && sinceFailure >= c.hold
+		if recovered || sinceFailure >= maxHold {
+			c.failing = false
+		}
 	case c.failures >= confirmFailures:
 		if sinceFailure > 2*maxHold {
 			c.hold = 0 // the last fault was long ago, so start again at minHold
@@ -128,11 +133,12 @@ func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 	}
 	var suspicious, others []*check
 	for _, c := range k.checks.all {
-		switch {
-		case c.running || c.nextRun.After(now): // not due
-		case c.suspicious():
+		if c.running || c.nextRun.After(now) {
+			continue
+		}
+		if c.suspicious() {
 			suspicious = append(suspicious, c)
-		default:
+		} else {
 			others = append(others, c)
 		}
 	}
@@ -223,7 +229,9 @@ func (k *Manager) runCheck(ctx context.Context, j job) {
 	if c == nil { // the check was removed while it ran
 		return
 	}
-	if sourceCheck := k.checks.all[checkKey{node: j.node}]; sourceCheck != nil && j.port.IsValid() && result == passed {
+	portCheckPassed := j.port.IsValid() && result == passed
+	sourceCheck := k.checks.all[checkKey{node: j.node}]
+	if portCheckPassed && sourceCheck != nil {
 		sourceCheck.servicePort = j.port // let the source check use a port that is known to respond
 	}
 	wasFailing := c.failing

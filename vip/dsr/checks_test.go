@@ -70,7 +70,8 @@ func (w *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	filtered := path.Interface == w.filteredHost && source != path.Source
-	return !filtered && !w.synCookies && (lan.Contains(source) || !w.noRemoteRoute), nil
+	unroutable := w.noRemoteRoute && !lan.Contains(source)
+	return !filtered && !unroutable && !w.synCookies, nil
 }
 
 func (w *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
@@ -115,15 +116,23 @@ func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr)
 		}
 		v := h.Verdicts()[portKey]
 		fallback := len(want) == 0
-		if !slices.Equal(got, want) || h.installed().masquerade != fallback || v.Fallback != fallback {
+		if !slices.Equal(got, want) {
 			t.Fatalf("host %s uses the nodes %v, want %v; verdict %+v", h.Host, got, want, v)
 		}
-		if !strings.Contains(v.Fault, reason) || (v.Fault == "") != (reason == "") || !v.Ready || v.Obstacle != "" {
-			t.Fatalf("host %s has the verdict %+v, want the reason %q", h.Host, v, reason)
+		if masquerade := h.installed().masquerade; masquerade != fallback || v.Fallback != fallback {
+			t.Fatalf("host %s has masquerade %t and fallback %t, want %t for both", h.Host, masquerade, v.Fallback, fallback)
+		}
+		unexpectedFault := reason == "" && v.Fault != ""
+		if unexpectedFault || !strings.Contains(v.Fault, reason) {
+			t.Fatalf("host %s reports the fault %q, want %q", h.Host, v.Fault, reason)
+		}
+		if !v.Ready || v.Obstacle != "" {
+			t.Fatalf("host %s has the verdict %+v, want it ready and without an obstacle", h.Host, v)
 		}
 	}
 }
 
+// A node that fails its probes is excluded for at least minHold, and is used again once it passes them.
 func TestANodeWithoutRulesIsLeftOutAndReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, hosts := startPair(t)
@@ -146,7 +155,7 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 				const reason = "packets from edge host b reach the node"
 				expectNodes(t, hosts, reason)
 
-				// The pods move to a node that has not failed yet.
+				// The pods move to a node that has not failed yet. Host b, whose packets are filtered, must not use that node even briefly.
 				moved := netip.MustParseAddr("2001:db8::60")
 				for _, h := range hosts {
 					h.apply(func() { h.requested = probedDSR(moved) })
@@ -248,7 +257,8 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	}
 	for range 10 {
 		for _, o := range []outcome{failed, failed, passed} {
-			if c.recordOutcome(o, now); c.failing {
+			c.recordOutcome(o, now)
+			if c.failing {
 				t.Fatal("two lost probes leave a node out")
 			}
 		}

@@ -22,13 +22,16 @@ import (
 const (
 	// markerPrefix precedes the checksum in the metadata.
 	markerPrefix = "direct="
-	// A response must fit into one gossip query, so a page is limited to pageBytes. listBytes and pinBytes are upper bounds for the JSON
-	// size of an empty pinList and of one pin.
-	pageBytes, listBytes, pinBytes = 28 << 10, 256, 18
+	// pageBytes limits a page, because a response must fit into one gossip query.
+	pageBytes = 28 << 10
+	listBytes = 256 // an upper bound for the JSON size of an empty pinList
+	pinBytes  = 18  // an upper bound for the JSON size of one pin
 	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to obstacleBytes.
-	maxObstacles, obstacleBytes = 32, 400
+	maxObstacles  = 32
+	obstacleBytes = 400
 	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
-	maxFaults, maxDraining = 40, 128
+	maxFaults   = 40
+	maxDraining = 128
 	// forgetAfter is how long a departed host is remembered. If that host could not do DSR, it blocks DSR for the group until then.
 	forgetAfter = 10 * time.Minute
 )
@@ -101,7 +104,9 @@ func (k *Manager) marker() string {
 		return ""
 	}
 	// The checksum covers the process ID, the sequence number of this host's newest pin, and the offer. It is cut to 24 bits.
-	return fmt.Sprintf("%s%06x", markerPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.bootID, k.pinStore.lastOwn, k.buildOffer()))>>8)
+	state := fmt.Append(nil, k.bootID, k.pinStore.lastOwn, k.buildOffer())
+	checksum := crc32.ChecksumIEEE(state) >> 8
+	return fmt.Sprintf("%s%06x", markerPrefix, checksum)
 }
 
 func (k *Manager) buildOffer() offer {
@@ -148,14 +153,16 @@ func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
 		}
 		p := k.pinStore.ports[entry.port][entry.hash]
 		response.Last = entry.sequence
-		// Skip a pin if a newer one has replaced it, if it was learned from another host and All is not set, or if it has expired.
-		if p.sequence != entry.sequence || !p.own && !request.All || !p.until.After(now) {
+		replaced := p.sequence != entry.sequence
+		requested := p.own || request.All
+		expired := !p.until.After(now)
+		if replaced || !requested || expired {
 			continue
 		}
 		at, listed := listIndexes[listKey{entry.port, p.node}]
 		if !listed {
 			at = len(response.Pins)
-			size = size + listBytes
+			size += listBytes
 			response.Pins = append(response.Pins, pinList{Port: entry.port, Node: p.node})
 			listIndexes[listKey{entry.port, p.node}] = at
 		}
@@ -175,23 +182,31 @@ func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
 func (k *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
 	// Mark the hosts that have left, and forget them after a while. Setting k.changed makes the Manager reevaluate its ports.
 	for name, m := range k.members {
-		if _, present := metadata[name]; !present && m.leftAt.IsZero() {
+		if _, present := metadata[name]; present {
+			continue
+		}
+		if m.leftAt.IsZero() {
 			m.leftAt = now
 			k.changed = true
-		} else if !present && now.Sub(m.leftAt) > forgetAfter && !m.syncing {
+		} else if now.Sub(m.leftAt) > forgetAfter && !m.syncing {
 			delete(k.members, name)
 			k.changed = true
 		}
 	}
 	for name, text := range metadata {
-		m, marker := k.members[name], markerIn(text)
+		marker := markerIn(text)
+		m := k.members[name]
 		if m == nil {
 			m = &member{}
 			k.changed = true
 			k.members[name] = m
 		}
-		// It is also a change if the host has returned, or if it has started or stopped publishing a marker.
-		k.changed = k.changed || !m.leftAt.IsZero() || (marker == "") != (m.marker == "")
+		hasReturned := !m.leftAt.IsZero()
+		hadMarker := m.marker != ""
+		hasMarker := marker != ""
+		if hasReturned || hadMarker != hasMarker {
+			k.changed = true
+		}
 		m.marker = marker
 		m.leftAt = time.Time{}
 		if marker == "" {
@@ -229,9 +244,15 @@ func (k *Manager) PinsSynced() bool {
 			return false
 		}
 	}
+	if len(k.ports) == 0 {
+		return true // a host without DSR ports needs no pins
+	}
 	for name, text := range metadata {
-		// Wait for each host whose current marker has not been synchronized. A host without DSR ports needs no pins, and does not wait.
-		if m, marker := k.members[name], markerIn(text); len(k.ports) > 0 && marker != "" && (m == nil || m.syncedMarker != marker) {
+		marker := markerIn(text)
+		if marker == "" {
+			continue
+		}
+		if m := k.members[name]; m == nil || m.syncedMarker != marker {
 			return false
 		}
 	}
@@ -247,14 +268,16 @@ func (k *Manager) syncWith(ctx context.Context, name string) {
 	k.mu.Unlock()
 	var response syncResponse
 	var err error
-	for err == nil && response.Offer == nil {
-		if response, err = k.fetchPage(ctx, name, request); err == nil {
-			// A full transfer begins when the other host's Boot ID is new. Keep All set for its remaining pages, and clear it after the last.
-			request = syncRequest{
-				Boot: response.Boot, After: response.Last, All: response.Offer == nil && (request.All || request.Boot != response.Boot),
-			}
-			k.mergePins(response.Pins)
+	for response.Offer == nil {
+		response, err = k.fetchPage(ctx, name, request)
+		if err != nil {
+			break
 		}
+		// A full transfer begins when the other host's Boot ID is new. Keep All set for its remaining pages, and clear it after the last.
+		fullTransfer := request.All || request.Boot != response.Boot
+		morePages := response.Offer == nil
+		request = syncRequest{Boot: response.Boot, After: response.Last, All: fullTransfer && morePages}
+		k.mergePins(response.Pins)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -301,7 +324,8 @@ func (k *Manager) mergePins(lists []pinList) {
 		}
 		for i := range min(len(l.Hashes), len(l.Seconds)) {
 			p := pin{node: l.Node, until: now.Add(time.Duration(l.Seconds[i]) * time.Second)}
-			k.changed = k.pinStore.put(l.Port, l.Hashes[i], p) || k.changed
+			stored := k.pinStore.put(l.Port, l.Hashes[i], p)
+			k.changed = k.changed || stored
 		}
 	}
 }
@@ -318,13 +342,16 @@ type blocker struct {
 func (k *Manager) blockerOf(port forward.Key) (found blocker) {
 	id := fingerprint(port)
 	for _, name := range slices.Sorted(maps.Keys(k.members)) {
-		switch m := k.members[name]; {
+		m := k.members[name]
+		usesDSR := m.marker != ""
+		leftWhileUsingDSR := usesDSR && !m.leftAt.IsZero()
+		offerIsKnown := m.syncedMarker != "" && m.lastError == ""
+		switch {
 		case m.obstacles[id] != "":
 			return blocker{message: m.obstacles[id], explicit: true, confirmed: true}
-		case found.confirmed || m.able[id] || m.marker != "" && !m.leftAt.IsZero():
-			// Nothing to record: a confirmed blocker is known already, or the host offers the port, or it took part in DSR and has left.
-		case m.marker == "" || m.syncedMarker != "" && m.lastError == "":
-			// The host takes no part in DSR, or its offer was fetched successfully and lacks the port.
+		case found.confirmed || m.able[id] || leftWhileUsingDSR:
+			continue
+		case !usesDSR || offerIsKnown:
 			found = blocker{
 				message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
 					"and see 'headgate services' there", name),

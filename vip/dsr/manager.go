@@ -33,7 +33,8 @@ const (
 	gracePeriod = 10 * time.Second
 	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
 	// duration, to limit the CPU load.
-	scanInterval, scanPauseFactor = 10 * time.Second, 20
+	scanInterval    = 10 * time.Second
+	scanPauseFactor = 20
 	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
 	// while the kernel adds others.
 	scansAfterChange = 2
@@ -141,7 +142,8 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 	// sets Masquerade after DSR was turned off, while the nodes still accept the service address.
 	maps.DeleteFunc(k.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
-		if k.ports[key] == nil && (s.Direct != nil || s.Masquerade || len(k.pinStore.ports[key]) > 0) {
+		needsTracking := s.Direct != nil || s.Masquerade || len(k.pinStore.ports[key]) > 0
+		if needsTracking && k.ports[key] == nil {
 			k.ports[key] = &port{}
 		}
 	}
@@ -160,11 +162,7 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
-		// DSR is on if the Service's status tells the nodes to accept the address (On), the port is not served by a process on this host
-		// (Local), and this host has no obstacle. Another host that is known not to offer the port (a confirmed blocker) keeps DSR from
-		// being turned on, but does not turn it off here.
-		dsrEnabled := p.requestedDSR != nil && p.requestedDSR.On && !s.Local && k.localVerdict(p).Obstacle == "" &&
-			(p.dsrEnabled || !k.blockerOf(key).confirmed)
+		dsrEnabled := k.shouldEnableDSR(key, p)
 		if p.dsrEnabled && !dsrEnabled {
 			p.pendingScans = scansAfterChange
 			p.drain = drainState{turnedOffAt: time.Now()}
@@ -186,10 +184,11 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		p.dsrEnabled = dsrEnabled
 		p.adapted = &s
 		s.Direct = nil
+		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0
 		switch {
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
-		case key.Transport == model.TCP && (dsrEnabled || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0):
+		case key.Transport == model.TCP && mayHaveConnections:
 			// No new connections use DSR, but existing TCP connections may still need the rules.
 			s.Direct = &forward.Direct{}
 		case p.requestedDSR == nil && !s.Masquerade: // nothing is left to track
@@ -205,13 +204,27 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 	return pins
 }
 
+// shouldEnableDSR decides whether DSR is on for a port. The caller must hold the lock.
+func (k *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
+	// On means that the Service's status tells the nodes to accept the address.
+	if p.requestedDSR == nil || !p.requestedDSR.On {
+		return false
+	}
+	// Local means that a process on this host serves the port.
+	if p.service.Local || k.localVerdict(p).Obstacle != "" {
+		return false
+	}
+	// Another host that is known not to offer the port keeps DSR from being turned on, but does not turn it off here.
+	return p.dsrEnabled || !k.blockerOf(key).confirmed
+}
+
 // MarkInstalled records that the result of the last Adapt is now in the kernel.
 func (k *Manager) MarkInstalled() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.ports {
-		// New rules, other nodes or another session affinity change which node a flow hashes to. Scan at once, to pin the existing flows.
-		if p.adapted != nil && (p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity) {
+		// Scan at once if flows now hash to other nodes, to pin the existing flows.
+		if p.changesFlowHashing() {
 			p.pendingScans = scansAfterChange
 			p.scanNow = true
 		}
@@ -221,6 +234,14 @@ func (k *Manager) MarkInstalled() {
 	k.Wake()
 }
 
+// changesFlowHashing reports whether installing the adapted service may change the node to which a flow hashes.
+func (p *port) changesFlowHashing() bool {
+	if p.adapted == nil {
+		return false
+	}
+	return p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity
+}
+
 // Run scans the flow tables, probes the nodes and synchronizes with the other hosts, until ctx is canceled.
 func (k *Manager) Run(ctx context.Context) error {
 	var syncing sync.WaitGroup
@@ -228,7 +249,8 @@ func (k *Manager) Run(ctx context.Context) error {
 	var checking sync.WaitGroup
 	defer checking.Wait()
 	var nextScan time.Time
-	for lastMetadata := ""; ; {
+	lastMetadata := ""
+	for {
 		// Fetch the state of the hosts whose metadata has changed.
 		metadata := k.Members()
 		k.mu.Lock()
@@ -249,7 +271,8 @@ func (k *Manager) Run(ctx context.Context) error {
 		}
 		k.mu.Lock()
 		// Report a change only if this host has DSR state now, or had some in the last round.
-		changed := k.changed && len(k.ports)+len(k.pinStore.ports) > 0 || k.changed && lastMetadata != ""
+		hasOrHadState := len(k.ports)+len(k.pinStore.ports) > 0 || lastMetadata != ""
+		changed := k.changed && hasOrHadState
 		currentMetadata := k.marker() // a checksum of the DSR state, or "" if there is none
 		k.changed = false
 		k.mu.Unlock()
@@ -287,13 +310,15 @@ func (k *Manager) preparePeriodicScan() (list []*forward.Service) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for key, p := range k.ports {
-		if p.installed != nil && (p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0) {
+		needsScan := p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0
+		if needsScan && p.installed != nil {
 			list = append(list, p.installed)
 		}
 		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
 		k.changed = k.changed || p.choice.fallback
 	}
-	k.changed = k.pinStore.expire(time.Now()) || k.changed
+	someExpired := k.pinStore.expire(time.Now())
+	k.changed = k.changed || someExpired
 	return list
 }
 
@@ -309,7 +334,8 @@ func (k *Manager) scanFlows(services []*forward.Service) {
 		for chunk := range slices.Chunk(flows, batch) {
 			k.Yield()
 			k.mu.Lock()
-			k.changed = k.pinStore.pinFlows(s, chunk, time.Now()) || k.changed
+			pinsChanged := k.pinStore.pinFlows(s, chunk, time.Now())
+			k.changed = k.changed || pinsChanged
 			k.mu.Unlock()
 		}
 		open := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
@@ -322,7 +348,9 @@ func (k *Manager) scanFlows(services []*forward.Service) {
 		if p != nil && p.pendingScans > 0 && !p.scanNow {
 			p.pendingScans--
 			// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
-			k.changed = k.changed || p.pendingScans == 0 && !p.dsrEnabled
+			if p.pendingScans == 0 && !p.dsrEnabled {
+				k.changed = true
+			}
 		}
 		k.mu.Unlock()
 	}
