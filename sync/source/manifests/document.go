@@ -43,13 +43,14 @@ func (e *syntaxError) Error() string { return e.text }
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content) // converts the text to UTF-8
 	var firstErr, jsonErr *syntaxError
-	if undecoded := (*textfile.Error)(nil); errors.As(err, &undecoded) {
+	if undecoded, ok := errors.AsType[*textfile.Error](err); ok {
 		// The encoding is broken. Remove zero bytes, as in UTF-16 text, so that the rest can still be salvaged.
 		firstErr = notYAML(undecoded, rawDocument{})
 		content = bytes.ReplaceAll(content, []byte{0}, nil)
 	} else if looksLikeJSON(content) {
 		var list []document
-		if list, jsonErr = jsonDocuments(content); jsonErr == nil {
+		list, jsonErr = jsonDocuments(content)
+		if jsonErr == nil {
 			return list, nil
 		}
 	}
@@ -82,7 +83,10 @@ func looksLikeJSON(content []byte) bool {
 
 // meantAsJSON guesses the intended format of an invalid file. A file with a YAML name may hold JSON, but then has no document markers.
 func meantAsJSON(name string, content []byte) bool {
-	return filepath.Ext(name) == ".json" || len(splitDocuments(content)) == 1 && !onlyYAML.Match(content)
+	if filepath.Ext(name) == ".json" {
+		return true
+	}
+	return len(splitDocuments(content)) == 1 && !onlyYAML.Match(content)
 }
 
 // onlyYAML matches syntax that JSON lacks: an unquoted key or a comment at the start of a line.
@@ -126,9 +130,9 @@ func splitDocuments(content []byte) []rawDocument {
 	var text []byte
 	before, line := 0, 0
 	for raw := range lines(content) {
+		mayBeMarker := bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("...")) // cheaper than the regex
 		switch {
-		// The prefix tests only save the cost of the regex.
-		case (bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("..."))) && documentMarker.Match(raw):
+		case mayBeMarker && documentMarker.Match(raw):
 			parts = append(parts, rawDocument{text, before})
 			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
 			text = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...)
@@ -184,7 +188,8 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 	err := decoder.Decode(&tree)
 	if err == nil {
 		// The YAML libraries silently stop after the first value, so check that nothing follows it.
-		if err = decoder.Decode(new(yaml.Node)); err == nil {
+		err = decoder.Decode(new(yaml.Node))
+		if err == nil {
 			return nil, &syntaxError{part.linesBefore + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
 		}
 	}
@@ -236,7 +241,8 @@ func notYAML(err *textfile.Error, part rawDocument) *syntaxError {
 func isBlank(text []byte) bool {
 	for line := range lines(text) {
 		trimmed := bytes.TrimSpace(line)
-		if len(trimmed) > 0 && trimmed[0] != '#' && !bytes.HasPrefix(line, []byte("%TAG ")) && !bytes.HasPrefix(line, []byte("%YAML ")) {
+		isDirective := bytes.HasPrefix(line, []byte("%TAG ")) || bytes.HasPrefix(line, []byte("%YAML "))
+		if len(trimmed) > 0 && trimmed[0] != '#' && !isDirective {
 			return false
 		}
 	}
@@ -246,9 +252,12 @@ func isBlank(text []byte) bool {
 // jsonDocuments reads JSON values that follow each other.
 func jsonDocuments(content []byte) ([]document, *syntaxError) {
 	var list []document
+	// end and line are the byte offset and the line at which the previous value ends.
+	end := 0
 	line := 1
-	for end := 0; ; {
-		start := len(content) - len(bytes.TrimLeft(content[end:], " \t\n"+textfile.BOM))
+	for {
+		rest := bytes.TrimLeft(content[end:], " \t\n"+textfile.BOM)
+		start := len(content) - len(rest)
 		if start == len(content) {
 			return list, nil
 		}
@@ -261,13 +270,14 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 		if len(raw) > maxObjectBytes {
 			return nil, tooLarge(d.line, "the object")
 		}
-		// JSON is YAML, but for a few escapes: the tree is for line numbers only.
+		// Parse the value as YAML too, to get line numbers. That fails for a few JSON escapes, which only makes error positions less precise.
 		var tree yaml.Node
 		if yaml.Unmarshal(raw, &tree) == nil && len(tree.Content) > 0 {
 			d.node = tree.Content[0]
 			d.lineOffset = d.line - 1
 		}
 		list = append(list, d)
-		end, line = start+len(raw), d.line+bytes.Count(raw, []byte("\n"))
+		end = start + len(raw)
+		line = d.line + bytes.Count(raw, []byte("\n"))
 	}
 }

@@ -126,7 +126,9 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	if unknownNamespace {
 		meta.Namespace = "default"
 	}
-	meta.UID, meta.ResourceVersion, meta.Origin = "", "", formatOrigin(fileName, d.line)
+	meta.UID = ""
+	meta.ResourceVersion = ""
+	meta.Origin = formatOrigin(fileName, d.line)
 	o := &object{id: objectID{kind, meta.Key}, value: value, sum: checksumOf(d)}
 	r.drafts = append(r.drafts, &draft{object: o, text: objectText{o.id, d.line, d.json}, unknownNamespace: unknownNamespace})
 }
@@ -156,12 +158,9 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	for _, o := range r.objects[:len(r.texts)] {
 		known[o.id] = true
 	}
-	// A draft with an invalid namespace takes the namespace of an earlier object with the same kind and name.
 	for _, d := range drafts {
-		for i := 0; d.unknownNamespace && i < len(before.objects); i++ {
-			if was := before.objects[i].id; was.kind == d.id.kind && was.key.Name == d.id.key.Name {
-				d.id, d.meta().Key = was, was.key
-			}
+		if d.unknownNamespace {
+			d.inheritNamespace(before.objects)
 		}
 		known[d.id] = true
 	}
@@ -171,7 +170,8 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	}
 	// A valid document in a broken file becomes a draft if it differs from the served version.
 	for _, o := range r.unserved {
-		if role := roleOf(o.id.kind); role != roleNone && !known[o.id] && contents[o.id].content != o.sum.content {
+		differs := contents[o.id].content != o.sum.content
+		if differs && roleOf(o.id.kind) != roleNone && !known[o.id] {
 			if policy, isPolicy := o.value.(*snapshot.BackendTLSPolicy); isPolicy {
 				policy.Unreadable = true
 			}
@@ -188,11 +188,23 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	}
 	// An object that grants access and can no longer be found in the file gets a draft too, so that it fails closed.
 	for _, o := range served {
-		if role := roleOf(o.id.kind); !known[o.id] && (role == roleCredentials || role == roleEdgePolicy || role == roleGrant) {
+		role := roleOf(o.id.kind)
+		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
+		if grantsAccess && !known[o.id] {
 			drafts = append(drafts, &draft{object: &object{id: o.id, value: copyOfObject(o.value)}})
 		}
 	}
 	return drafts
+}
+
+// inheritNamespace gives the draft the namespace of an earlier object with the same kind and name.
+func (d *draft) inheritNamespace(earlier []*object) {
+	for _, o := range earlier {
+		if o.id.kind == d.id.kind && o.id.key.Name == d.id.key.Name {
+			d.id = o.id
+			d.meta().Key = o.id.key
+		}
+	}
 }
 
 // asDraftOf handles an object that is defined twice, where either definition may be the newer one. It returns o as a draft of the
@@ -213,21 +225,26 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 // join combines the draft with the last good version base, which may be nil. It returns the object for the snapshot, or nil for none.
 // The same base gives the same pointer, so that the object does not look changed.
 func (d *draft) join(base snapshot.Object) snapshot.Object {
-	switch role := roleOf(d.id.kind); {
-	// An invalid grant is dropped. Without a last good version, so is any kind whose draft has no effect by itself.
-	case role == roleGrant, base == nil && role != roleProtectsPaths && role != roleBackendTLS && role != roleForeignPolicy:
+	role := roleOf(d.id.kind)
+	hasEffectAlone := role == roleProtectsPaths || role == roleBackendTLS || role == roleForeignPolicy
+	switch {
+	case role == roleGrant:
+		return nil
+	case base == nil && !hasEffectAlone:
 		return nil
 	case role == roleBackendTLS:
 		return cmp.Or(base, d.value)
 	case d.joined != nil && d.base == base: // cached
 		return d.joined
 	case role == roleForeignPolicy:
-		d.base, d.joined = base, withTargetsOf(base, d.value)
+		d.base = base
+		d.joined = withTargetsOf(base, d.value)
 		return d.joined
 	}
 	// Attach the draft to a copy of the last good version. Without such a version, the draft stands in for it and points to itself.
 	newest := copyOfObject(d.value)
-	d.base, d.joined = base, newest
+	d.base = base
+	d.joined = newest
 	if base != nil {
 		d.joined = copyOfObject(base)
 		newest.Metadata().Created = base.Metadata().Created

@@ -47,7 +47,7 @@ type file struct {
 	parsed
 
 	writtenSince time.Time       // since when another program has been writing the file, or zero
-	keptUntil    time.Time       // until when objects that the file lacks are still served (see keepMissing), or zero
+	keptUntil    time.Time       // a file that may be half written keeps its missing objects until then; otherwise zero
 	waiting      *snapshot.Fault // the warning about either of these two states
 }
 
@@ -144,8 +144,9 @@ func (f *folder) scanFiles(now time.Time) error {
 			continue
 		}
 		if name := entry.Name(); !isManifest(name) {
-			// Windows editors produce such names.
-			if isManifest(strings.TrimSuffix(strings.ToLower(name), ".txt")) && len(f.misnamed) < maxFiles {
+			// Windows editors produce names such as APP.YAML or app.yaml.txt.
+			intendedName := strings.TrimSuffix(strings.ToLower(name), ".txt")
+			if isManifest(intendedName) && len(f.misnamed) < maxFiles {
 				f.misnamed = append(f.misnamed, snapshot.Fault{Origin: f.origin(name), Warning: true,
 					Message: "the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"})
 			}
@@ -181,7 +182,8 @@ func isManifest(name string) bool {
 
 // refreshFile brings one file up to date. If a newly found file cannot be read yet, its objects are restored from the saved copy.
 func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
-	known, path := f.files[name], filepath.Join(f.path, name)
+	path := filepath.Join(f.path, name)
+	known := f.files[name]
 	isNew := known == nil
 	if isNew {
 		known = &file{}
@@ -224,8 +226,9 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	if keepsMissing && read.stamp == known.stamp {
 		return
 	}
-	isNew := known.stamp == fileStamp{} && known.content == nil && len(known.objects)+len(known.drafts) == 0
-	unchanged := known.stamp != fileStamp{} && bytes.Equal(known.content, read.text) && !keepsMissing
+	hasStamp := known.stamp != fileStamp{}
+	isNew := !hasStamp && known.content == nil && len(known.objects)+len(known.drafts) == 0
+	unchanged := hasStamp && bytes.Equal(known.content, read.text) && !keepsMissing
 	*known = file{stamp: read.stamp, content: read.text, parsed: known.parsed}
 	if len(read.text) == 0 && len(known.objects) > 0 {
 		f.suspicion = "the file " + path + " has become empty"
@@ -236,9 +239,10 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	result := parse(f.origin(name), read.text)
 	// At startup, a program may still be writing the file without the watch having seen that.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
-	// After a restart, the previous objects exist only in the saved copy. They are needed if the file may be incomplete, has a syntax
-	// error (broken), or has objects that are invalid (failed) or lack a name or a kind.
-	if isNew && (mayBeIncomplete || result.broken || result.nameless || len(result.failed)+len(result.kindless) > 0) {
+	hasInvalidObjects := len(result.failed) > 0 || result.nameless || len(result.kindless) > 0
+	needsPreviousObjects := mayBeIncomplete || result.broken || hasInvalidObjects
+	// After a restart, the previous objects exist only in the saved copy.
+	if isNew && needsPreviousObjects {
 		known.parsed = f.saved.restore(path, f.origin(name))
 	}
 	if mayBeIncomplete {
@@ -287,8 +291,8 @@ func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent,
 	if len(text) > maxFileBytes {
 		return fileContent{}, errTooLarge
 	}
-	// The append makes the text non-nil even for an empty file, because nil means unchanged.
-	return fileContent{append([]byte{}, text...), current, f.checkWriter(opened)}, nil
+	nonNilText := append([]byte{}, text...) // even for an empty file, because nil means unchanged
+	return fileContent{text: nonNilText, stamp: current, writer: f.checkWriter(opened)}, nil
 }
 
 func stampOf(info fs.FileInfo) fileStamp {

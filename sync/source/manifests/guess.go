@@ -20,11 +20,11 @@ import (
 // This file guesses what an invalid manifest was meant to say. The guess, called a draft, is only used to fail closed: if a broken Ingress
 // asks for authentication, its paths must reject requests rather than fall through to an unprotected route.
 
-// These patterns work on raw text, for manifests that are not valid YAML.
+// These patterns work on raw text, for manifests that are not valid YAML. The first four capture a key and its value, and tolerate quotes.
 var (
-	// textEntry matches the lines that give an object's kind, name and hostnames.
+	// textEntry matches the lines that give an object's kind, name and hostnames, such as `kind: Ingress` or `"name" = web`.
 	textEntry = regexp.MustCompile(`(?m)^[ \t-]*["']?(apiVersion|kind|name|namespace|(?i:hostnames))["']?[ \t]*[:= ][ \t]*(.*)$`)
-	// textAnnotation finds an annotation in any text, with the first word of its value.
+	// textAnnotation finds an annotation in any text, with the first word of its value, such as `example.com/auth-type: basic`.
 	textAnnotation = regexp.MustCompile(`([a-z0-9.-]+\.[a-z]+/[\w.-]+)["']?[ \t]*[:= ]\s*["']?([^\s"',}\\]*)`)
 	// textPolicies captures the whole list in the policies annotation, because any of its entries may restrict access.
 	textPolicies = regexp.MustCompile(`(headgate\.io/policies)["']?[ \t]*[:= ]\s*["'\[]*([^\n"'\]}\\]*)`)
@@ -45,11 +45,14 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	text := yamlComment.ReplaceAll(d.text, nil)
 	fromText := map[string]any{}
 	for _, entry := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) { // Go backwards, so that the first occurrence wins.
-		fromText[string(entry[1])] = string(bytes.Trim(entry[2], `"', `))
+		key, value := entry[1], entry[2]
+		fromText[string(key)] = string(bytes.Trim(value, `"', `))
 	}
 	// Fill the gaps from the raw text. If the manifest has metadata, take only the kind from there.
+	_, hasMetadata := manifest["metadata"]
 	for _, key := range []string{"apiVersion", "kind", "name", "namespace"} {
-		if _, hasMetadata := manifest["metadata"]; manifest[key] == nil && (!hasMetadata || key == "kind") && fromText[key] != nil {
+		mayFill := !hasMetadata || key == "kind"
+		if mayFill && manifest[key] == nil && fromText[key] != nil {
 			manifest[key] = fromText[key]
 		}
 	}
@@ -77,8 +80,9 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	}
 	unplaced := append(reader.strays, fromText)
 	addAnnotations(api.(metav1.Object), reader.strays, text)
-	// A filter was lost if the original mentions more access filters than the fitted manifest does.
-	lostAccessFilter := len(accessFilter.FindAll(raw, -1)) < max(len(accessFilter.FindAll(text, -1)), len(accessFilter.FindAll(d.json, -1)))
+	countAccessFilters := func(text []byte) int { return len(accessFilter.FindAll(text, -1)) }
+	filtersInOriginal := max(countAccessFilters(text), countAccessFilters(d.json))
+	lostAccessFilter := countAccessFilters(raw) < filtersInOriginal
 	switch api := api.(type) {
 	case *networkingv1.Ingress:
 		if d.json == nil { // Nothing could be parsed.
@@ -97,13 +101,17 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	case *gatewayv1.HTTPRoute:
 		recoverHostnames(&api.Spec.Hostnames, unplaced)
 		// It is unknown which rule the lost filter belongs to, so add an invalid filter to each, which makes them fail closed.
-		for i := 0; lostAccessFilter && i < len(api.Spec.Rules); i++ {
-			api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
+		if lostAccessFilter {
+			for i := range api.Spec.Rules {
+				api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
+			}
 		}
 	case *gatewayv1.GRPCRoute:
 		recoverHostnames(&api.Spec.Hostnames, unplaced)
-		for i := 0; lostAccessFilter && i < len(api.Spec.Rules); i++ {
-			api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.GRPCRouteFilter{})
+		if lostAccessFilter {
+			for i := range api.Spec.Rules {
+				api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.GRPCRouteFilter{})
+			}
 		}
 	}
 	o, _ := k.Trim(api)
@@ -147,7 +155,8 @@ func itemsOf(d document) (items []document) {
 // guessKind finds the kind of a document despite a wrong version or a typo. It returns false for kinds that need no draft.
 func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 	var h struct{ APIVersion, Kind string }
-	raw, _ := json.Marshal(new(tolerantDecoder).fit(manifest, reflect.TypeFor[metav1.TypeMeta]()))
+	fitted := new(tolerantDecoder).fit(manifest, reflect.TypeFor[metav1.TypeMeta]())
+	raw, _ := json.Marshal(fitted)
 	_ = json.Unmarshal(raw, &h)
 	if h.Kind == "" { // Infer the kind: routes have parentRefs, and Ingresses have rules without parentRefs.
 		spec := asMap(manifest["spec"])
@@ -167,17 +176,26 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, grouped := strings.Cut(apiVersion, "/")
+	if max(len(name), len(group)) > maxNameLength {
+		return snapshot.Kind{}, false
+	}
 	// The group of a CRD always has a dot, so any other group is taken for a built-in one.
-	builtIn := !grouped || !strings.Contains(group, ".") || group == "networking.k8s.io" || group == "discovery.k8s.io"
-	ofKubernetes := strings.HasSuffix(group, ".k8s.io")
+	mayBeCRD := grouped && strings.Contains(group, ".")
+	builtIn := !mayBeCRD || group == "networking.k8s.io" || group == "discovery.k8s.io"
 	for _, typos := range []int{0, 1, 2} {
+		// Once typos are allowed, any group of Kubernetes is close enough.
+		otherKubernetesGroup := typos > 0 && strings.HasSuffix(group, ".k8s.io")
 		for _, k := range snapshot.Kinds() {
-			// Skip the kinds of other products. Allow typos only for Ingresses and routes, which have the role roleProtectsPaths.
-			if k.Foreign() || max(len(name), len(group)) > maxNameLength || typos > 0 && roleOf(k.Name) != roleProtectsPaths {
+			if k.Foreign() { // a kind of another product
 				continue
 			}
-			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) <= typos &&
-				(builtIn || spelling.Distance(group, k.Group) <= typos || typos > 0 && ofKubernetes) {
+			if typos > 0 && roleOf(k.Name) != roleProtectsPaths { // neither an Ingress nor a route
+				continue
+			}
+			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) > typos {
+				continue
+			}
+			if builtIn || otherKubernetesGroup || spelling.Distance(group, k.Group) <= typos {
 				return k, true
 			}
 		}
@@ -189,13 +207,16 @@ func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 func addAnnotations(to metav1.Object, strays []any, text []byte) {
 	all := maps.Collect(maps.All(to.GetAnnotations()))
 	add := func(key string, value any) {
-		if key = strings.TrimSpace(key); all[key] == "" && strings.Contains(key, "/") {
+		key = strings.TrimSpace(key)
+		if all[key] == "" && strings.Contains(key, "/") {
 			all[key] = asText(value)
 		}
 	}
 	eachEntry(strays, add)
 	raw, _ := json.Marshal(strays)
-	for _, found := range slices.Concat(textPolicies.FindAllSubmatch(text, -1), textAnnotation.FindAllSubmatch(append(raw, text...), -1)) {
+	policyMatches := textPolicies.FindAllSubmatch(text, -1)
+	annotationMatches := textAnnotation.FindAllSubmatch(append(raw, text...), -1)
+	for _, found := range slices.Concat(policyMatches, annotationMatches) {
 		add(string(found[1]), string(found[2]))
 	}
 	to.SetAnnotations(all)
@@ -229,7 +250,8 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 				IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{}},
 			})
 		}
-		if rule := &spec.Rules[len(spec.Rules)-1]; key == "host" {
+		rule := &spec.Rules[len(spec.Rules)-1]
+		if key == "host" {
 			rule.Host = value
 		} else {
 			rule.HTTP.Paths = append(rule.HTTP.Paths, networkingv1.HTTPIngressPath{Path: value})
@@ -243,7 +265,9 @@ func recoverPaths(in *networkingv1.Ingress, strays []any) {
 	var stray []networkingv1.HTTPIngressPath
 	eachEntry(strays, func(key string, value any) {
 		// Any value that starts with "/" counts as a path, unless its key has a slash, as annotations do.
-		if text, _ := value.(string); key == "path" || strings.HasPrefix(text, "/") && !strings.Contains(key, "/") {
+		text, _ := value.(string)
+		looksLikePath := strings.HasPrefix(text, "/") && !strings.Contains(key, "/")
+		if key == "path" || looksLikePath {
 			stray = append(stray, networkingv1.HTTPIngressPath{Path: text})
 		}
 	})
@@ -256,8 +280,8 @@ func recoverPaths(in *networkingv1.Ingress, strays []any) {
 		if stray != nil {
 			rule.HTTP.Paths = slices.DeleteFunc(rule.HTTP.Paths, func(p networkingv1.HTTPIngressPath) bool { return p.Path == "" })
 		}
-		// The first test finds a rule that had no paths, or an empty one.
-		if len(rule.HTTP.Paths) < max(originalCount, 1) || len(in.Spec.Rules) == 1 {
+		hadEmptyPath := len(rule.HTTP.Paths) < originalCount
+		if originalCount == 0 || hadEmptyPath || len(in.Spec.Rules) == 1 {
 			rule.HTTP.Paths = append(rule.HTTP.Paths, stray...)
 		}
 		for k := range rule.HTTP.Paths {

@@ -32,7 +32,9 @@ func kindOf(apiVersion, name string) (*kind, string) {
 	if other, found := snapshot.KindNamed(name + "." + group); found && !other.Foreign() {
 		known = other
 	}
-	if ok && (apiVersion == known.APIVersion() || group == known.Group && slices.Contains(known.Older, version)) {
+	isOlderVersion := group == known.Group && slices.Contains(known.Older, version)
+	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
+	if ok && versionSupported {
 		known.List = known.ListAt(version) // Use the conversion for this API version.
 		return &kind{known, func(raw []byte) (snapshot.Object, []finding) { return readObject(known, raw) }}, ""
 	}
@@ -259,7 +261,8 @@ func checkNode(in *corev1.Node) []finding {
 		checkCIDR(fmt.Sprintf("spec.podCIDRs[%d]", i), text)
 	}
 	for i, a := range in.Status.Addresses {
-		if _, err := netip.ParseAddr(a.Address); err != nil && (a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP) {
+		mustBeIP := a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP
+		if _, err := netip.ParseAddr(a.Address); mustBeIP && err != nil {
 			findings = append(findings, finding{
 				fmt.Sprintf("status.addresses[%d].address", i), fmt.Sprintf("%q is not an IP address: write one, or correct type", a.Address),
 			})
@@ -300,9 +303,10 @@ func checkAddresses(endpoint int, addresses []string, family discoveryv1.Address
 	if len(addresses) == 0 {
 		return []finding{{field, "is missing: write at least one address"}}
 	}
+	wantIPv4 := family == discoveryv1.AddressTypeIPv4
 	for i, text := range addresses {
 		address, err := netip.ParseAddr(text)
-		if err != nil || address.Is4() != (family == discoveryv1.AddressTypeIPv4) || address.Zone() != "" {
+		if err != nil || address.Is4() != wantIPv4 || address.Zone() != "" {
 			return []finding{
 				{fmt.Sprintf("%s[%d]", field, i), fmt.Sprintf("%q is not an %s address: write one, or correct addressType", text, family)},
 			}

@@ -19,30 +19,38 @@ func kindNames() string {
 	return strings.Join(names, ", ")
 }
 
-// None of these manifests may yield an object. Each maps to the expected error, or to "" if it must be skipped silently, as a deleted
-// or pending Calico address block is.
+// None of these manifests may yield an object. Each has a part of the expected error, or "" if it must be skipped silently, as a
+// deleted or pending Calico address block is.
 func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
-	for text, want := range map[string]string{
-		`apiVersion: v1, kind: Node, spec: {podCIDRs: ` +
-			`[10.244.1.0]}`: `spec.podCIDRs[0]: "10.244.1.0" is not a network`,
-		`apiVersion: v1, kind: Node, status: {addresses: [{type: InternalIP, ` +
-			`address: n1}]}`: `status.addresses[0].address: "n1" is not an IP address`,
-		`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, deleted: true}`: "",
-		`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: [n1]}`:                                 "spec.node",
-		`apiVersion: projectcalico.org/v1, kind: BlockAffinity`: "write apiVersion: " +
-			"projectcalico.org/v3 and kind: BlockAffinity",
-		`apiVersion: cilium.io/v1, kind: CiliumNode`: "write apiVersion: cilium.io/v2",
-		`apiVersion: cilium.io/v2, kind: CiliumNode, spec: {ipam: {podCIDRs: ` +
-			`10.0.0.0/24}}`: "spec.ipam.podCIDRs: is of type string: write a list",
-		`apiVersion: crd.projectcalico.org/v1, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, state: pending}`: "",
+	for _, c := range []struct{ text, want string }{
+		{`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`, `spec.podCIDRs[0]: "10.244.1.0" is not a network`},
+		{
+			`apiVersion: v1, kind: Node, status: {addresses: [{type: InternalIP, address: n1}]}`,
+			`status.addresses[0].address: "n1" is not an IP address`,
+		},
+		{`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, deleted: true}`, ""},
+		{`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: [n1]}`, "spec.node"},
+		{`apiVersion: projectcalico.org/v1, kind: BlockAffinity`, "write apiVersion: projectcalico.org/v3 and kind: BlockAffinity"},
+		{`apiVersion: cilium.io/v1, kind: CiliumNode`, "write apiVersion: cilium.io/v2"},
+		{
+			`apiVersion: cilium.io/v2, kind: CiliumNode, spec: {ipam: {podCIDRs: 10.0.0.0/24}}`,
+			"spec.ipam.podCIDRs: is of type string: write a list",
+		},
+		{`apiVersion: crd.projectcalico.org/v1, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, state: pending}`, ""},
 	} {
-		result := parse("a.yaml", []byte("---\n{metadata: {name: n1}, "+text+"}"))
+		result := parse("a.yaml", []byte("---\n{metadata: {name: n1}, "+c.text+"}"))
 		got := ""
 		for _, f := range result.faults {
 			got += f.Message
 		}
-		if len(result.objects) > 0 || !strings.Contains(got, want) || (want == "" && got != "") {
-			t.Errorf("%s: %d objects and %q, want none and %q", text, len(result.objects), got, want)
+		if len(result.objects) > 0 {
+			t.Errorf("%s: %d objects, want none", c.text, len(result.objects))
+		}
+		if c.want == "" && got != "" {
+			t.Errorf("%s: unexpected error %q", c.text, got)
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%s: the error is %q, want %q", c.text, got, c.want)
 		}
 	}
 }
@@ -66,7 +74,9 @@ func TestGatewayAPIValidation(t *testing.T) {
 		for _, f := range result.faults {
 			got += f.Message
 		}
-		if (len(result.objects) == 1) != (want == "") || !strings.Contains(got, want) {
+		accepted := len(result.objects) == 1
+		wantAccepted := want == ""
+		if accepted != wantAccepted || !strings.Contains(got, want) {
 			t.Errorf("%s: %d objects and %q, want %q", text, len(result.objects), got, want)
 		}
 	}
@@ -77,7 +87,8 @@ func TestV1alpha2BackendTLSPolicyIsConverted(t *testing.T) {
 		return Decode("a.yaml",
 			[]byte("---\n{apiVersion: gateway.networking.k8s.io/"+version+", kind: BackendTLSPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
 	}
-	const target, ca = `group: "", kind: Service, name: app, sectionName: https`, `[{group: "", kind: ConfigMap, name: ca}]`
+	const target = `group: "", kind: Service, name: app, sectionName: https`
+	const ca = `[{group: "", kind: ConfigMap, name: ca}]`
 	old := read("v1alpha2",
 		"targetRef: {"+target+", namespace: default}, tls: {hostname: app.test, wellKnownCACerts: System, caCertRefs: "+ca+"}")
 	want := read("v1",
@@ -93,8 +104,9 @@ func TestV1alpha2BackendTLSPolicyIsConverted(t *testing.T) {
 func TestPasswordOfABGPPeerIsRedacted(t *testing.T) {
 	const peer = "{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: tor, annotations: {copy: sesame}}, spec: {myASN: " +
 		"4200000000, password: sesame}}"
-	text, err := Set{texts: parse("a.yaml", []byte("---\n"+peer)).texts}.Redacted()
+	result := parse("a.yaml", []byte("---\n"+peer))
+	text, err := Set{texts: result.texts}.Redacted()
 	if err != nil || strings.Contains(text, "sesame") || !strings.Contains(text, "myASN: 4200000000") {
-		t.Errorf("%v:\n%s", err, text)
+		t.Errorf("want the password hidden everywhere and the ASN unchanged, got %v:\n%s", err, text)
 	}
 }

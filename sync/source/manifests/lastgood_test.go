@@ -27,8 +27,15 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	}
 	// The invalid edit is attached as a Draft to a copy of the last good version, so that its access control can fail closed.
 	b := s.Ingresses[1]
-	if b.Draft == nil || b.OnlyDraft() || !b.Draft.Metadata().Created.Equal(before.Ingresses[1].Created) || before.Ingresses[1].Draft != nil {
-		t.Errorf("want a copy of the last good version, with a draft of the same creation time: %+v", b.Meta)
+	if b.Draft == nil || b.OnlyDraft() {
+		t.Fatalf("want the last good version with a draft, got %+v", b.Meta)
+	}
+	original := before.Ingresses[1]
+	if !b.Draft.Metadata().Created.Equal(original.Created) {
+		t.Error("the draft must have the creation time of the last good version")
+	}
+	if original.Draft != nil {
+		t.Error("the object in the earlier snapshot was modified")
 	}
 
 	env.write("f.yaml", "a: [")
@@ -54,7 +61,8 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
 	path := filepath.Join(config.Folders[0], "f.yaml")
-	const objectKept, fileKept = "; its last good version is still served", "; the objects the file last held are still served"
+	const objectKept = "; its last good version is still served"
+	const fileKept = "; the objects the file last held are still served"
 	const noField = "there is no such field: correct its spelling (capitals count) or remove it"
 	a, b, c := ingress("a", "a.test"), ingress("b", "b.test"), ingress("c", "c.test")
 	broken := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
@@ -86,7 +94,7 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 				"fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept,
 			},
 		},
-		{list, []string{"Ingress default/l - @f.yaml:4"}},
+		{list, []string{"Ingress default/l - @f.yaml:4"}}, // "-" means no hostname
 		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
 		{service, []string{"Service default/web @f.yaml:1"}},
 	} {
@@ -108,7 +116,10 @@ func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
 		env.scan()
 		env.write("f.yaml", strings.Replace(ingress("edited", "a.test"), right, wrong, 1))
 		s := env.scan()
-		if len(s.Faults) != 1 || len(s.Ingresses) != 1 || s.Ingresses[0].Name != "edited" || s.Ingresses[0].OnlyDraft() {
+		if len(s.Faults) != 1 {
+			t.Errorf("with %q: want one fault, got %v", wrong, s.Faults)
+		}
+		if len(s.Ingresses) != 1 || s.Ingresses[0].Name != "edited" || s.Ingresses[0].OnlyDraft() {
 			t.Errorf("with %q: got %d Ingresses and the faults %v, want only the last good version of edited", wrong, len(s.Ingresses), s.Faults)
 		}
 	}

@@ -43,12 +43,12 @@ type checksum struct {
 // best-effort reading that lets its access control fail closed.
 type parseResult struct {
 	parsed                // the objects, drafts and faults, and the counts of ignored kinds
-	broken   bool         // the file has a syntax error, so none of its objects is used
+	broken   bool         // none of the file's objects is then used
 	failed   []objectID   // the objects that are present but invalid
 	nameless bool         // some object has no readable name
 	kindless []string     // the names of objects whose kind or apiVersion is missing or wrong
 	texts    []objectText // the JSON of the valid objects
-	unserved []*object    // the valid objects of a broken file
+	unserved []*object    // the valid objects of a file with a syntax error
 	// namespace is used for objects without a namespace. "" means "default".
 	namespace string
 }
@@ -156,7 +156,9 @@ func (r *parseResult) addDocument(name string, d document, outer header) {
 		r.addDraft(name, d)
 		return
 	}
-	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
+	lacksType := h.APIVersion == "" || h.Kind == ""
+	inTypedList := outer != header{}
+	if lacksType && inTypedList {
 		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
 		h.Kind = cmp.Or(h.Kind, outer.Kind)
 		d.json = withTypeMeta(d.json, h)
@@ -266,9 +268,12 @@ func (r *parseResult) addObject(name string, d document, h header, k *kind) {
 				renamedFields(value)})
 	}
 	o := &object{id: id, value: value, sum: checksumOf(d)}
-	m := o.meta()
+	meta := o.meta()
+	meta.Key = id.key
+	meta.Origin = formatOrigin(name, d.line)
 	// Clear the UID and resourceVersion, which only make sense in a cluster. A UID would, for example, cause Events to be written.
-	m.Key, m.UID, m.ResourceVersion, m.Origin = id.key, "", "", formatOrigin(name, d.line)
+	meta.UID = ""
+	meta.ResourceVersion = ""
 	if slice, ok := value.(*snapshot.EndpointSlice); ok {
 		slice.Service.Namespace = id.key.Namespace // the namespace may have been left out of the manifest
 	}
@@ -284,7 +289,7 @@ type finding struct {
 }
 
 // typeErrorSeparator marks a finding as a type error. Its field is then a path without list indexes, this separator, and the offending
-// JSON type.
+// JSON type, as in "spec.ports.port\x00string".
 const typeErrorSeparator = "\x00"
 
 // addFault records a finding as a fault, with the line of its field.
@@ -300,7 +305,8 @@ func (r *parseResult) addFault(name string, d document, id objectID, f finding) 
 	}
 	if id.kind == "Secret" && text == noSuchField {
 		// Do not print the unknown field's name, because it could be part of a secret value.
-		field, text = "", "this line has a field that a Secret does not have: correct its spelling (capitals count) or its indentation"
+		field = ""
+		text = "this line has a field that a Secret does not have: correct its spelling (capitals count) or its indentation"
 	}
 	if field != "" {
 		text = field + ": " + text
