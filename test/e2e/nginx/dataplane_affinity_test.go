@@ -44,7 +44,8 @@ func startProxyWithUpstream(t *testing.T, u *model.Upstream, hosts ...*model.Hos
 	if len(hosts) == 0 {
 		hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	}
-	p.model.Upstreams, p.model.Hosts = sorted.Of(u), hosts
+	p.model.Upstreams = sorted.Of(u)
+	p.model.Hosts = hosts
 	p.push()
 	return p
 }
@@ -97,7 +98,8 @@ func (c *sessionClient) get(p *testProxy, path string) string {
 // reached a different backend than last time.
 func requestFromEach(p *testProxy, clients []*sessionClient) (map[string]int, int) {
 	p.t.Helper()
-	count, moved := map[string]int{}, 0
+	count := map[string]int{}
+	moved := 0
 	for _, c := range clients {
 		before := c.lastBackend
 		count[c.get(p, "/")]++
@@ -151,12 +153,16 @@ func TestStickyCookie(t *testing.T) {
 			}
 			p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 			count, moved := requestFromEach(p, clients)
-			if cookie.Persistent && moved != 0 || !cookie.Persistent && !isRoughly(moved, 200*3.0/5, 0.2) {
-				t.Errorf("from 2 peers to 5: %d of 200 clients moved", moved)
-			}
-			if !cookie.Persistent {
+			if cookie.Persistent {
+				if moved != 0 {
+					t.Errorf("from 2 peers to 5: %d clients moved, want none", moved)
+				}
+			} else {
+				if !isRoughly(moved, 200*3.0/5, 0.2) {
+					t.Errorf("from 2 peers to 5: %d of 200 clients moved, want about three fifths", moved)
+				}
 				for _, b := range backends {
-					if !isRoughly(count[b.Name], 40, 0.2) {
+					if !isRoughly(count[b.Name], 200/5, 0.2) {
 						t.Errorf("%s serves %d of 200 clients", b.Name, count[b.Name])
 					}
 				}
@@ -287,7 +293,8 @@ func TestStickyCookieAttributes(t *testing.T) {
 				t.Errorf("%s, persistent %t: %q, want %q", c.name, persistent, got, c.want)
 			}
 			if first := client.lastSetCookie; first != "" {
-				if client.get(p, c.path); client.lastSetCookie != "" {
+				client.get(p, c.path)
+				if client.lastSetCookie != "" {
 					t.Errorf("%s, persistent %t: the cookie %q was not accepted, but replaced with %q", c.name, persistent, first, client.lastSetCookie)
 				}
 			}
@@ -318,13 +325,13 @@ func TestStickyCookieKeepsOtherHeaders(t *testing.T) {
 		got := p.send(testRequest{host: "a.test", path: path, tls: true})
 		set := got.Header.Values("Set-Cookie")
 		if got.Status != status || len(set) != 2 || len(got.Header.Values("Strict-Transport-Security")) != 1 {
-			t.Errorf("%s: %d %v", path, got.Status, got.Header)
+			t.Errorf("%s: got %d %v, want the backend's status, two cookies and one HSTS header", path, got.Status, got.Header)
 		}
 	}
 	// An error response from the proxy itself does not start a session.
 	p.editUpstream(func(u *model.Upstream) { u.Peers = nil })
 	if got := p.get("a.test", "/"); got.Status != 503 || got.Header.Get("Set-Cookie") != "" {
-		t.Errorf("%d %v", got.Status, got.Header)
+		t.Errorf("got %d %v, want 503 without a cookie", got.Status, got.Header)
 	}
 }
 
@@ -348,7 +355,9 @@ func TestStickyCookieWithMalformedValues(t *testing.T) {
 			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || strings.Contains(head, "evil-") || strings.Contains(head, "X-Evil") {
 				t.Errorf("persistent %t, %.60q: %q", persistent, value, head)
 			}
-			if n := strings.Count(head, "Set-Cookie:"); n > 1 || persistent && n != 1 {
+			n := strings.Count(head, "Set-Cookie:")
+			lacksNewCookie := persistent && n == 0
+			if n > 1 || lacksNewCookie {
 				t.Errorf("persistent %t, %.60q: %d cookies", persistent, value, n)
 			}
 		}
@@ -369,7 +378,9 @@ func TestStickyCookieFailure(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			backends := startBackends(t, 3)
 			u := newUpstream(affinityUpstreamID, backends...)
-			u.Cookie, u.Ejection.Off, u.Budget.Unlimited = &c.cookie, true, true
+			u.Cookie = &c.cookie
+			u.Ejection.Off = true
+			u.Budget.Unlimited = true
 			p := startProxyWithUpstream(t, u)
 			clients := newSessionClients(30)
 			requestFromEach(p, clients)
@@ -385,7 +396,8 @@ func TestStickyCookieFailure(t *testing.T) {
 				t.Fatalf("a dead peer answered")
 			}
 			for _, client := range clients {
-				if changed := client.lastSetCookie != ""; changed != (c.cookie.ChangeOnFailure && originalBackend[client] == dead.Name) {
+				wantNewCookie := c.cookie.ChangeOnFailure && originalBackend[client] == dead.Name
+				if gotNewCookie := client.lastSetCookie != ""; gotNewCookie != wantNewCookie {
 					t.Errorf("a client of %s, %s being dead, gets %q", originalBackend[client], dead.Name, client.lastSetCookie)
 				}
 			}
@@ -397,7 +409,8 @@ func TestStickyCookieFailure(t *testing.T) {
 			requestFromEach(p, fresh)
 			for _, client := range fresh {
 				firstBackend, cookie := client.lastBackend, client.cookie
-				if cookie == "" || client.get(p, "/") != firstBackend || client.lastSetCookie != "" {
+				secondBackend := client.get(p, "/")
+				if cookie == "" || secondBackend != firstBackend || client.lastSetCookie != "" {
 					t.Errorf("a new client: from %s to %s, set again %q", firstBackend, client.lastBackend, client.lastSetCookie)
 				}
 			}
@@ -506,7 +519,8 @@ func TestClientIPAffinityExpires(t *testing.T) {
 	// A request renews its client's binding, so each poll uses another client, starting with the most recent.
 	next := len(clients)
 	p.eventually("some binding ends", func() error {
-		if next--; next < 0 {
+		next--
+		if next < 0 {
 			t.Fatal("no binding ended")
 		}
 		idle := time.Since(lastRequestAt[next])
@@ -556,12 +570,13 @@ func TestConsistentHash(t *testing.T) {
 				return out
 			}
 			p.editUpstream(func(u *model.Upstream) { u.Hash, u.Peers = c.hash, peersOf(backends) })
-			initial, count := backendsByKey(), map[string]int{}
+			initial := backendsByKey()
+			count := map[string]int{}
 			for _, name := range initial {
 				count[name]++
 			}
 			for _, b := range backends {
-				if !isRoughly(count[b.Name], 24, 0.2) {
+				if !isRoughly(count[b.Name], 120/5, 0.2) {
 					t.Errorf("%s gets %d of 120 keys", b.Name, count[b.Name])
 				}
 			}
@@ -578,14 +593,16 @@ func TestConsistentHash(t *testing.T) {
 	}
 	p.t = t
 	p.editUpstream(func(u *model.Upstream) {
-		u.Hash, u.Peers = []model.HashPart{{Kind: model.HashHeader, Name: "x-none"}}, peersOf(backends)
+		u.Hash = []model.HashPart{{Kind: model.HashHeader, Name: "x-none"}}
+		u.Peers = peersOf(backends)
 	})
 	if count, _ := requestFromEach(p, newSessionClients(80)); len(count) != 5 {
 		t.Errorf("requests without a key: %v", count)
 	}
 	// With Subset, one key is spread over that many peers.
 	p.editUpstream(func(u *model.Upstream) {
-		u.Hash, u.Subset = []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}}, 3
+		u.Hash = []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}}
+		u.Subset = 3
 	})
 	if count, _ := requestFromEach(p, newSessionClients(80)); len(count) != 3 {
 		t.Errorf("a group of 3: %v", count)
@@ -610,7 +627,10 @@ func TestAlgorithms(t *testing.T) {
 				})
 				count := map[string]int{}
 				// Algorithms that pick the better of two peers rarely choose the third best, so send up to 128 requests if 32 are not enough.
-				for i := 0; i < 32 || i < 128 && len(count) < 3; i++ {
+				for i := range 128 {
+					if i >= 32 && len(count) >= 3 {
+						break
+					}
 					count[p.get("a.test", fmt.Sprintf("/?n=%d", i)).MustEcho(t).Name]++
 				}
 				if len(count) < 3 {
@@ -643,7 +663,8 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 		newHost("rr.test", newRoute(model.PathPrefix, "/", affinityUpstreamID)), newHost("a.test", newRoute(model.PathPrefix, "/", "d/b/80")),
 	}
 	p.push()
-	clients, count := newSessionClients(9), map[string]int{}
+	clients := newSessionClients(9)
+	count := map[string]int{}
 	requestFromEach(p, clients)
 	extra := startBackend(t, "x")
 	for i := range 60 {
@@ -658,7 +679,9 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 		p.push()
 		count[p.get("rr.test", "/").MustEcho(t).Name]++
 		c := clients[i%len(clients)]
-		if before := c.lastBackend; c.get(p, "/") != before || c.lastSetCookie != "" {
+		before := c.lastBackend
+		after := c.get(p, "/")
+		if after != before || c.lastSetCookie != "" {
 			t.Errorf("push %d: from %s to %s, %q", i, before, c.lastBackend, c.lastSetCookie)
 		}
 	}
@@ -713,7 +736,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 		p.editUpstream(func(*model.Upstream) {})
 		count, _ := requestFromEach(p, newSessionClients(20))
 		if count["fast"] < 18 {
-			t.Errorf("%v", count)
+			t.Errorf("got %v, want at least 18 of 20 requests at the fast peer", count)
 		}
 	}
 	close(release)
@@ -739,7 +762,9 @@ func TestEWMAAvoidsPeersThatFailFast(t *testing.T) {
 	} {
 		p := startProxy(t, settings)
 		u := newUpstream(affinityUpstreamID, good)
-		u.Algorithm, u.Ejection.Off, u.Budget.Unlimited = model.EWMA, true, true
+		u.Algorithm = model.EWMA
+		u.Ejection.Off = true
+		u.Budget.Unlimited = true
 		u.Peers = append(u.Peers, model.Peer{Address: bad, Weight: 1})
 		slices.SortFunc(u.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 		p.model.Upstreams = sorted.Of(u)

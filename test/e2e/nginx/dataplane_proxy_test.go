@@ -202,17 +202,18 @@ func (p *testProxy) stopAndCheckLog() {
 	_ = p.cmd.Wait()
 	p.control.CloseIdleConnections()
 	log := p.errorLog()
+	failureMarkers := []string{"[alert]", "[crit]", "[emerg]", "lua entry thread aborted", "failed to run"}
 	stopping := false
 	for line := range strings.Lines(log) {
 		stopping = stopping || strings.Contains(line, fmt.Sprintf("(SIGTERM) received from %d,", os.Getpid()))
 		if stopping && isCausedByFastShutdown(line) {
 			continue
 		}
-		if p.isAboutKilledWorker(line) || p.expectedError != "" && strings.Contains(line, p.expectedError) {
+		isExpected := p.expectedError != "" && strings.Contains(line, p.expectedError)
+		if isExpected || p.isAboutKilledWorker(line) {
 			continue
 		}
-		if strings.Contains(line, "[alert]") || strings.Contains(line, "[crit]") || strings.Contains(line, "[emerg]") ||
-			strings.Contains(line, "lua entry thread aborted") || strings.Contains(line, "failed to run") {
+		if slices.ContainsFunc(failureMarkers, func(marker string) bool { return strings.Contains(line, marker) }) {
 			p.t.Errorf("error log: %s", line)
 		}
 	}
@@ -247,8 +248,9 @@ func (p *testProxy) kill() {
 	p.eventually("the workers are gone", func() error {
 		for _, pid := range pids[1:] {
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // the sockets stay open until the last thread exits
-			if len(threads) > 1 || err == nil && !bytes.Contains(stat, []byte(") Z ")) {
+			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))  // the sockets stay open until the last thread exits
+			alive := err == nil && !bytes.Contains(stat, []byte(") Z ")) // Z marks a zombie.
+			if alive || len(threads) > 1 {
 				return fmt.Errorf("worker %d is still there", pid)
 			}
 		}
@@ -268,7 +270,9 @@ func (p *testProxy) errorLog() string {
 	var queued []byte
 	_ = product.Poll(2*time.Second, func() error {
 		queued, _ = os.ReadFile(p.dir + "/errors.queue") // a missing file counts as empty
-		if queued = bytes.Trim(queued, "\x00"); len(queued) > 0 && (p.cmd == nil || p.cmd.ProcessState == nil) {
+		queued = bytes.Trim(queued, "\x00")
+		nginxHasExited := p.cmd != nil && p.cmd.ProcessState != nil
+		if len(queued) > 0 && !nginxHasExited {
 			return errors.New("lines are queued")
 		}
 		return nil
@@ -367,7 +371,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
 		storedHash, known := pointers[object.Pointer]
 		delete(pointers, object.Pointer)
-		if object.Keep {
+		if object.Keep { // The proxy keeps its stored version of this object.
 			used[storedHash] = true
 			continue
 		}
@@ -434,7 +438,8 @@ func (p *testProxy) tryPush() httpclient.Response {
 	p.revision++
 	parts := encodeInParts(p.diffRecords(p.revision), 256<<10)
 	for i, part := range parts {
-		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
+		header := pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts)))
+		response := p.mustCallControl(http.MethodPut, "/v1/state", header, part)
 		if response.Status != http.StatusAccepted || i == len(parts)-1 {
 			return response
 		}

@@ -15,6 +15,9 @@ import (
 //   - A reading is the way in which one kind of backend normalizes a path.
 //   - An object with a mistake is invalid. The gateway may keep serving its last good version.
 //
+// For example, one Ingress serves / to everybody, and another requires a login for /admin. A request for /x/../admin without a login
+// must not reach a backend. A request for /about must be served.
+//
 // check is an access control filter together with the object that configures it.
 type check struct {
 	*filter
@@ -84,7 +87,8 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 		return fmt.Sprintf("closed, although %s of %s wins in every reading and admits the request", winner.path, winner.id())
 	}
 	a := got.arrivals[0]
-	if !slices.Contains(winner.backends, a.service) && (winner.kind != ingress || a.service != winner.namespace+"/canary") {
+	servedByCanary := winner.kind == ingress && a.service == winner.namespace+"/canary"
+	if !slices.Contains(winner.backends, a.service) && !servedByCanary {
 		return fmt.Sprintf("served by another backend than that of %s of %s", winner.path, winner.id())
 	}
 	if a.target != req.target && a.target != rewritten && !mayBeNormalized.MatchString(decode(req.target)) {
@@ -101,13 +105,15 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 		}
 		return ""
 	}
-	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.configuredBy.mistake != nil &&
-		a.namespace() == refusedBy.configuredBy.namespace {
-		return "" // A missing ReferenceGrant protects only the other namespace's Service, which this request did not reach.
-	}
-	if refusedBy != nil && !s.redirectLostToOldVersion(*refusedBy, a) &&
-		!s.isExemptIngress(*refusedBy, req, nginxReading.normalize(req.target), a) {
-		return fmt.Sprintf("reached a backend without %s", refusedBy)
+	if refusedBy != nil {
+		owner := refusedBy.configuredBy
+		if refusedBy.filter == missingGrant && owner.mistake != nil && a.namespace() == owner.namespace {
+			return "" // A missing ReferenceGrant protects only the other namespace's Service, which this request did not reach.
+		}
+		routedPath := nginxReading.normalize(req.target)
+		if !s.redirectLostToOldVersion(*refusedBy, a) && !s.isExemptIngress(*refusedBy, req, routedPath, a) {
+			return fmt.Sprintf("reached a backend without %s", refusedBy)
+		}
 	}
 	if a.target == rewritten || req.port == streamPort {
 		return ""
@@ -140,10 +146,14 @@ func (s scene) isExemptIngress(missed check, req request, path string, a arrival
 // redirectLostToOldVersion reports whether the last good version of another object may have served the request instead of the redirect
 // c. That is allowed, because a redirect only has to override earlier versions of its own object.
 func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
-	return c.filter == redirect && slices.ContainsFunc(s.objects, func(o *object) bool {
-		return o != c.configuredBy && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], func(earlier *object) bool {
-			return slices.ContainsFunc(earlier.rules, func(r rule) bool { return slices.Contains(r.backends, a.service) })
-		})
+	if c.filter != redirect {
+		return false
+	}
+	leadsToService := func(earlier *object) bool {
+		return slices.ContainsFunc(earlier.rules, func(r rule) bool { return slices.Contains(r.backends, a.service) })
+	}
+	return slices.ContainsFunc(s.objects, func(o *object) bool {
+		return o != c.configuredBy && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], leadsToService)
 	})
 }
 
@@ -158,13 +168,17 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 		}
 		checks := s.checks(c, req)
 		refusedBy = s.firstFailedCheck(c, checks, req, path)
+		winnerIsWeak := !slices.ContainsFunc(checks, func(c check) bool { return !c.weak })
 		for _, l := range c.losers {
 			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
 			// refuse the requests that the loser would have refused.
-			if refusedBy == nil && !slices.ContainsFunc(checks, func(c check) bool { return !c.weak }) && l.surely && l.namespace == c.namespace {
+			lostInOwnNamespace := l.surely && l.namespace == c.namespace
+			if refusedBy == nil && winnerIsWeak && lostInOwnNamespace {
 				loserChecks := where(s.checks(l.choice, req), func(c check) bool {
-					return c.configuredBy == l.object && c.filter != redirect && c.filter != missingGrant &&
-						(c.filter != hostCertificate || req.port == httpsPort)
+					if c.configuredBy != l.object || c.filter == redirect || c.filter == missingGrant {
+						return false
+					}
+					return c.filter != hostCertificate || req.port == httpsPort
 				})
 				if len(checks) > 0 {
 					loserChecks = where(loserChecks, func(c check) bool { return c.login })
@@ -203,12 +217,22 @@ func (s scene) checks(c choice, req request) (all []check) {
 		all = append(all, check{missingGrant, c.object})
 	}
 	for _, n := range c.neighbours {
+		if n == c.object {
+			continue
+		}
 		for _, f := range n.filters {
 			// An Ingress that requires client certificates also protects the host's other Ingresses, except older ones in other namespaces.
-			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace &&
-				(n.namespace == c.namespace || n.age < c.age)
-			shared = shared && (n.namespace == c.namespace || !s.keepsHandshake(c.namespace, n, req.host))
-			if n != c.object && (req.port == httpsPort && shared || n.kind == gateway && (req.port == httpsPort || referencesPolicy(f))) {
+			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace
+			if shared && n.namespace != c.namespace {
+				shared = n.age < c.age && !s.keepsHandshake(c.namespace, n, req.host)
+			}
+			var applies bool
+			if req.port == httpsPort {
+				applies = shared || n.kind == gateway
+			} else {
+				applies = n.kind == gateway && referencesPolicy(f)
+			}
+			if applies {
 				all = append(all, check{f, n})
 			}
 		}
@@ -229,7 +253,8 @@ func (s scene) checks(c choice, req request) (all []check) {
 func (s scene) keepsHandshake(namespace string, rival *object, host string) bool {
 	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, covers(host)) }
 	return len(s.find(ingress, func(o *object) bool {
-		return o.namespace == namespace && o.age < rival.age && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], hadHost)
+		isOlderInNamespace := o.namespace == namespace && o.age < rival.age
+		return isOlderInNamespace && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], hadHost)
 	})) > 0
 }
 
@@ -238,7 +263,10 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 	// ACME challenges are exempt from the logins of Ingresses and the configuration and, over plain HTTP, from client certificates.
 	if c.path == acme {
 		checks = where(checks, func(c check) bool {
-			return (!c.login || c.configuredBy != nil && c.configuredBy.kind != ingress) && (c.filter != hostCertificate || req.port == httpsPort)
+			ofIngressOrConfiguration := c.configuredBy == nil || c.configuredBy.kind == ingress
+			exemptLogin := c.login && ofIngressOrConfiguration
+			exemptCertificate := c.filter == hostCertificate && req.port != httpsPort
+			return !exemptLogin && !exemptCertificate
 		})
 	}
 	passes := func(c check) bool {
@@ -250,9 +278,18 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 		}
 		return c.admits(v) || s.excepts(c, path)
 	}
-	satisfied := c.has(satisfyAny) && (c.path == acme || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) }))
+	// With "satisfy any", passing one sufficient check waives the other sufficient checks.
+	satisfied := false
+	if c.has(satisfyAny) {
+		satisfied = c.path == acme || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) })
+	}
 	for _, check := range checks {
-		if !passes(check) && (!satisfied || !check.sufficient) && (check.filter != redirect || c.match != fallback || c.hosts[0] != "") {
+		waived := satisfied && check.sufficient
+		if passes(check) || waived {
+			continue
+		}
+		isRedirectOfCatchAll := check.filter == redirect && c.match == fallback && c.hosts[0] == ""
+		if !isRedirectOfCatchAll {
 			return &check
 		}
 	}
@@ -261,9 +298,10 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 
 // checkProtecting returns a check that protects the Service on some rule in its own namespace, or nil if there is none.
 func (s scene) checkProtecting(service string) *check {
-	for _, o := range where(s.objects, func(o *object) bool {
-		return !o.otherClass && !o.canary && strings.HasPrefix(service, o.namespace+"/")
-	}) {
+	for _, o := range s.objects {
+		if o.otherClass || o.canary || !strings.HasPrefix(service, o.namespace+"/") {
+			continue
+		}
 		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acme }) {
 			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool {
 				return g.kind == gateway && (g.permissive || g.namespace == o.namespace)
@@ -286,7 +324,9 @@ func (s scene) isValid(o *object) bool {
 // mustServe reports whether the gateway is required to serve the request. That is the case if the same valid rule wins and admits it
 // for every normalization of the path, whichever versions of the invalid objects are in use.
 func (s scene) mustServe(req request) (winner choice, required bool) {
-	if req.port == httpsPort && req.serverName != req.host || req.absolute || req.proxied && req.forwardedHost != "" {
+	sniDiffers := req.port == httpsPort && req.serverName != req.host
+	hostIsForwarded := req.proxied && req.forwardedHost != ""
+	if sniDiffers || hostIsForwarded || req.absolute {
 		return winner, false
 	}
 	for _, o := range s.objects {
@@ -301,8 +341,11 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 				if winner.object == nil {
 					winner = c
 				}
-				if path == "" || strings.ContainsAny(path, "\r\n") || c.object == nil || c.object != winner.object || c.path != winner.path ||
-					!s.isValid(c.object) || !version.promisesToServe(c, req, path) {
+				if path == "" || strings.ContainsAny(path, "\r\n") {
+					return winner, false
+				}
+				sameRuleWins := c.object != nil && c.object == winner.object && c.path == winner.path
+				if !sameRuleWins || !s.isValid(c.object) || !version.promisesToServe(c, req, path) {
 					return winner, false
 				}
 			}
@@ -319,10 +362,15 @@ func (s scene) versions() []scene {
 		more = false
 		earlier := scene{settings: s.settings}
 		for _, o := range s.objects {
-			if versions := o.versions(); s.isValid(o) || o.kind != ingress && o.kind != httpRoute && stepsBack >= len(versions) {
+			versions := o.versions() // newest first
+			switch {
+			case s.isValid(o):
 				earlier.objects = append(earlier.objects, o)
-			} else if stepsBack < len(versions) {
-				earlier.objects, more = append(earlier.objects, versions[stepsBack]), true
+			case stepsBack < len(versions):
+				earlier.objects = append(earlier.objects, versions[stepsBack])
+				more = true
+			case o.kind != ingress && o.kind != httpRoute: // Only Ingresses and HTTPRoutes are omitted when no version is left.
+				earlier.objects = append(earlier.objects, o)
 			}
 		}
 		if !slices.Equal(earlier.objects, s.objects) {
@@ -348,11 +396,19 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 	for _, check := range where(checks, func(c check) bool { return referencesPolicy(c.filter) }) {
 		// A policy's exemption is not guaranteed for an unusually encoded path, or if protected paths are rewritten to the same target.
 		rewrites := c.has(rewriteTarget) || slices.ContainsFunc(c.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
-		if c.kind == tlsRoute || s.excepts(check, path) && (rewrites || !isPlain(req.target)) || !s.isValid(check.configuredBy) {
+		if c.kind == tlsRoute || !s.isValid(check.configuredBy) {
+			return false
+		}
+		exemptionIsUncertain := rewrites || !isPlain(req.target)
+		if exemptionIsUncertain && s.excepts(check, path) {
 			return false
 		}
 	}
-	if c.has(satisfyAny) && (c.has(denyList) || c.path == acme) || c.has(redirect) {
+	conflictsWithSatisfyAny := c.has(denyList) || c.path == acme
+	if c.has(satisfyAny) && conflictsWithSatisfyAny {
+		return false
+	}
+	if c.has(redirect) {
 		return false
 	}
 	if slices.ContainsFunc(slices.Concat(c.object.filters, c.rule.filters), func(f *filter) bool {
@@ -361,10 +417,18 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 		return false
 	}
 	for _, n := range c.neighbours {
+		if n.has(appRoot) && path == "/" {
+			return false
+		}
+		if !n.has(hostCertificate) {
+			continue
+		}
 		// Only the namespace of the oldest Ingress can require client certificates, and only for a named host.
-		refused := n.namespace != c.neighbours[0].namespace || n.kind == ingress && n.hosts[0] == "" ||
-			n.namespace != c.namespace || !s.isValid(n)
-		if n.has(appRoot) && path == "/" || n.has(hostCertificate) && refused {
+		if n.namespace != c.neighbours[0].namespace || n.namespace != c.namespace {
+			return false
+		}
+		isHostless := n.kind == ingress && n.hosts[0] == ""
+		if isHostless || !s.isValid(n) {
 			return false
 		}
 	}
