@@ -103,12 +103,18 @@ func (p BGPPeer) address() netip.Addr {
 
 func (p BGPPeer) toPeer(section BGP) bgpconfig.Peer {
 	peer := bgpconfig.Peer{
-		Name: p.name(), Address: netip.AddrPortFrom(p.address(), uint16(cmp.Or(p.Port, bgpconfig.DefaultPort))),
-		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, section.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(section.RouterID),
-		Source:   addrOrZero(p.Source),
-		Multihop: p.Multihop, HoldTime: cmp.Or(time.Duration(p.HoldTime), bgpconfig.DefaultHoldTime), HoldTimeIsDefault: p.HoldTime == 0,
-		PasswordFile: p.PasswordFile,
-		AO:           bgpconfig.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
+		Name:              p.name(),
+		Address:           netip.AddrPortFrom(p.address(), uint16(cmp.Or(p.Port, bgpconfig.DefaultPort))),
+		ASN:               uint32(p.ASN),
+		LocalASN:          uint32(cmp.Or(p.LocalASN, section.ASN)),
+		Hosts:             p.Hosts,
+		RouterID:          addrOrZero(section.RouterID),
+		Source:            addrOrZero(p.Source),
+		Multihop:          p.Multihop,
+		HoldTime:          cmp.Or(time.Duration(p.HoldTime), bgpconfig.DefaultHoldTime),
+		HoldTimeIsDefault: p.HoldTime == 0,
+		PasswordFile:      p.PasswordFile,
+		AO:                bgpconfig.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
 	}
 	for _, f := range p.Families {
 		peer.Families = append(peer.Families, bgpconfig.Family(f))
@@ -130,8 +136,11 @@ func (a BGPAdvertisement) selectsAll() bool { return len(a.VIPs)+len(a.Pools) ==
 // namesVIP reports whether text refers to the VIP group g. An entry of vip.addresses forms a group that is named after its address, so
 // other spellings of that address also match, such as "192.0.2.10/24".
 func namesVIP(text string, g VIPGroup) bool {
+	if text == g.Name {
+		return true
+	}
 	prefix, err := ParseVIP(text)
-	return text == g.Name || err == nil && prefix.Addr().String() == g.Name
+	return err == nil && prefix.Addr().String() == g.Name
 }
 
 func (a BGPAdvertisement) selectsVIP(g VIPGroup) bool {
@@ -145,7 +154,10 @@ func (a BGPAdvertisement) selectsPool(p Pool) bool {
 // toAdvertisement resolves the selected VIPs and pools to address ranges, and parses the BGP attributes.
 func (a BGPAdvertisement) toAdvertisement(c *Config) bgpconfig.Advertisement {
 	var ranges []bgpconfig.Range
-	for _, g := range slices.DeleteFunc(c.VIP.All(), func(g VIPGroup) bool { return !a.selectsVIP(g) }) {
+	for _, g := range c.VIP.All() {
+		if !a.selectsVIP(g) {
+			continue
+		}
 		for _, text := range g.Addresses {
 			if p, err := ParseVIP(text); err == nil {
 				ranges = append(ranges, bgpconfig.Range{First: p.Addr(), Last: p.Addr()})

@@ -30,8 +30,12 @@ func TestHomeKubeconfigMayBeSetInEitherPlace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c.Kubeconfig != "/b" || c.Clusters[0].Kubeconfig != "/b" || c.Clusters[0].Share().Weight != 100 || c.Clusters[1].Share().InUse() {
-			t.Errorf("%s\ngives kubeconfig %s and %v", text, c.Kubeconfig, c.Clusters)
+		home, other := c.Clusters[0], c.Clusters[1]
+		if c.Kubeconfig != "/b" || home.Kubeconfig != "/b" {
+			t.Errorf("%s\nwant the kubeconfig /b in both places, got %q and %q", text, c.Kubeconfig, home.Kubeconfig)
+		}
+		if home.Share().Weight != 100 || other.Share().InUse() {
+			t.Errorf("%s\nwant all traffic for the home cluster, got %v", text, c.Clusters)
 		}
 	}
 }
@@ -53,7 +57,8 @@ func TestMistakesInClusters(t *testing.T) {
 		blue + "{name: g, kubeconfig: /g, namespaces: [a], weight: 5, standby: true}": "a standby has no weight",
 		blue + strings.Repeat("{name: g}, ", 8):                                       "at most 8",
 	} {
-		if _, err := loadClusters(t, "kubeconfig: /b\nclusters: ["+entries+"]"); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := loadClusters(t, "kubeconfig: /b\nclusters: ["+entries+"]")
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", entries, err, want)
 		}
 	}

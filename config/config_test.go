@@ -23,9 +23,11 @@ func writeConfigFile(t *testing.T, text string) string {
 
 func expectConfig(t *testing.T, want, got Config) {
 	t.Helper()
-	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
+	diff := cmp.Diff(want, got,
+		cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
 		cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
-		cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })); diff != "" {
+		cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }))
+	if diff != "" {
 		t.Errorf("configuration (-want +got):\n%s", diff)
 	}
 }
@@ -52,7 +54,8 @@ func TestGoodValues(t *testing.T) {
 			c.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:8080")}
 		}},
 		{`listeners: {https: [], http2: false}`, func(c *Config) {
-			c.Listeners.HTTPS, c.Listeners.HTTP2 = []netip.AddrPort{}, false
+			c.Listeners.HTTPS = []netip.AddrPort{}
+			c.Listeners.HTTP2 = false
 		}},
 		{"listeners: {h2c: true}", func(c *Config) { c.Listeners.H2C = true }},
 		{"listeners: {http3: true}", func(c *Config) { c.Listeners.HTTP3 = true }},
@@ -111,20 +114,26 @@ func TestGoodValues(t *testing.T) {
 			c.Publish = Publish{Addresses: []string{"192.0.2.1", "2001:db8::1", "edge.example.com"}, ClearOnStop: true, HTTPSPort: 8443}
 		}},
 		{"upstreams: {allowLoopback: true, allow: [192.0.2.0/24], deny: [10.96.0.0/12]}", func(c *Config) {
-			c.Upstreams.AllowLoopback, c.Upstreams.Allow = true, []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+			c.Upstreams.AllowLoopback = true
+			c.Upstreams.Allow = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 			c.Upstreams.Deny = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")}
 		}},
 		{"upstreams: {loadBalance: p2c, serviceUpstream: true, connectTimeout: 1ms, sendTimeout: 2m, readTimeout: 576h}", func(c *Config) {
-			c.Upstreams.LoadBalance, c.Upstreams.ServiceUpstream = "p2c", true
+			c.Upstreams.LoadBalance = "p2c"
+			c.Upstreams.ServiceUpstream = true
 			c.Upstreams.ConnectTimeout = Duration(time.Millisecond)
 			c.Upstreams.SendTimeout, c.Upstreams.ReadTimeout = Duration(2*time.Minute), Duration(576*time.Hour)
 		}},
 		{"upstreams: {nextUpstream: off, nextUpstreamTries: 0, nextUpstreamTimeout: 10s, retryBudget: off}", func(c *Config) {
-			c.Upstreams.NextUpstream, c.Upstreams.NextUpstreamTries = "off", 0
-			c.Upstreams.NextUpstreamTimeout, c.Upstreams.RetryBudget = Duration(10*time.Second), "off"
+			c.Upstreams.NextUpstream = "off"
+			c.Upstreams.NextUpstreamTries = 0
+			c.Upstreams.NextUpstreamTimeout = Duration(10 * time.Second)
+			c.Upstreams.RetryBudget = "off"
 		}},
 		{"upstreams: {eject: false, ejectFailures: 5, ejectTime: 1s, ejectMaxTime: 1s, retryBudget: 5%}", func(c *Config) {
-			c.Upstreams.Eject, c.Upstreams.EjectFailures, c.Upstreams.RetryBudget = false, 5, "5%"
+			c.Upstreams.Eject = false
+			c.Upstreams.EjectFailures = 5
+			c.Upstreams.RetryBudget = "5%"
 			c.Upstreams.EjectTime, c.Upstreams.EjectMaxTime = Duration(time.Second), Duration(time.Second)
 		}},
 		{"guardLoosePaths: true", func(c *Config) { c.GuardLoosePaths = true }},
@@ -367,7 +376,8 @@ func TestPrecedence(t *testing.T) {
 	}
 	want := Default()
 	want.IngressClass = "variable"
-	want.Proxy.WorkerProcesses, want.Proxy.User = 3, "file"
+	want.Proxy.WorkerProcesses = 3
+	want.Proxy.User = "file"
 	want.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("198.51.100.0/24")}
 	want.HSTS.MaxAge = Duration(5 * time.Second)
 	want.Metrics.Listen = ""
@@ -418,6 +428,7 @@ func TestErrorsNameTheVariableOrFlag(t *testing.T) {
 	}
 }
 
+// The daemon needs exactly one source of objects: a kubeconfig, or folders of manifests.
 func TestSources(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "no.yaml")
 	if _, err := Load(missing, nil, SourceRequired); err == nil || !strings.Contains(err.Error(), "does not exist: create it") {
@@ -425,7 +436,7 @@ func TestSources(t *testing.T) {
 	}
 	if _, err := Load(writeConfigFile(t, ""), nil, SourceRequired); err == nil ||
 		!strings.Contains(err.Error(), "no source of objects: write \"kubeconfig: FILE\"") {
-		t.Errorf("neither: %v", err)
+		t.Errorf("want an error if neither source is set, got %v", err)
 	}
 	both := writeConfigFile(t, "kubeconfig: /k\nmanifests: [/m]")
 	_, err := Load(both, nil, SourceRequired)
@@ -436,7 +447,7 @@ func TestSources(t *testing.T) {
 	}
 	filtered := writeConfigFile(t, "manifests: [/m]\nnamespaces: [shop]")
 	if _, err := Load(filtered, nil, SourceRequired); err == nil || !strings.HasPrefix(err.Error(), filtered+":2: namespaces: ") {
-		t.Errorf("namespaces of manifests: %v", err)
+		t.Errorf("want an error for namespaces together with manifests, got %v", err)
 	}
 	if _, err := Load(t.TempDir(), nil, SourceRequired); err == nil {
 		t.Error("a folder as configuration file: no error")
@@ -524,6 +535,7 @@ func TestAHostWithoutIPv6(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Default()
+	// The first default listener of each scheme is the IPv4 one.
 	want.Listeners.HTTP, want.Listeners.HTTPS = want.Listeners.HTTP[:1], want.Listeners.HTTPS[:1]
 	expectConfig(t, want, c)
 
@@ -583,9 +595,11 @@ func TestAllMistakesAtOnce(t *testing.T) {
 func TestChangesNameTheKeys(t *testing.T) {
 	old, next := Default(), Default()
 	if got := old.Changes(next); len(got) != 0 {
-		t.Errorf("%v changed", got)
+		t.Errorf("want no changes between equal configurations, got %v", got)
 	}
-	next.Kubeconfig, next.Log.Level, next.VIP.Interface = "/other", Debug, "eth0"
+	next.Kubeconfig = "/other"
+	next.Log.Level = Debug
+	next.VIP.Interface = "eth0"
 	next.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	next.Upstreams.EjectFailures = 7
 	var names []string
@@ -601,10 +615,16 @@ func TestChangesNameTheKeys(t *testing.T) {
 	}
 	got := old.Reloaded(next)
 	if left := got.Changes(next); len(left) != 1 || left[0].Name != "kubeconfig" {
-		t.Errorf("after a reload %v differ", left)
+		t.Errorf("after a reload, want only kubeconfig to differ, got %v", left)
 	}
-	if got.Kubeconfig != "" || got.Log.Level != Debug || len(old.TrustedProxies) != 0 {
-		t.Errorf("%+v", got)
+	if got.Kubeconfig != "" {
+		t.Errorf("a reload must keep the old kubeconfig, got %q", got.Kubeconfig)
+	}
+	if got.Log.Level != Debug {
+		t.Errorf("a reload must apply the new log level, got %v", got.Log.Level)
+	}
+	if len(old.TrustedProxies) != 0 {
+		t.Errorf("a reload must not modify the old configuration, but it now trusts %v", old.TrustedProxies)
 	}
 	for _, k := range Keys() {
 		switch k.Change {
@@ -632,15 +652,15 @@ func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 	} {
 		got, found := RuntimeDirOf(writeConfigFile(t, c.text), c.overrides)
 		if got != c.want || found != c.found {
-			t.Errorf("%q: %q, %v", c.text, got, found)
+			t.Errorf("%q: got %q, %t; want %q, %t", c.text, got, found, c.want, c.found)
 		}
 	}
 	if got, found := RuntimeDirOf("", nil); got != "/run/headgate" || !found {
 		t.Errorf("no file: %q, %v", got, found)
 	}
-	if got, found := StateDirOf(writeConfigFile(t, "stateDir: /srv/state\nruntimeDir: /run/x\ntypo: 1\n"), nil); got != "/srv/state" ||
-		!found {
-		t.Errorf("stateDir: %q, %v", got, found)
+	fileWithTypo := writeConfigFile(t, "stateDir: /srv/state\nruntimeDir: /run/x\ntypo: 1\n")
+	if got, found := StateDirOf(fileWithTypo, nil); got != "/srv/state" || !found {
+		t.Errorf("stateDir: got %q, %t; want /srv/state", got, found)
 	}
 	if got, found := StateDirOf("", []Override{{Flag: "--state-dir", Key: "stateDir", Value: "relative"}}); found {
 		t.Errorf("a relative stateDir: %q", got)

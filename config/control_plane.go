@@ -83,8 +83,9 @@ func (v *checker) validateControlPlane(c *Config) {
 	for i, text := range plane.Nodes {
 		key := fmt.Sprintf("%snodes[%d]", section, i)
 		node, err := netip.ParseAddr(text)
+		isPlainUnicast := node.IsGlobalUnicast() && !node.Is4In6() && node.Zone() == ""
 		switch {
-		case err != nil || !node.IsGlobalUnicast() || node.Is4In6() || node.Zone() != "":
+		case err != nil || !isPlainUnicast:
 			v.fail(key, "%q is not the IP address of a node: write one without a port, such as 192.0.2.21", text)
 		case plane.VIP().IsValid() && node.Is4() != plane.VIP().Is4():
 			v.fail(key, "%s and the VIP %s are of different IP families: write addresses of one family", node, plane.VIP())
@@ -101,7 +102,8 @@ func (v *checker) validateControlPlane(c *Config) {
 	for i, port := range plane.ExtraPorts {
 		key := fmt.Sprintf("%sextraPorts[%d]", section, i)
 		requireInRange(v, key, port, 1, 65535)
-		if port == plane.Port || slices.Index(plane.ExtraPorts, port) < i {
+		listedBefore := slices.Contains(plane.ExtraPorts[:i], port)
+		if port == plane.Port || listedBefore {
 			v.fail(key, "port %d is already forwarded: remove it", port)
 		}
 	}

@@ -215,7 +215,8 @@ func (v *checker) validateHTTPSettings(c *Config) {
 	v.validateList("block.userAgents", c.Block.UserAgents, validatorFor(model.ParseTextPattern))
 	v.validateList("block.referers", c.Block.Referers, validatorFor(model.ParseTextPattern))
 	v.validateList("accessLog.skip", c.AccessLog.Skip, validatorFor(model.ParseTextPattern))
-	v.failOnError("accessLog.template", validatorFor(model.ParseLogFormat)(c.AccessLog.Template))
+	_, templateErr := model.ParseLogFormat(c.AccessLog.Template)
+	v.failOnError("accessLog.template", templateErr)
 	v.validateIngressDefaults(&c.IngressDefaults)
 }
 
@@ -243,8 +244,11 @@ func checkRequestHeader(line string) error {
 		return err
 	case len(h.Value) > maxLength:
 		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, maxLength)
+	}
 	// Uses matches the start of a variable, which is stored as "${name}". The "}" makes it match the whole name.
-	case h.Value.Uses("uri}") || h.Value.Uses("document_uri}") || h.Value.Uses("remote_user}") || h.Value.Uses("ssl_server_name}"):
+	usesVariable := func(name string) bool { return h.Value.Uses(name + "}") }
+	usesDecodedPath := usesVariable("uri") || usesVariable("document_uri")
+	if usesDecodedPath || usesVariable("remote_user") || usesVariable("ssl_server_name") {
 		return fmt.Errorf("header %s: a client can put line breaks into $uri, $remote_user and $ssl_server_name; write $request_uri or $host",
 			h.Name)
 	}
@@ -258,7 +262,8 @@ func (v *checker) validateTLS(t *TLS) {
 	for i, p := range t.Protocols {
 		requireOneOf(v, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
 	}
-	v.failOnError("tls.ciphers", validatorFor(model.ParseCiphers)(t.Ciphers))
+	_, ciphersErr := model.ParseCiphers(t.Ciphers)
+	v.failOnError("tls.ciphers", ciphersErr)
 	v.failOnError("tls.curves", model.CheckCurves(t.Curves))
 }
 

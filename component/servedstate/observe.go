@@ -21,7 +21,7 @@ const busyAfter = 1500 * time.Millisecond
 // the goroutine of Monitor.observe uses an observer.
 type observer struct {
 	*Monitor
-	digest   digest
+	digest   digest          // computes checksums of the served objects
 	digested *component.Sync // the last run that digest has processed
 	state    served.State
 	// readings describes, for each cluster, the last full listing that has reached the proxy. The key "" is the home.
@@ -93,7 +93,9 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	for i, other := range others {
 		listed := o.appliedReading(other.Name, other.Watch, run).Began
 		// Each cluster has one bit in a 32-bit mask, and the home has the lowest.
-		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << (1 + i%31), Failing: other.Failing, Listed: listed})
+		const bitsForOtherClusters = 31
+		bitIndex := 1 + i%bitsForOtherClusters
+		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << bitIndex, Failing: other.Failing, Listed: listed})
 		result.Holding = result.Holding || other.Holding
 		names = append(names, other.Name)
 	}
@@ -134,7 +136,8 @@ func (o *observer) updateSums(run *component.Sync) {
 		return
 	}
 	o.digested = run
-	if sums := o.digest.update(run.Objects); o.state.Sums == nil || sums != *o.state.Sums {
+	sums := o.digest.update(run.Objects)
+	if o.state.Sums == nil || sums != *o.state.Sums {
 		o.state.Sums = &sums
 	}
 	routes := len(run.Result.Model.Streams)

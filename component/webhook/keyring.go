@@ -58,7 +58,8 @@ func (r *keyring) update(s *snapshot.Snapshot) {
 	r.clusterRead = true
 	r.text = text
 	var err error
-	switch keys, parseErr := ParseKeys(text); {
+	keys, parseErr := ParseKeys(text)
+	switch {
 	case !exists:
 		r.log.Warn("the webhook is not registered: run headgate webhook install", "secret", r.config.Secret.String())
 		r.keys = nil
@@ -93,7 +94,9 @@ func (r *keyring) certificate(now time.Time) (_ *tls.Certificate, err error) {
 		return nil, errNoKeys
 	}
 	// Round(0) drops the monotonic reading, so that the comparisons use the wall clock.
-	if now = now.Round(0); r.serving == nil || now.After(r.renewAt) || now.Before(r.renewAt.Add(-servingLifetime/2)) {
+	now = now.Round(0)
+	issuedAt := r.renewAt.Add(-servingLifetime / 2)
+	if r.serving == nil || now.After(r.renewAt) || now.Before(issuedAt) {
 		r.serving, err = r.keys.issue(now)
 		r.renewAt = now.Add(servingLifetime / 2)
 	}

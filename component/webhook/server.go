@@ -110,7 +110,9 @@ func (s *Server) serve(ctx context.Context, l net.Listener) error {
 		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second, MaxHeaderBytes: 16 << 10,
 		IdleTimeout: 2 * time.Minute, // the API server closes first, after 90 s
 	}
-	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetConfigForClient: s.tlsConfig}), server)
+	limited := netutil.LimitListener(l, maxConnections)
+	tlsListener := tls.NewListener(limited, &tls.Config{GetConfigForClient: s.tlsConfig})
+	return socket.Run(ctx, tlsListener, server)
 }
 
 func (s *Server) tlsConfig(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -121,7 +123,8 @@ func (s *Server) tlsConfig(*tls.ClientHelloInfo) (*tls.Config, error) {
 	c := &tls.Config{Certificates: []tls.Certificate{*certificate}, MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true}
 	if s.config.ClientCA != "" {
 		c.ClientAuth = tls.RequireAndVerifyClientCert
-		if c.ClientCAs, err = s.clientCAs(); err != nil {
+		c.ClientCAs, err = s.clientCAs()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -155,7 +158,9 @@ func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var review admissionv1.AdmissionReview
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&review); err != nil || review.Request == nil {
+	body := http.MaxBytesReader(w, r.Body, maxBodyBytes)
+	err := json.NewDecoder(body).Decode(&review)
+	if err != nil || review.Request == nil {
 		http.Error(w, "the body is not an AdmissionReview with a request, or is too large", http.StatusBadRequest)
 		return
 	}
