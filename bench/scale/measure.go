@@ -51,7 +51,8 @@ type measurements struct {
 // step prepares or takes some of the measurements on a running gateway.
 type step func(context.Context, *edge.Gateway, *growingCluster, options, *measurements) error
 
-// allResults holds the measurements of the benchmark's two parts, each in order of increasing size.
+// allResults holds the measurements of the benchmark's two parts, each in order of increasing size. The second part tests much larger
+// clusters than the first.
 type allResults struct{ usual, tenfold []measurements }
 
 func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults, err error) {
@@ -69,6 +70,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 	if opts.memoryOnly {
 		steps = []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
 	}
+	// A shape says how many Ingresses there are for each Service and for each certificate.
 	all.usual, err = measureSite(ctx, s, opts, shape{perService: 2, perCertificate: 2}, usual, steps...)
 	if err != nil {
 		return all, err
@@ -141,7 +143,8 @@ func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingClus
 // servesRoutes returns a status check that passes when that many routes are served from live cluster data, without problems.
 func servesRoutes(routes int) func(admin.Status) error {
 	return func(s admin.Status) error {
-		if s.Counts.Routes != routes || len(s.Problems) > 0 || s.Revision.Applied != s.Revision.Desired || s.LastKnownGood {
+		isCurrent := s.Revision.Applied == s.Revision.Desired && !s.LastKnownGood
+		if s.Counts.Routes != routes || len(s.Problems) > 0 || !isCurrent {
 			return fmt.Errorf("%d of %d routes, %d problems, revision %d of %d",
 				s.Counts.Routes, routes, len(s.Problems), s.Revision.Applied, s.Revision.Desired)
 		}
@@ -151,7 +154,7 @@ func servesRoutes(routes int) func(admin.Status) error {
 
 // warmUpAllHosts uses every hostname and certificate once, so that the nginx worker has decoded and parsed them all.
 func warmUpAllHosts(ctx context.Context, _ *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
-	results.certificates = (site.ingresses + site.perCertificate - 1) / site.perCertificate
+	results.certificates = (site.ingresses + site.perCertificate - 1) / site.perCertificate // rounded up
 	return warmUpHosts(ctx, site, site.ingresses)
 }
 

@@ -52,6 +52,7 @@ type clients struct {
 	sockets    sync.WaitGroup
 }
 
+// startClients starts the traffic to a pair of gateway hosts that serve the applications of a site. rateFactor scales all request rates.
 func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &clients{cancel: cancel}
@@ -74,7 +75,8 @@ func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
 			Rate: kind.rate * rateFactor, Workers: 8, URL: kind.url,
 			OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
 			Wrap: func(transport *http.Transport) http.RoundTripper {
-				transport.ForceAttemptHTTP2, transport.IdleConnTimeout = kind.name == "HTTP/2", waitTimeout
+				transport.ForceAttemptHTTP2 = kind.name == "HTTP/2"
+				transport.IdleConnTimeout = waitTimeout
 				return browser{transport}
 			},
 		}
@@ -123,11 +125,11 @@ func (c *clients) stop() []*clientStats {
 // validateResponse accepts only a complete response from a pod, whose body consists of "x". Pods always send a Content-Length, so a
 // truncated body shows up as an error.
 func validateResponse(response load.Response) error {
-	if response.Err == nil && (response.Status != http.StatusOK || !strings.HasPrefix(response.Body, "xxx")) {
-		return fmt.Errorf("%s", response)
-	}
 	if response.Err != nil {
 		return fmt.Errorf("%w (new connection: %t)", response.Err, response.Fresh)
+	}
+	if response.Status != http.StatusOK || !strings.HasPrefix(response.Body, "xxx") {
+		return fmt.Errorf("%s", response)
 	}
 	return nil
 }
@@ -142,10 +144,12 @@ func tcpServiceURL(int64) string { return "http://pod/?size=1024" }
 // randomURLs returns a generator of URLs with a random host, a unique path and a random response size.
 func (s *site) randomURLs(scheme string) func(int64) string {
 	return func(int64) string {
-		name, path := randomChoice(s.names...), randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
+		name := randomChoice(s.names...)
+		path := randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
 		// One request in ten goes to a short-lived "preview" application, halfway through its lifetime.
 		if randomBelow(10) == 0 {
-			name, path = previewName(s.newest.Load()-previews/2), "/api/"
+			name = previewName(s.newest.Load() - previews/2)
+			path = "/api/"
 		}
 		size := randomChoice(200, 200, 1<<10, 1<<10, 1<<10, 1<<10, 5<<10, 16<<10, 16<<10, maxResponseBytes)
 		return fmt.Sprintf("%s://%s.test%s%x?size=%d", scheme, name, path, rand.Uint64(), size)
@@ -162,7 +166,8 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.Header.Set("Cookie", fmt.Sprintf("session=%x", randomBelow(200)))
 	if randomBelow(20) == 0 {
 		body := strings.Repeat("b", randomChoice(300, 20<<10))
-		r.Method, r.ContentLength = http.MethodPost, int64(len(body))
+		r.Method = http.MethodPost
+		r.ContentLength = int64(len(body))
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(body)), nil }
 		r.Body, _ = r.GetBody()           // it cannot fail
 		r.Header["Idempotency-Key"] = nil // This lets net/http retry the POST on a closed keep-alive connection.
@@ -195,7 +200,10 @@ func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)
 	_ = conn.SetDeadline(time.Now().Add(messagesPerWebSocket*time.Second + 2*waitTimeout)) // An error would also fail the next write.
 	err = load.Upgrade(conn, name)
 	report(err)
-	for i := 0; err == nil && i < messagesPerWebSocket && stage.Wait(ctx, time.Second) == nil; i++ {
+	for i := 0; err == nil && i < messagesPerWebSocket; i++ {
+		if stage.Wait(ctx, time.Second) != nil {
+			return // the test is over
+		}
 		err = load.Echo(conn, make([]byte, randomChoice(100, 100, 100, 40<<10)))
 		report(err)
 	}

@@ -71,9 +71,16 @@ func checkThread(t *testing.T, name string, priority stage.Priority) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Before Linux 6.12, the time slice (Runtime) is always reported as 0.
-	if attr.Nice != int32(priority) || attr.Runtime != 0 && (attr.Runtime == shortSliceNs) != (priority == stage.HighPriority) {
-		t.Errorf("priority %d: thread %d has %+v", priority, id, attr)
+	if attr.Nice != int32(priority) {
+		t.Errorf("thread %d has the nice value %d, want %d", id, attr.Nice, priority)
+	}
+	if attr.Runtime == 0 {
+		return // Before Linux 6.12, the time slice (Runtime) is always reported as 0.
+	}
+	hasShortSlice := attr.Runtime == shortSliceNs
+	wantShortSlice := priority == stage.HighPriority
+	if hasShortSlice != wantShortSlice {
+		t.Errorf("thread %d has a time slice of %d ns; want the short one: %t", id, attr.Runtime, wantShortSlice)
 	}
 }
 

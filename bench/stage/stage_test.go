@@ -17,6 +17,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// A Stage owns the child processes and the temporary folder of a benchmark.
 func TestCloseStopsProcessesAndRemovesTheFolder(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
@@ -111,7 +112,7 @@ func running(pid int) bool {
 
 func TestMachine(t *testing.T) {
 	if m := stage.Machine(); strings.Contains(m, "unknown") || !strings.Contains(m, " cores, ") || strings.Contains(m, " 0 cores") {
-		t.Errorf("the machine is %q", m)
+		t.Errorf("the machine is described as %q, want known hardware and its number of cores", m)
 	}
 }
 
@@ -140,12 +141,20 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	afterPrivate := memory()
 	mapAndTouch(unix.MAP_SHARED)
 	afterShared := memory()
-	if grown := afterPrivate.Own - start.Own; grown < size || grown > 2*size || afterPrivate.Zones != start.Zones {
-		t.Errorf("private pages: %+v became %+v", start, afterPrivate)
+	if grown := afterPrivate.Own - start.Own; grown < size || grown > 2*size {
+		t.Errorf("the private mapping added %d bytes to Own, want about %d", grown, size)
 	}
-	if grown := afterShared.Own - afterPrivate.Own; afterShared.Zones-afterPrivate.Zones != size || grown > size/2 ||
-		afterShared.Resident() < 2*size {
-		t.Errorf("shared pages: %+v became %+v", afterPrivate, afterShared)
+	if grown := afterPrivate.Zones - start.Zones; grown != 0 {
+		t.Errorf("the private mapping added %d bytes to Zones, want 0", grown)
+	}
+	if grown := afterShared.Zones - afterPrivate.Zones; grown != size {
+		t.Errorf("the shared mapping added %d bytes to Zones, want %d", grown, size)
+	}
+	if grown := afterShared.Own - afterPrivate.Own; grown > size/2 {
+		t.Errorf("the shared mapping added %d bytes to Own, want about 0", grown)
+	}
+	if resident := afterShared.Resident(); resident < 2*size {
+		t.Errorf("%d bytes are resident, want both mappings", resident)
 	}
 	if _, err := stage.MemoryOf(1 << 30); err == nil {
 		t.Error("a process that is not there has memory")

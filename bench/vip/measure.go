@@ -161,7 +161,8 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 		if results.bgp {
 			return !b.wanted.MatchString(results.name + "/" + e.key)
 		}
-		return !b.wanted.MatchString(e.key) || stage.Quick() && results.name == "keepalived" && e.slow
+		tooSlow := stage.Quick() && results.name == "keepalived" && e.slow
+		return !b.wanted.MatchString(e.key) || tooSlow
 	})
 	if len(events) == 0 {
 		return
@@ -223,7 +224,7 @@ func (r *eventRunner) events() []event {
 	c := r.contender
 	// These times are long enough for the failure detection to react. keepalived needs longer.
 	partitionTime, deadTime := 1500*time.Millisecond, 2500*time.Millisecond
-	if c.Talk() == viplab.VRRP {
+	if c.Talk() == viplab.VRRP { // Talk returns the protocol between the hosts
 		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}
 	var firewalls []*viplab.Firewall
@@ -324,13 +325,13 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	if rest := minDuration - time.Since(began); rest > 0 {
 		pause(t, rest)
 	}
-	var all [2][]viplab.Attempt
+	var all [2][]viplab.Attempt // the attempts of the IPv4 and of the IPv6 client
 	windowStart := time.Now()
 	for {
 		pause(t, viplab.MaxAttemptTime)
 		recovered := true
 		for i, c := range r.clients {
-			for _, a := range c.Cut(t) {
+			for _, a := range c.Cut(t) { // Cut returns the attempts since its previous call
 				all[i] = append(all[i], a)
 				if a.Error != "" && a.Began.After(windowStart) {
 					recovered = false
@@ -344,7 +345,8 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	}
 	o := r.results.resultFor(key)
 	ipv4, ipv6 := viplab.Assess(all[0]), viplab.Assess(all[1])
-	o.ipv4, o.ipv6 = append(o.ipv4, ipv4), append(o.ipv6, ipv6)
+	o.ipv4 = append(o.ipv4, ipv4)
+	o.ipv6 = append(o.ipv6, ipv6)
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.results.name, key, ipv4, ipv6)
 	if !r.results.bgp { // With BGP, all hosts always have the address.
 		o.splitBrain = append(o.splitBrain,

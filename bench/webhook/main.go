@@ -114,14 +114,18 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 	}
 	for _, kind := range results.series {
 		kind.withWebhook = results.timeWrites(ctx, opts, kind, func(err error) bool {
-			return !kind.wantRejected && err == nil || kind.wantRejected && err != nil && strings.Contains(err.Error(), "denied the request")
+			if kind.wantRejected {
+				return err != nil && strings.Contains(err.Error(), "denied the request")
+			}
+			return err == nil
 		})
 	}
 	return results, nil
 }
 
 func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
-	ingresses, dry := c.Client.NetworkingV1().Ingresses(cluster.Namespace), []string{metav1.DryRunAll}
+	ingresses := c.Client.NetworkingV1().Ingresses(cluster.Namespace)
+	dry := []string{metav1.DryRunAll}
 	create := func(edit func(ingress *networkingv1.Ingress, i int)) func(context.Context, int) error {
 		return func(ctx context.Context, i int) error {
 			ingress := cluster.Ingress(fmt.Sprint("new", i), "s0", cluster.FivePaths()...)
@@ -133,7 +137,7 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 	return []*series{
 		{name: "new Ingress", write: create(func(*networkingv1.Ingress, int) {})},
 		{name: "edit", write: func(ctx context.Context, i int) error {
-			ingress := existingIngress(i * 7 % opts.ingresses)
+			ingress := existingIngress(i * 7 % opts.ingresses) // the stride spreads the edits over the Ingresses
 			ingress.Spec.Rules[0].HTTP.Paths[1].Path = "/edited"
 			_, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{DryRun: dry})
 			return err
@@ -141,7 +145,8 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 		{name: "new regex", write: create(func(ingress *networkingv1.Ingress, i int) {
 			ingress.Annotations = map[string]string{annotationPrefix + "use-regex": "true"}
 			path := &ingress.Spec.Rules[0].HTTP.Paths[1]
-			path.Path, path.PathType = fmt.Sprintf("/v%d/(.*)", i), new(networkingv1.PathTypeImplementationSpecific)
+			path.Path = fmt.Sprintf("/v%d/(.*)", i)
+			path.PathType = new(networkingv1.PathTypeImplementationSpecific)
 		})},
 		{name: "conflict", wantRejected: true, write: create(func(ingress *networkingv1.Ingress, i int) {
 			ingress.Spec.Rules[0].Host = existingIngress(i % opts.ingresses).Spec.Rules[0].Host
@@ -155,7 +160,8 @@ func (f *measurements) timeWrites(ctx context.Context, opts options, s *series, 
 	for i := range times {
 		started := time.Now()
 		err := s.write(ctx, i)
-		if times[i] = time.Since(started); !expected(err) {
+		times[i] = time.Since(started)
+		if !expected(err) {
 			f.errors++
 		}
 	}
@@ -189,7 +195,8 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	}
 	all := &series{name: "all"}
 	for _, s := range results.series {
-		all.withWebhook, all.withoutWebhook = append(all.withWebhook, s.withWebhook...), append(all.withoutWebhook, s.withoutWebhook...)
+		all.withWebhook = append(all.withWebhook, s.withWebhook...)
+		all.withoutWebhook = append(all.withoutWebhook, s.withoutWebhook...)
 	}
 	var table figure.Table
 	table.Row("write", "min ms", "p50", "p99", "max", "without the webhook p50/p99", "budget p99")

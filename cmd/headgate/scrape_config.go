@@ -55,10 +55,12 @@ a Secret with the key token, or with tls.crt and tls.key.
 }
 
 func (f *scrapeFlags) run(cmd *cobra.Command) error {
-	write := map[string]func(*scrapeconfig.Scrape) ([]byte, error){
-		"operator": (*scrapeconfig.Scrape).Operator, "prometheus": (*scrapeconfig.Scrape).Prometheus,
+	formats := map[string]func(*scrapeconfig.Scrape) ([]byte, error){
+		"operator":    (*scrapeconfig.Scrape).Operator,
+		"prometheus":  (*scrapeconfig.Scrape).Prometheus,
 		"certificate": (*scrapeconfig.Scrape).Certificate,
-	}[f.format]
+	}
+	write := formats[f.format]
 	if write == nil {
 		return usageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
 	}
@@ -93,7 +95,8 @@ func (f *scrapeFlags) validateAndReadCA() (err error) {
 		return fmt.Errorf("--credentials %q: write the name of a Secret, such as headgate-metrics", f.Credentials)
 	}
 	for key, value := range f.Labels {
-		if len(slices.Concat(validation.IsQualifiedName(key), validation.IsValidLabelValue(value))) > 0 {
+		labelErrors := slices.Concat(validation.IsQualifiedName(key), validation.IsValidLabelValue(value))
+		if len(labelErrors) > 0 {
 			return fmt.Errorf("--label %q: write a label of Kubernetes, such as release=kube-prometheus-stack", key+"="+value)
 		}
 	}

@@ -85,7 +85,8 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	// takes over those of the previous process now.
 	if fdstore.Available() {
 		config.Keep = fdstore.Put
-		if config.Kept, err = fdstore.Take(); err != nil {
+		config.Kept, err = fdstore.Take()
+		if err != nil {
 			return failed(err)
 		}
 	}

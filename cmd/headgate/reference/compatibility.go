@@ -48,7 +48,7 @@ nor $ssl_server_name. $proxy_upstream_name is namespace/service/port of the Serv
 }
 
 // writeAnnotationSupport writes the table of annotations. The "proof" of an annotation names the test that covers it and any
-// difference from ingress-nginx. Annotations that only headgate has have no proof and are left out.
+// difference from ingress-nginx. headgate's own annotations have no proof, and are left out.
 func writeAnnotationSupport(b *strings.Builder) {
 	b.WriteString("\n## Annotations\n\nValues and defaults are in [the reference of annotations](annotations.md).\n" +
 		supportTableHeader("annotation"))
