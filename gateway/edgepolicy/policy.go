@@ -77,17 +77,20 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	frame.Decode("", accessFields, &p.Frame)
 	p.checkFrame(frame)
 	rejectEmptyExceptionFields(frame, spec["except"])
-	// Parse the feature blocks. A kind of filter without a block has no name here.
+	// Parse the feature blocks.
 	for i := range kinds {
 		kind := &kinds[i]
-		if name := kind.Policy.Name; name != "" {
-			knownFields = append(knownFields, name)
-			if hasField(spec, name) {
-				p.readBlock(kind, spec[name])
-				if kind.Access != filter.Open { // the block is a check
-					accessFields[name] = spec[name]
-				}
-			}
+		name := kind.Policy.Name
+		if name == "" { // a policy cannot configure this kind of filter
+			continue
+		}
+		knownFields = append(knownFields, name)
+		if !hasField(spec, name) {
+			continue
+		}
+		p.readBlock(kind, spec[name])
+		if isCheck := kind.Access != filter.Open; isCheck {
+			accessFields[name] = spec[name]
 		}
 	}
 	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields.

@@ -13,8 +13,8 @@ import (
 
 // BlockReader parses one block of an EdgePolicy. A block is a top-level field of the policy's spec, such as "cache".
 type BlockReader struct {
-	Name string // the Go type into which the block is decoded
-	Spec reflect.Type
+	Name string
+	Spec reflect.Type // the Go type into which the block is decoded
 	// Read validates the block, and adds its filters to b. value is the block as ParseJSON returns it.
 	Read func(b *Block, value any)
 }
@@ -25,7 +25,9 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 		var spec Spec
 		if list, isList := value.([]any); isList && len(list) == 0 {
 			b.Refuse("", "the list is empty; write an entry, or remove the field")
-		} else if b.Decode("", value, &spec) {
+			return
+		}
+		if ok := b.Decode("", value, &spec); ok {
 			read(b, &spec)
 		}
 	}}
@@ -107,8 +109,8 @@ type Block struct {
 type Outcome struct {
 	Filters  []Filter
 	Problems []problem.Problem
-	// Invalid is set by any error. Unknown is set by an error that may hide a misplaced or misspelled access check,
-	// such as an unknown field.
+	// Invalid is set by any error. MayHideCheck is set by an error that may hide a misplaced or misspelled access check, such as an
+	// unknown field.
 	Invalid, Unknown bool
 	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.
 	AdmitsAnonymous bool
@@ -169,8 +171,11 @@ func (b *Block) Size(field, text string, low, high int64) int64 {
 }
 
 func parseInRange[T ~int64](b *Block, text string, low, high T, parse func(string) (T, error), format func(T) string) T {
-	switch value, err := parse(text); {
-	case text == "":
+	if text == "" {
+		return 0
+	}
+	value, err := parse(text)
+	switch {
 	case err != nil:
 		b.Refuse("", "%v", err)
 	case value < low || value > high:

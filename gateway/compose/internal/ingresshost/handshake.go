@@ -13,7 +13,8 @@ import (
 )
 
 // handshake holds the TLS settings in which a host differs from the default: its client CA and its ciphers. All paths of a host share
-// the handshake, so only the namespace of the host's oldest Ingress may change it.
+// the handshake, so only the namespace of the host's oldest Ingress may change it. For example, if shop/web is the oldest Ingress of
+// shop.example, then blog/news cannot set other ciphers there. An Entry is one Ingress, and its Served field is the version in use.
 type handshake struct {
 	requesters []*core.Entry        // the Ingresses that request client certificates, oldest first
 	verified   map[*core.Entry]bool // the requesters whose CA is the one in use
@@ -51,13 +52,14 @@ func (h *ingressBuild) chooseHandshake() {
 		h.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
 		return
 	}
-	h.handshake.request = &serverRequest{server, h.handshake.authority, cmp.Or(caIngress, cipherIngress)}
+	requester := cmp.Or(caIngress, cipherIngress)
+	h.handshake.request = &serverRequest{server: server, authority: h.handshake.authority, requester: requester}
 	// The quota on server blocks is applied after all hosts are built. A host that it denies is built again, and gets here.
 	if h.stage.servers.denied[h.ServedName().In(h.key.Class)] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
 			"%d hosts, and %d for "+
 			"all namespaces; each wildcard host counts as one); use the settings of an older host",
-			h.handshake.request.requester.Meta.Namespace, MaxServers, maxServerHosts, MaxTotalServers)
+			requester.Meta.Namespace, MaxServers, maxServerHosts, MaxTotalServers)
 		h.rejectClientCA(problem.TooManySettings, message)
 		if cipherIngress != nil {
 			h.ignoreCiphers(cipherIngress, problem.TooManySettings, message)

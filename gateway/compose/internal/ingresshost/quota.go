@@ -19,7 +19,7 @@ import (
 // hostQuota divides the size limit of one host fairly among the namespaces that have paths on it.
 type hostQuota struct {
 	*ingressBuild
-	candidates     []candidate
+	candidates     []candidate    // the Ingress paths of the host
 	routes         []*model.Route // routes[i] belongs to candidates[i]
 	order          []int          // indexes of the candidates, oldest Ingress first
 	sizes          []int64        // bytes of each route
@@ -68,24 +68,30 @@ func (s *hostQuota) measure() {
 
 func (s *hostQuota) namespaceOf(i int) string { return s.candidates[i].Version.Meta.Namespace }
 
-// fitAttempts lists ways to spend a quota, best first. The first number says how many sixteenths go to served routes. The rest is left
-// for routes that block the dropped paths by a prefix, and the second number is the length of that prefix. A shorter prefix needs less
-// space, but also blocks requests that another namespace's "/" would serve.
-func fitAttempts() [][2]int {
-	return [][2]int{{15, 48}, {15, 12}, {12, 48}, {12, 12}, {15, 6}, {15, 3}, {12, 3}, {8, 1}, {0, 1}}
+// fitAttempt is one way to spend a quota. The part that does not go to served routes is left for routes that block the dropped paths
+// by a prefix. A shorter prefix needs less space, but also blocks requests that another namespace's "/" would serve.
+type fitAttempt struct {
+	servedSixteenths int64
+	prefixLength     int
+}
+
+// fitAttempts lists the attempts, best first.
+func fitAttempts() []fitAttempt {
+	return []fitAttempt{{15, 48}, {15, 12}, {12, 48}, {12, 12}, {15, 6}, {15, 3}, {12, 3}, {8, 1}, {0, 1}}
 }
 
 // fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
 func (s *hostQuota) fitRoutes() []*model.Route {
-	const parts = 16
+	sixteenth := s.namespaceBytes / 16
 	var plan *droppedPaths
 	for _, attempt := range fitAttempts() {
-		servedParts, prefixLength := attempt[0], attempt[1]
-		plan = newDroppedPaths(s, s.chooseDropped(s.namespaceBytes/parts*int64(servedParts)), prefixLength)
+		dropped := s.chooseDropped(sixteenth * attempt.servedSixteenths)
+		plan = newDroppedPaths(s, dropped, attempt.prefixLength)
 		if plan.minBytes() > s.HostBytes { // a cheap check before the routes are built and measured
 			continue
 		}
-		if routes := plan.buildRoutes(); routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
+		routes := plan.buildRoutes()
+		if routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
 			s.reportDropped(plan.dropped)
 			return routes
 		}

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Read compares a snapshot with the last one, object by object, and marks what changed.
+// Read compares a snapshot of the cluster with the previous snapshot, object by object, and marks the changed objects as dirty. The
+// later stages of the build then redo only the work that depends on those objects.
 func (st *Stage) Read(s *snapshot.Snapshot) {
 	in := &st.Inputs
 	for kind, reader := range st.readers {
@@ -70,10 +71,12 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	old := in.Entries[key]
 	var next *core.Entry
 	if c != nil {
-		// Carry over Ours (meant for this gateway) and Shadowed (still owned by another controller), so that they agree with the lists in
-		// Inputs. ChooseVersions updates both.
-		next = &core.Entry{Source: source, Parsed: versions.New(c), Ours: old != nil && old.Ours}
-		next.Shadowed = old != nil && old.Shadowed
+		next = &core.Entry{Source: source, Parsed: versions.New(c)}
+		if old != nil {
+			// Carry over these flags, so that they agree with the lists in Inputs. ChooseVersions updates both.
+			next.Ours = old.Ours         // meant for this gateway
+			next.Shadowed = old.Shadowed // still owned by another controller
+		}
 		in.DirtyEntries[next] = struct{}{}
 	}
 	collection.PutOrDelete(in.Entries, key, next)

@@ -81,7 +81,7 @@ func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	if normalized == h.DefaultProfile {
 		return ""
 	}
-	// Keep one request for each namespace and profile, on behalf of the oldest object. wantedAt holds its index in wanted.
+	// Keep one request for each namespace and profile, on behalf of the oldest object.
 	namespace := c.Version.Meta.Namespace
 	key := profileKey{namespace, p}
 	at, known := h.wantedAt[key]
@@ -104,8 +104,9 @@ func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	return "its namespace asks for too many different settings"
 }
 
-// LimitProfiles decides which profiles each namespace gets, marks the units for which that has changed, and calls rebuild.
-// servers is the number of additional nginx servers, each of which repeats all profiles.
+// LimitProfiles decides which profiles each namespace gets, marks the units for which that has changed, and calls rebuild. A unit is
+// built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. servers is the number of additional nginx servers, each of
+// which repeats all profiles.
 func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
 	if len(st.requests.changed) == 0 {
 		return
@@ -191,11 +192,12 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 	if len(changed) == 0 {
 		return
 	}
+	isAffected := func(request profileRequest) bool {
+		_, hasChanged := changed[request.profile]
+		return hasChanged && request.requester.Meta.Namespace == namespace
+	}
 	for u, out := range units {
-		if slices.ContainsFunc(out.wanted, func(request profileRequest) bool {
-			_, affected := changed[request.profile]
-			return affected && request.requester.Meta.Namespace == namespace
-		}) {
+		if slices.ContainsFunc(out.wanted, isAffected) {
 			st.Inputs.MarkUnit(u)
 		}
 	}

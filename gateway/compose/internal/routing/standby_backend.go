@@ -17,11 +17,13 @@ import (
 // the Service from the default-backend annotation. why is set if there is no upstream at all.
 func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie bool, why string) {
 	problemIndex := len(h.Problems)
+	ref, cookie, why = h.resolveBackend(c)
 	// There is no fallback if the backend was found, or if the reference is malformed.
-	if ref, cookie, why = h.resolveBackend(c); why == "" || c.Path.Backend.Invalid != "" {
+	if why == "" || c.Path.Backend.Invalid != "" {
 		return ref, cookie, why
 	}
-	if ref, c.onStandby = h.findStandby(c); !c.onStandby {
+	ref, c.onStandby = h.findStandby(c)
+	if !c.onStandby {
 		return ref, false, why
 	}
 	// Soften the problem that was just recorded, because the path is served after all.
@@ -41,7 +43,8 @@ func (h *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
 
 // firstPort finds the first TCP port of a Service, or warns that there is none.
 func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
-	h.SeenServices = append(h.SeenServices, key)
+	h.SeenServices = append(h.SeenServices, key) // rebuild the path when this Service changes
+	// Do not use a Service whose access control, by another product or by a policy, would be bypassed.
 	if h.CheckForeignProtection(c, key) != "" || h.bypassesPolicy(c, key, setting) {
 		return upstream.Ref{}, false
 	}

@@ -35,7 +35,7 @@ type needs struct {
 	overlays   map[string]*claim.Balancing // balancing overrides, by upstream variant
 	clients    map[model.IPAllowListID]*model.IPAllowList
 	shared     map[string]*model.Shared // keys, pages and other values that filters reference by name
-	// wanted lists the profiles that the routes request, even if a quota denies them. Each appears once per namespace.
+	// requestedProfiles includes the profiles that a quota denies. Each appears once per namespace.
 	wanted []profileRequest
 }
 
@@ -72,7 +72,7 @@ type Builder struct {
 	PeerSecretKeys []snapshot.Key
 	choices        map[choiceKey]balancingChoice // caches the results of ChooseBalancing
 	needs
-	wantedAt map[profileKey]int // indexes into wanted
+	wantedAt map[profileKey]int // indexes into requestedProfiles
 }
 
 // NewBuilder returns a Builder for one unit. name is "" unless the unit is a host of Ingresses.

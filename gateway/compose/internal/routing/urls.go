@@ -49,7 +49,7 @@ func (b *urlResolver) resolveURL() (remote model.Remote, why string) {
 	// name is resolved through DNS.
 	if service, certain := snapshot.ServiceOfName(remote.Host); certain {
 		remote.Upstream, why = b.serviceUpstream(service)
-	} else if !b.atGatewayPort() || !b.dialect.HasName(model.HostName(remote.Host)) {
+	} else if !b.isOwnHost(remote.Host) {
 		remote.Upstream, why = b.externalUpstream(remote.Host)
 		remote.Class = b.class
 	}
@@ -57,6 +57,11 @@ func (b *urlResolver) resolveURL() (remote model.Remote, why string) {
 		remote.Host = "[" + remote.Host + "]"
 	}
 	return remote, why
+}
+
+// isOwnHost reports whether the URL leads back to the route's own hostname on this gateway.
+func (b *urlResolver) isOwnHost(host string) bool {
+	return b.atGatewayPort() && b.dialect.HasName(model.HostName(host))
 }
 
 // atGatewayPort reports whether the URL has the default port of its scheme, or another port on which this gateway listens.
@@ -131,13 +136,13 @@ func (b *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 			refused[a] = why
 		}
 	}
-	switch len(refused) {
-	case 0:
-	case len(addresses):
-		return "", b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.Message())
-	default:
-		b.problems = append(b.problems, b.version.Warning(b.field, problem.AddressRefused, refused.Message()))
+	if len(refused) == 0 {
+		return id, ""
 	}
+	if len(refused) == len(addresses) {
+		return "", b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.Message())
+	}
+	b.problems = append(b.problems, b.version.Warning(b.field, problem.AddressRefused, refused.Message()))
 	return id, ""
 }
 
