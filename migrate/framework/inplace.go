@@ -56,7 +56,7 @@ func (c *Conversion) adopt(originals map[any]string) {
 	c.adoptClasses()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Includes(r.Source) })
 	c.dropUnusedGateways()
-	c.confirmUncopied() // records the originals, so that the daemon notices later edits; see inplace_originals.go
+	c.confirmUncopied() // marks the IngressRoutes that need no copy as reviewed, so that the daemon does not block their hosts
 	for _, r := range c.routes {
 		warnIfManaged(r.Source)
 	}
