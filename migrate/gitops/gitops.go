@@ -36,7 +36,8 @@ type Files struct {
 	// ReportAllSyntaxErrors also reports invalid YAML in documents that do not look like a route or a policy.
 	ReportAllSyntaxErrors bool
 
-	// content holds the files by their absolute paths. order lists those that were added, and names has what the user called them.
+	// content holds the files by their absolute paths. addedFiles lists the paths that were passed to Add, in order, and displayNames has
+	// the name that the user wrote for each.
 	content map[string][]byte
 	order   []string
 	names   map[string]string
@@ -46,8 +47,7 @@ type Files struct {
 	// sources has the document from which each object of in was made.
 	sources map[*framework.Object]Document
 
-	// configMapVariables are the variables from the ConfigMaps that Flux references. standIns are the placeholders for variables without
-	// a value.
+	// configMapVariables are the variables from the ConfigMaps that Flux references. placeholders replace the variables without a value.
 	configMapVariables, standIns map[string]string
 	nextStandIn                  int             // the number of the next placeholder
 	variablesInOutput            map[string]bool // the variables whose placeholders occur in routes or policies
@@ -160,9 +160,12 @@ func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
 
 // addObject adds a document to the input. An unreliable object fails closed, because the missing part may restrict access.
 func (f *Files) addObject(d Document) {
-	manifest := framework.Map{}
 	// Skip the kinds that the migration does not need. Secrets are always kept.
-	if d.Kind != "Secret" && !f.in.Reads(d.Kind) || json.Unmarshal(d.JSON, &manifest) != nil {
+	if d.Kind != "Secret" && !f.in.Reads(d.Kind) {
+		return
+	}
+	manifest := framework.Map{}
+	if err := json.Unmarshal(d.JSON, &manifest); err != nil {
 		return
 	}
 	if spec, found := manifest["spec"].(framework.Map); found && d.Unreliable != "" && d.Kind == "HelmRelease" {
@@ -172,12 +175,12 @@ func (f *Files) addObject(d Document) {
 	}
 	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
 	o.Namespace = d.Key.Namespace
-	switch {
-	case d.Unreliable == "": // the normal case
-	case f.affectsRouting(o.Kind), o.Kind == "Service":
-		o.Get("metadata.name").Close("%s", d.Unreliable) // the routes that depend on the object fail closed
-	default:
-		o.UnreliableReason = d.Unreliable // only reported if a converter reads the object
+	if d.Unreliable != "" {
+		if f.affectsRouting(o.Kind) || o.Kind == "Service" {
+			o.Get("metadata.name").Close("%s", d.Unreliable) // the routes that depend on the object fail closed
+		} else {
+			o.UnreliableReason = d.Unreliable // only reported if a converter reads the object
+		}
 	}
 	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {

@@ -136,8 +136,10 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	if parent == nil {
 		mergeAdditions(k, s.Additions) // the settings from Flux or Argo CD
 	}
-	// The parent's namespace wins. Without a parent, the inner cmp.Or yields staged, whose namespace is still empty.
-	staged.namespace = cmp.Or(cmp.Or(parent, staged).namespace, k.Namespace)
+	staged.namespace = k.Namespace
+	if parent != nil && parent.namespace != "" {
+		staged.namespace = parent.namespace
+	}
 
 	s.copyResources(staged, k, fileRole)
 	s.replaceHelmCharts(staged, k)
@@ -160,7 +162,7 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 // readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's
 // files. The role is `listed` if the user has listed the resources, so that they must be valid manifests, and otherwise `discovered`.
 func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
-	if staged.file == staged.folder {
+	if staged.file == staged.folder { // the folder has no kustomization
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
 	}
 	content, _ := s.readFile(staged.file) // kustomizationIn has loaded it
@@ -169,7 +171,8 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 		s.fail(staged.file, "%s", withoutContent(err.Error()))
 		// The build has failed, but its resources are still needed, because they must fail closed. Parse again and ignore unknown fields. If
 		// that fails too, guess the resources.
-		if k = (&types.Kustomization{}); yaml.Unmarshal(content, k) != nil {
+		k = &types.Kustomization{}
+		if err := yaml.Unmarshal(content, k); err != nil {
 			resources := slices.Concat(s.resourcesIn(staged.folder, nil), s.guessBases(staged.folder, content))
 			slices.Sort(resources)
 			return &types.Kustomization{Resources: slices.Compact(resources)}, discovered
@@ -184,8 +187,12 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 func (f *Files) guessBases(folder string, invalid []byte) (bases []string) {
 	for _, word := range pathLike.FindAll(invalid, -1) {
 		name := resolve(folder, string(word))
-		// Keep the word if it names an existing file other than a kustomization, or another folder that has a kustomization.
-		if _, isFile := f.load(name); name != folder && (isFile && !isKustomization(name) || f.kustomizationIn(name) != "") {
+		_, isFile := f.load(name)
+		if name == folder {
+			continue
+		}
+		isManifestFile := isFile && !isKustomization(name)
+		if isManifestFile || f.kustomizationIn(name) != "" {
 			bases = append(bases, name)
 		}
 	}
@@ -213,7 +220,8 @@ func (s *stage) copyResources(staged *stagedFolder, k *types.Kustomization, file
 	k.Resources = nil
 	for _, name := range names {
 		resource := resolve(staged.folder, name)
-		switch content, isFile := s.readFile(resource); {
+		content, isFile := s.readFile(resource)
+		switch {
 		case isFile:
 			k.Resources = append(k.Resources, s.copyManifests(staged, resource, content, fileRole))
 		case s.kustomizationIn(resource) != "":
@@ -243,8 +251,11 @@ func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte,
 	var text []byte
 	for _, raw := range objects {
 		manifest := framework.Map{}
+		if err := json.Unmarshal(raw.JSON, &manifest); err != nil {
+			continue
+		}
 		// A file that was merely found in a folder may contain other YAML. Skip its documents that have no name.
-		if json.Unmarshal(raw.JSON, &manifest) == nil && (fileRole == listed || raw.Key.Name != "") {
+		if fileRole == listed || raw.Key.Name != "" {
 			text = append(text, s.stageObject(staged, file, raw.Origin, manifest)...)
 		}
 	}

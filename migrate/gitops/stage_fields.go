@@ -17,7 +17,8 @@ import (
 
 // Kustomize runs on an in-memory copy of the user's files, so that it can neither download anything nor read other files. The
 // functions here copy the files that each field of a kustomization references, and rewrite the references.
-//
+// For example, "path: ../auth.yaml" becomes "path: f7". s.write stores a copy and returns such a name.
+
 // copyGenerators copies the files of configMapGenerator and secretGenerator.
 func (s *stage) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
 	for i := range k.ConfigMapGenerator {
@@ -169,8 +170,12 @@ func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refusedKi
 	}
 	var text []byte
 	for _, raw := range configs {
+		isBuiltIn := raw.APIVersion == "builtin" && slices.Contains(strings.Fields(builtIn), raw.Kind)
+		if !isBuiltIn {
+			return "", raw.Kind
+		}
 		config := framework.Map{}
-		if raw.APIVersion != "builtin" || !slices.Contains(strings.Fields(builtIn), raw.Kind) || json.Unmarshal(raw.JSON, &config) != nil {
+		if err := json.Unmarshal(raw.JSON, &config); err != nil {
 			return "", raw.Kind
 		}
 		s.copyPluginFiles(staged, config)
@@ -183,7 +188,9 @@ func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refusedKi
 func (s *stage) copyPluginFiles(staged *stagedFolder, config framework.Map) {
 	for _, key := range sortedKeys(config) {
 		keyIs := func(name string) bool { return strings.EqualFold(key, name) }
-		if (keyIs("path") || keyIs("env")) && config[key] != nil && config[key] != "" {
+		namesOneFile := keyIs("path") || keyIs("env")
+		isSet := config[key] != nil && config[key] != ""
+		if namesOneFile && isSet {
 			name, _ := config[key].(string)
 			config[key] = s.copyFile(staged, name)
 		}

@@ -46,24 +46,29 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 		if err != nil || layer[0] != '{' {
 			return false
 		}
-		if layer, err = jsonpatch.MergePatch(merged, layer); err == nil {
-			merged = layer
+		result, err := jsonpatch.MergePatch(merged, layer)
+		if err != nil {
+			return false
 		}
-		return err == nil
+		merged = result
+		return true
 	}
 	for _, ref := range refs {
 		if !merge(find(ref)) {
 			missing = append(missing, ref)
 		}
 	}
-	inlineText := report.Compact(spec[valuesKey])
+	inlineText := report.Compact(spec[valuesKey]) // as JSON
 	// Argo CD also accepts the inline values as a YAML string.
 	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
 		inlineText = text
 	}
 	// Store the result if the inline values were merged, or if there are none. If they are malformed, leave the release as it is.
-	if merge([]byte(inlineText)) || inlineText == "null" || inlineText == "" {
-		spec[refsKey], spec[valuesKey] = missing, framework.ToMap(json.RawMessage(merged))
+	inlineMerged := merge([]byte(inlineText))
+	noInlineValues := inlineText == "null" || inlineText == ""
+	if inlineMerged || noInlineValues {
+		spec[refsKey] = missing
+		spec[valuesKey] = framework.ToMap(json.RawMessage(merged))
 	}
 }
 
@@ -71,8 +76,11 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 // folder of file is tried. Other references point into the chart, and return nil.
 func (f *Files) valueFile(file string, ref any) []byte {
 	text, _ := ref.(string)
+	if !strings.HasPrefix(text, "$") {
+		return nil
+	}
 	_, wanted, _ := strings.Cut(text, "/")
-	for above := file; strings.HasPrefix(text, "$") && above != path.Dir(above); above = path.Dir(above) {
+	for above := file; above != path.Dir(above); above = path.Dir(above) {
 		if content, found := f.load(path.Join(path.Dir(above), wanted)); found {
 			return content
 		}
@@ -83,17 +91,24 @@ func (f *Files) valueFile(file string, ref any) []byte {
 // valuesInConfigMap resolves an entry of Flux's valuesFrom. It prefers a ConfigMap from the same build or folder as the release.
 func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object, entry any) []byte {
 	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
+	if err := json.Unmarshal([]byte(report.Compact(entry)), &ref); err != nil {
+		return nil
+	}
 	// Values from a Secret, and single values with a targetPath, are not resolved.
-	if json.Unmarshal([]byte(report.Compact(entry)), &ref) != nil || ref.Kind != "ConfigMap" || ref.TargetPath != "" {
+	if ref.Kind != "ConfigMap" || ref.TargetPath != "" {
 		return nil
 	}
 	key := cmp.Or(ref.ValuesKey, "values.yaml")
 	if source, isFile := f.sources[release]; isFile { // the release comes from a file, not from a cluster
 		for _, d := range f.documents {
-			var o struct{ Data map[string]string }
-			sameScope := d.Kind == "ConfigMap" && d.scope == source.scope && d.Key.Namespace == release.Namespace
+			sameScope := d.scope == source.scope && d.Key.Namespace == release.Namespace
 			// d.generator is the name of a generated ConfigMap before Kustomize has appended a hash.
-			if sameScope && (d.Key.Name == ref.Name || d.generator == ref.Name) && json.Unmarshal(d.JSON, &o) == nil {
+			sameName := d.Key.Name == ref.Name || d.generator == ref.Name
+			if d.Kind != "ConfigMap" || !sameScope || !sameName {
+				continue
+			}
+			var o struct{ Data map[string]string }
+			if err := json.Unmarshal(d.JSON, &o); err == nil {
 				return []byte(o.Data[key])
 			}
 		}

@@ -36,7 +36,8 @@ func (t *translation) backendPort(p path) snapshot.ServicePort {
 			addFinding(&t.Notes, p.ingress, "Service %s is of type ExternalName; check the condition ResolvedRefs of the route", b.Service)
 		}
 		for _, port := range service.Ports {
-			if port.Number == b.PortNumber || port.Name == b.PortName && b.PortName != "" {
+			nameMatches := b.PortName != "" && port.Name == b.PortName
+			if port.Number == b.PortNumber || nameMatches {
 				return port
 			}
 		}
@@ -51,12 +52,13 @@ func (t *translation) backendPort(p path) snapshot.ServicePort {
 // convertBackend converts the backend of an Ingress path. If that is impossible, it returns the reason, and the rule must fail closed.
 func (t *translation) convertBackend(p path) (ref gatewayv1.HTTPBackendRef, reason string) {
 	port := t.backendPort(p)
+	usesAutoHTTP := p.Settings.Proxying != nil && p.Settings.Proxying.AutoHTTP
 	switch {
 	case p.Backend.Invalid != "":
 		return ref, p.Backend.Invalid
 	case port.Number == 0:
 		return ref, fmt.Sprintf("the number of port %s is unknown; add Service %s to the input", port.Name, p.Backend.Service)
-	case p.usesProtocol(model.ProtocolFastCGI) || p.Settings.Proxying != nil && p.Settings.Proxying.AutoHTTP:
+	case p.usesProtocol(model.ProtocolFastCGI) || usesAutoHTTP:
 		// Gateway API has neither FastCGI nor AUTO_HTTP, which uses TLS to the backend only if the client has used TLS.
 		return ref, "Gateway API lacks its backend-protocol"
 	}
@@ -66,7 +68,9 @@ func (t *translation) convertBackend(p path) (ref gatewayv1.HTTPBackendRef, reas
 
 // addBackendTLSPolicy adds a BackendTLSPolicy for an HTTPS or GRPCS backend, once per Service port.
 func (t *translation) addBackendTLSPolicy(p path) {
-	namespace, service, port := p.ingress.Meta.Namespace, p.Backend.Service, t.backendPort(p).Name
+	namespace := p.ingress.Meta.Namespace
+	service := p.Backend.Service
+	port := t.backendPort(p).Name
 	key := namespace + "/" + service + "/" + port
 	if !p.usesProtocol(model.ProtocolHTTPS, model.ProtocolGRPCS) || t.backendsWithTLS[key] {
 		return
@@ -108,7 +112,8 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 	}
 	if life := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); life > 0 {
 		// a Gateway API duration has at most five digits per unit
-		s.AbsoluteTimeout = new(gatewayv1.Duration(min(life, 99999*time.Hour).String()))
+		life = min(life, 99999*time.Hour)
+		s.AbsoluteTimeout = new(gatewayv1.Duration(life.String()))
 		s.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
 	}
 	return s
@@ -117,8 +122,11 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 // isCanaryOf reports whether p is a convertible canary of the main path. A canary with its own access control is not converted.
 func (p path) isCanaryOf(main path) bool {
 	c := p.ingress
-	// Guarded means access control by annotations, and Restricted by an nginx snippet.
-	return p.sameMatch(main) && c.Meta.Namespace == main.ingress.Meta.Namespace && !c.Canary.Guarded && !c.Canary.Restricted && c.Invalid == ""
+	if !p.sameMatch(main) || c.Meta.Namespace != main.ingress.Meta.Namespace {
+		return false
+	}
+	hasAccessControl := c.Canary.Guarded || c.Canary.Restricted // by annotations, or by an nginx snippet
+	return !hasAccessControl && c.Invalid == ""
 }
 
 // withCanaries converts the canary Ingresses of a path. A canary by weight becomes a weighted backend of the main rule. A canary by
@@ -148,7 +156,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		t.addBackendTLSPolicy(inherited)
 		// The header must have a given value or match a pattern. Without either, the values "always" and "never" choose the backend.
 		switch {
-		case canary.Header == "":
+		case canary.Header == "": // this canary is not chosen by a header
 		case canary.Value != "":
 			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, canary.Value, backend)
 		case canary.Pattern != "":
@@ -157,7 +165,8 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "always", backend)
 			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "never", mainBackends...)
 		}
-		if cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie); canary.Cookie != "" {
+		if canary.Cookie != "" {
+			cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie) // other cookies may come first, as in "a=1; canary=always"
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
 		}
@@ -166,11 +175,13 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		if canary.Weight > 0 {
 			if total == 0 {
 				total = min(canary.Total, maxWeight)
-				mainWeight = min(canary.Total, maxWeight)
+				mainWeight = total
 			}
-			weight := max(1, min(canary.Weight, canary.Total)*total/canary.Total)
+			scaled := min(canary.Weight, canary.Total) * total / canary.Total
+			weight := max(1, scaled)
 			mainWeight = max(0, mainWeight-weight)
-			backend.Weight, main.BackendRefs[0].Weight = new(int32(weight)), new(int32(mainWeight))
+			backend.Weight = new(int32(weight))
+			main.BackendRefs[0].Weight = new(int32(mainWeight))
 			main.BackendRefs = append(main.BackendRefs, backend)
 		}
 	}

@@ -80,9 +80,11 @@ func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	if !found {
 		return nil
 	}
-	service, sameNamespace := strings.CutSuffix(strings.TrimSuffix(m.URL.Host, ".cluster.local"), "."+p.ingress.Meta.Namespace+".svc")
+	shortHost := strings.TrimSuffix(m.URL.Host, ".cluster.local")
+	service, sameNamespace := strings.CutSuffix(shortHost, "."+p.ingress.Meta.Namespace+".svc")
 	// RequestMirror always sends the body and the original URI, over plain HTTP.
-	if !sameNamespace || !m.Body || m.URL.TLS || m.Target != requestURI {
+	isWholeCopy := m.Body && m.Target == requestURI
+	if !sameNamespace || !isWholeCopy || m.URL.TLS {
 		addFinding(&t.Lost, p.ingress, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
 		return nil
 	}

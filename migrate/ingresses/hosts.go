@@ -81,9 +81,11 @@ func (t *translation) addPath(h *host, p path) {
 	case duplicateIndex < 0:
 		h.paths = append(h.paths, p)
 	case !p.IsFallback():
-		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[duplicateIndex].ingress.Key())
+		winner := h.paths[duplicateIndex].ingress
+		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
 		// Files rarely have creation times, so it is unknown which Ingress wins in the cluster. If this one restricts access, fail closed.
-		if p.ingress.Meta.Created.Equal(h.paths[duplicateIndex].ingress.Meta.Created) && whyRestricted(p.ingress, p.Path) != "" {
+		sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
+		if sameAge && whyRestricted(p.ingress, p.Path) != "" {
 			h.closedReason = "two Ingresses have the same path of its host, and one restricts it"
 		}
 	}
@@ -91,7 +93,13 @@ func (t *translation) addPath(h *host, p path) {
 
 // sameMatch reports whether two paths match the same requests. For prefixes, a trailing slash makes no difference.
 func (p path) sameMatch(o path) bool {
-	return p.Exact == o.Exact && (p.Value == o.Value || !p.Exact && withoutSlash(p.Value) == withoutSlash(o.Value))
+	if p.Exact != o.Exact {
+		return false
+	}
+	if p.Exact {
+		return p.Value == o.Value
+	}
+	return withoutSlash(p.Value) == withoutSlash(o.Value)
 }
 
 // readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
@@ -150,9 +158,8 @@ func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	}
 	if a.Redirect {
 		to := redirect.Filter{Status: permanentRedirect, To: model.Template("${scheme}://" + h.name + requestURI)}
-		other.paths = []path{
-			{&claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{List: []model.Filter{to}}, Settings: &claim.Settings{}}, c},
-		}
+		redirectAll := &claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{List: []model.Filter{to}}, Settings: &claim.Settings{}}
+		other.paths = []path{{Path: redirectAll, ingress: c}}
 	}
 	return &other
 }

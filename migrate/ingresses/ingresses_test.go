@@ -75,8 +75,14 @@ func TestAnnotationsBecomePolicies(t *testing.T) {
 	} {
 		m := translate(t, newIngress(t, "web", "a.test", "/", pairs...))
 		got := report.Compact(m)
-		if !strings.Contains(got, want) || !strings.Contains(got, snapshot.PoliciesAnnotation) || len(m.Closed)+len(m.Lost) > 0 {
+		if !strings.Contains(got, want) {
 			t.Errorf("%q should give %s, but gives %s", pairs, want, got)
+		}
+		if !strings.Contains(got, snapshot.PoliciesAnnotation) {
+			t.Errorf("%q: the route should reference a policy: %s", pairs, got)
+		}
+		if len(m.Closed) > 0 || len(m.Lost) > 0 {
+			t.Errorf("%q should be converted completely; closed: %q, lost: %q", pairs, m.Closed, m.Lost)
 		}
 	}
 }
@@ -90,6 +96,7 @@ func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 		{"auth-type", "basic", "auth-secret", "users", "auth-url", "http://auth.shop.svc/check"}, {"enable-modsecurity", "true"},
 	} {
 		m := translate(t, newIngress(t, "web", "a.test", "/", append(unconvertible, "allowlist-source-range", "10.0.0.0/8")...))
+		// A rule fails closed by referencing the policy "not-converted", which does not exist.
 		if got := report.Compact(m.Objects); len(m.Closed) != 1 || !strings.Contains(got, `"name":"not-converted"`) {
 			t.Errorf("%q should fail closed, but gives %q and %s", unconvertible, m.Closed, got)
 		}
@@ -111,22 +118,23 @@ func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 		inputs := [][]*snapshot.Ingress{
 			{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")},
 		}
+		// The unconvertible rewrite closes only its own rule. It restricts no client, so other Ingresses of the host may stay open.
 		if pairs[0] != "rewrite-target" {
 			inputs = append(inputs, []*snapshot.Ingress{restricted, newIngress(t, "twin", "a.test", "/")},
 				[]*snapshot.Ingress{restricted, newIngress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
 		}
 		for i, input := range inputs {
-			unprotected := false
 			for _, o := range translate(t, input...).Objects {
-				unprotected = unprotected || o.Kind == "TLSRoute"
-				for _, rule := range specOf[gatewayv1.HTTPRouteSpec](t, o).Rules {
-					hasPolicy := o.Metadata.Annotations[snapshot.PoliciesAnnotation] != "" ||
-						len(rule.Filters) > 0 && rule.Filters[0].ExtensionRef != nil
-					unprotected = unprotected || !hasPolicy
+				if o.Kind == "TLSRoute" {
+					t.Errorf("%q, input %d: a TLSRoute bypasses the access control", pairs, i)
 				}
-			}
-			if unprotected {
-				t.Errorf("%q, input %d: a route has no access control", pairs, i)
+				routeHasPolicy := o.Metadata.Annotations[snapshot.PoliciesAnnotation] != ""
+				for _, rule := range specOf[gatewayv1.HTTPRouteSpec](t, o).Rules {
+					ruleHasPolicy := len(rule.Filters) > 0 && rule.Filters[0].ExtensionRef != nil
+					if !routeHasPolicy && !ruleHasPolicy {
+						t.Errorf("%q, input %d: a route has no access control", pairs, i)
+					}
+				}
 			}
 		}
 	}
@@ -164,20 +172,27 @@ func TestManyHostsGoIntoListenerSets(t *testing.T) {
 	}
 	objects := translate(t, all...).Objects
 	set := objects[slices.IndexFunc(objects, func(o ingresses.Object) bool { return o.Kind == "ListenerSet" })]
-	lastParent := specOf[gatewayv1.HTTPRouteSpec](t, objects[len(objects)-1]).ParentRefs[1]
-	listenerCount := len(specOf[gatewayv1.ListenerSetSpec](t, set).Listeners)
-	if listenerCount != 7 || string(lastParent.Name) != set.Metadata.Name || *lastParent.SectionName != "h69.test" {
-		t.Errorf("%s has %d listeners, and the last route has the parent %+v", set.Metadata.Name, listenerCount, lastParent)
+	if count := len(specOf[gatewayv1.ListenerSetSpec](t, set).Listeners); count != 7 {
+		t.Errorf("the ListenerSet has %d listeners, want 7", count)
+	}
+	lastRoute := specOf[gatewayv1.HTTPRouteSpec](t, objects[len(objects)-1])
+	httpsParent := lastRoute.ParentRefs[1] // the first parent is the HTTP listener
+	if string(httpsParent.Name) != set.Metadata.Name || *httpsParent.SectionName != "h69.test" {
+		t.Errorf("the last route has the parent %+v, want the listener h69.test of %s", httpsParent, set.Metadata.Name)
 	}
 }
 
+// An Ingress buffers request bodies and limits their size by default, and an HTTPRoute does not. The report must say so.
 func TestDifferencesOfRequestBodiesAreListed(t *testing.T) {
 	plain := strings.Join(translate(t, newIngress(t, "web", "a.test", "/")).Notes, "\n")
 	if !strings.Contains(plain, "bufferRequests: true") || !strings.Contains(plain, "maxBodySize: 1MiB") {
 		t.Errorf("the notes should name the lost buffering and size limit:\n%s", plain)
 	}
 	m := translate(t, newIngress(t, "web", "a.test", "/", "proxy-request-buffering", "off", "proxy-body-size", "5m"))
-	if strings.Contains(fmt.Sprint(m.Notes), "attach an EdgePolicy") || !strings.Contains(fmt.Sprint(m.Lost), "proxy.maxBodySize") {
-		t.Errorf("annotations should replace the notes on the defaults: %q, %q", m.Notes, m.Lost)
+	if strings.Contains(fmt.Sprint(m.Notes), "attach an EdgePolicy") {
+		t.Errorf("with explicit annotations, there should be no notes on the defaults: %q", m.Notes)
+	}
+	if !strings.Contains(fmt.Sprint(m.Lost), "proxy.maxBodySize") {
+		t.Errorf("the explicit size limit should be listed as lost: %q", m.Lost)
 	}
 }

@@ -64,8 +64,10 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 // addPassthrough adds the TLSRoute for ssl-passthrough. If the host restricts access, it reports the feature as lost instead.
 func (t *translation) addPassthrough(h *host, names []string) {
 	p := *h.passthrough
-	backend, why := t.convertBackend(p)
-	if why = cmp.Or(whyRestricted(p.ingress, p.Path), h.closedReason, why); why != "" { // an EdgePolicy checks only HTTP requests
+	backend, backendProblem := t.convertBackend(p)
+	// An EdgePolicy checks only HTTP requests, so it could not protect the TLSRoute.
+	why := cmp.Or(whyRestricted(p.ingress, p.Path), h.closedReason, backendProblem)
+	if why != "" {
 		addFinding(&t.Lost, p.ingress, "host %s gets no TLSRoute: %s", h.name, why)
 		return
 	}
@@ -110,7 +112,8 @@ func (t *translation) routesOf(h *host) []*route {
 // may not let GRPCRoutes and HTTPRoutes share a hostname.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	// All backends must speak gRPC, all rules must have a gRPC equivalent, and all routes must agree on the redirect to HTTPS.
-	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) })
+	usesOtherProtocol := func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) }
+	fits := !slices.ContainsFunc(h.paths, usesOtherProtocol)
 	for _, r := range routes {
 		var rules []gatewayv1.HTTPRouteRule
 		for _, rule := range r.rules {

@@ -21,12 +21,22 @@ const requestURI = "${request_uri}"
 var (
 	// prefixPattern matches the regexes that are commonly written for a prefix, such as /api(/|$)(.*). Group 1 is the prefix, and group 2
 	// the rest.
-	prefixPattern = regexp.MustCompile(`^((?:/[\w.~-]+)*)(/?|\(/\|\$\)\(\.\*\)|/\??\(\.\*\)|\(/?\.\*\)|/?\.\*)$`)
+	prefixPattern = regexp.MustCompile(`^((?:/[\w.~-]+)*)(` +
+		`/?|` + // /api and /api/
+		`\(/\|\$\)\(\.\*\)|` + // /api(/|$)(.*)
+		`/\??\(\.\*\)|` + // /api/(.*) and /api/?(.*)
+		`\(/?\.\*\)|` + // /api(.*) and /api(/.*)
+		`/?\.\*` + // /api.* and /api/.*
+		`)$`)
 	// unmatchable matches paths with "//", "." or "..". Gateway API rejects them, and no normalized request has them.
 	unmatchable = regexp.MustCompile(`//|/\.\.?(/|$)`)
-	// redirectURL splits a redirect target into scheme, host, port and path.
-	redirectURL = regexp.MustCompile(
-		`^(?:(?:(https?)|\$\{scheme\})://(?:([a-z0-9.-]+)|\$\{host\})(?::(\d{1,5}))?)?(\$\{request_uri\}|/[^$?#]*|)$`)
+	// redirectURL splits a redirect target, such as https://a.test:8443/new, into four groups. Any of them may be empty.
+	redirectURL = regexp.MustCompile(`^(?:` +
+		`(?:(https?)|\$\{scheme\})://` + // 1: the scheme; empty for ${scheme}
+		`(?:([a-z0-9.-]+)|\$\{host\})` + // 2: the host; empty for ${host}
+		`(?::(\d{1,5}))?` + // 3: the port
+		`)?` +
+		`(\$\{request_uri\}|/[^$?#]*|)$`) // 4: ${request_uri}, or a path without variables and query
 )
 
 func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/") }
@@ -47,8 +57,9 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
 		closedReason = t.addRedirect(p, to, &rule) // An Ingress redirects before it checks access.
 	} else {
-		// The first reason wins: unconverted access control of the path or of its host, or an unusable backend. addBackend always runs.
-		closedReason = cmp.Or(t.access[p.ingress].whyUnconverted(p), h.closedReason, t.addBackend(h, p, &rule))
+		accessProblem := t.access[p.ingress].whyUnconverted(p)
+		backendProblem := t.addBackend(h, p, &rule)
+		closedReason = cmp.Or(accessProblem, h.closedReason, backendProblem)
 		policies = t.policies(p.ingress)
 	}
 	if closedReason != "" {
@@ -64,11 +75,16 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 
 // convertMatch converts the path itself. p.Regex means that the Ingress treats its paths as regular expressions.
 func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
-	kind, value := gatewayv1.PathMatchPathPrefix, escapePath(withoutSlash(p.Value))
-	switch parts := prefixPattern.FindStringSubmatch(p.Value); {
-	case p.Exact && (!p.Regex || p.Plain()): // Plain: the text is an ordinary path, although regexes are enabled
-		kind, value = gatewayv1.PathMatchExact, escapePath(p.Value)
+	kind := gatewayv1.PathMatchPathPrefix
+	var value string
+	isLiteral := !p.Regex || p.Plain() // Plain: the text is an ordinary path, although regexes are enabled
+	parts := prefixPattern.FindStringSubmatch(p.Value)
+	switch {
+	case p.Exact && isLiteral:
+		kind = gatewayv1.PathMatchExact
+		value = escapePath(p.Value)
 	case !p.Regex: // an ordinary prefix
+		value = escapePath(withoutSlash(p.Value))
 	case parts != nil: // a regex that only stands for a prefix
 		value = withoutSlash(parts[1])
 		addFinding(&t.Notes, p.ingress, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
@@ -87,13 +103,14 @@ func (t *translation) addRedirect(p path, r redirect.Filter, rule *gatewayv1.HTT
 	if parts == nil || !slices.Contains([]int{301, 302, 303, 307, 308}, r.Status) {
 		return "a RequestRedirect cannot have the status, query or variables of its redirect"
 	}
-	port, _ := strconv.ParseUint(parts[3], 10, 16) // 0 if the URL has no port
+	scheme, hostname, portText, targetPath := parts[1], parts[2], parts[3], parts[4]
+	port, _ := strconv.ParseUint(portText, 10, 16) // 0 if the URL has no port
 	f := &gatewayv1.HTTPRequestRedirectFilter{
-		Scheme: pointerOrNil(parts[1]), Hostname: pointerOrNil(gatewayv1.PreciseHostname(parts[2])),
+		Scheme: pointerOrNil(scheme), Hostname: pointerOrNil(gatewayv1.PreciseHostname(hostname)),
 		Port: pointerOrNil(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
 	}
-	if parts[4] != requestURI {
-		f.Path = &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(cmp.Or(parts[4], "/"))}
+	if targetPath != requestURI {
+		f.Path = &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(cmp.Or(targetPath, "/"))}
 		addFinding(&t.Notes, p.ingress, "the redirect to %s keeps the query of the request", r.To)
 	}
 	rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: f})
@@ -110,11 +127,13 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 		t.addBackendTLSPolicy(p)
 	}
 	t.noteRequestBodies(p)
-	rule.BackendRefs, rule.SessionPersistence = []gatewayv1.HTTPBackendRef{backend}, t.convertSessionAffinity(p)
+	rule.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
+	rule.SessionPersistence = t.convertSessionAffinity(p)
 	rule.Filters = slices.Concat(rule.Filters, t.convertMirror(p), t.convertRequestHeaders(p))
 	var rewrite gatewayv1.HTTPURLRewriteFilter
 	if p.Regex && p.Filters.Rewrite.Text != "" {
-		if rewrite.Path = convertRewrite(p); rewrite.Path == nil {
+		rewrite.Path = convertRewrite(p)
+		if rewrite.Path == nil {
 			closedReason = "its rewrite-target replaces neither a prefix nor the whole path"
 		}
 	}
@@ -148,12 +167,18 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(start))}
 	}
 	parts := prefixPattern.FindStringSubmatch(p.Value)
+	if parts == nil {
+		return nil
+	}
 	// The target must end with a reference to the path's last capture group, whose number is the count of opening parentheses.
-	if parts == nil || group != strconv.Itoa(strings.Count(parts[2], "(")) {
+	afterPrefix := parts[2]
+	lastGroup := strings.Count(afterPrefix, "(")
+	if group != strconv.Itoa(lastGroup) {
 		return nil
 	}
 	// The slash after the prefix must be either in the captured group or at the end of the target's fixed part.
-	if inGroup := parts[2] == "(.*)" || parts[2] == "(/.*)"; !inGroup && !strings.HasSuffix(start, "/") {
+	slashIsCaptured := afterPrefix == "(.*)" || afterPrefix == "(/.*)"
+	if !slashIsCaptured && !strings.HasSuffix(start, "/") {
 		return nil
 	}
 	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(start)))}
