@@ -78,8 +78,11 @@ func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interfac
 	}
 	var scope forwardingScope
 	for _, l := range links {
+		if l.Flags&net.FlagLoopback != 0 {
+			continue
+		}
 		// Include an interface if this package has turned its forwarding on earlier, or if its forwarding is off.
-		if l.Flags&net.FlagLoopback == 0 && (slices.Contains(old.Interfaces, l.Index) || sysctl(s.conf+l.Name+s.perInterface) == "0") {
+		if slices.Contains(old.Interfaces, l.Index) || sysctl(s.conf+l.Name+s.perInterface) == "0" {
 			scope.Interfaces = append(scope.Interfaces, l.Index)
 		}
 	}
@@ -107,19 +110,20 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 		return nil
 	}
 	var errs []error
-	var restore [][2]string // pairs of a key and its previous value
+	type savedSysctl struct{ key, value string }
+	var restore []savedSysctl
 	for _, l := range append([]net.Interface{{Name: "default"}}, links...) {
 		forwardingKey := s.conf + l.Name + "/forwarding"
 		acceptRAKey := s.conf + l.Name + "/accept_ra"
-		restore = append(restore, [2]string{forwardingKey, sysctl(forwardingKey)})
+		restore = append(restore, savedSysctl{forwardingKey, sysctl(forwardingKey)})
 		if sysctl(acceptRAKey) == "1" {
-			restore = append(restore, [2]string{acceptRAKey, "1"})
+			restore = append(restore, savedSysctl{acceptRAKey, "1"})
 			errs = append(errs, setSysctl(acceptRAKey, "2")) // 2 accepts advertisements even in router mode
 		}
 	}
 	errs = append(errs, setSysctl(s.conf+"all/forwarding", value))
 	for _, setting := range restore {
-		errs = append(errs, setSysctl(setting[0], setting[1]))
+		errs = append(errs, setSysctl(setting.key, setting.value))
 	}
 	return errors.Join(errs...)
 }
@@ -134,8 +138,12 @@ func (r *Rules) SettingsChanged() bool {
 		links := r.network[i].Links
 		// With an empty old scope, neededScope returns only the places where forwarding is currently off.
 		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
-		// The second test notices a different scope, for example because the administrator has enabled forwarding globally.
-		if isOff || !s.neededScope(t.forwarding, links).equal(t.forwarding) || sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
+		// The scope changes, for example, if the administrator enables forwarding globally.
+		scopeChanged := !s.neededScope(t.forwarding, links).equal(t.forwarding)
+		if isOff || scopeChanged {
+			return true
+		}
+		if sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
 			return true
 		}
 	}

@@ -26,9 +26,10 @@ const (
 	twinProtocol = 171
 	// A reply's mark consists of markBits, the two bits that headgate reserves in the packet mark, and the index of its network. The
 	// index is shifted above the bits that other programs commonly use. Requests use the highest index, which no network gets.
-	networkShift, maxNetworks = 20, 255
-	networkBits               = maxNetworks << networkShift
-	requestMark               = markBits | networkBits
+	networkShift = 20
+	maxNetworks  = 255
+	networkBits  = maxNetworks << networkShift
+	requestMark  = markBits | networkBits
 )
 
 func networkMark(number int) uint32 { return markBits | uint32(number)<<networkShift }
@@ -51,9 +52,13 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	shared := slices.Concat(n.Pooled, n.VIPs)
 	// Find the source networks that contain a VIP. headgate's own rules start as stale, until planRule finds that they are still needed.
 	for _, r := range rules {
-		if from := sourceOf(r); r.Protocol == twinProtocol {
+		if r.Protocol == twinProtocol {
 			plan.stale = append(plan.stale, r)
-		} else if from.IsValid() && !slices.Contains(plan.networks, from) && slices.ContainsFunc(shared, from.Contains) {
+			continue
+		}
+		from := sourceOf(r)
+		containsVIP := from.IsValid() && slices.ContainsFunc(shared, from.Contains)
+		if containsVIP && !slices.Contains(plan.networks, from) {
 			plan.networks = append(plan.networks, from)
 		}
 	}
@@ -67,7 +72,8 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 			}
 		}
 	}
-	plan.planJumps(slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == twinProtocol }))
+	administratorRules := slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == twinProtocol })
+	plan.planJumps(administratorRules)
 	return plan, nil
 }
 
@@ -98,9 +104,12 @@ func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 // sourceOf returns the source network of a rule that selects a table by source, and optionally by destination. For any other rule, it
 // returns the zero value.
 func sourceOf(r netlink.Rule) netip.Prefix {
-	conditional := r.Invert || r.Mask != nil || r.IifName != "" || r.OifName != "" || r.UIDRange != nil || r.Sport != nil ||
-		r.Dport != nil || r.IPProto != 0 || r.Tos != 0
-	if r.Src == nil || r.Table == unix.RT_TABLE_UNSPEC || conditional {
+	switch {
+	case r.Src == nil, r.Table == unix.RT_TABLE_UNSPEC, r.Invert:
+		return netip.Prefix{}
+	case r.Mask != nil, r.IifName != "", r.OifName != "", r.UIDRange != nil: // It also selects by mark, interface or user.
+		return netip.Prefix{}
+	case r.Sport != nil, r.Dport != nil, r.IPProto != 0, r.Tos != 0: // It also selects by other header fields.
 		return netip.Prefix{}
 	}
 	ip, _ := netip.AddrFromSlice(r.Src.IP)
@@ -114,8 +123,9 @@ func (s *sourceRouting) planRule(twin netlink.Rule, mark uint32) {
 	twin.Mark = mark
 	twin.Protocol = twinProtocol
 	at := slices.IndexFunc(s.stale, func(r netlink.Rule) bool {
-		return r.Mark == mark && r.Priority == twin.Priority && r.Table == twin.Table && r.Goto == twin.Goto &&
-			r.Dst.String() == twin.Dst.String() && r.SuppressPrefixlen == twin.SuppressPrefixlen
+		sameSelector := r.Mark == mark && r.Dst.String() == twin.Dst.String()
+		sameAction := r.Table == twin.Table && r.Goto == twin.Goto && r.SuppressPrefixlen == twin.SuppressPrefixlen
+		return r.Priority == twin.Priority && sameSelector && sameAction
 	})
 	if at < 0 {
 		s.missing = append(s.missing, twin)
@@ -142,6 +152,7 @@ func (s *sourceRouting) apply() error {
 	return nil
 }
 
+// setMark returns the part of an nftables rule that sets the packet mark. The value passes through the register regFirst.
 func setMark(value uint32) part {
 	return part{
 		&expr.Immediate{Register: regFirst, Data: nativeEndian(value)},
@@ -170,13 +181,17 @@ func (t *table) writeRoutingMarks() {
 // packets by them. The rule belongs in a chain that sees only the connections of services.
 func (t *table) unmarkRouted(addRule func(...part)) {
 	if len(t.sourceRouted) > 0 {
-		addRule(compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0)), expr.CmpOpEq,
-			nativeEndian(markBits)...), setMark(0))
+		markWithoutNetwork := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0))
+		hasRoutingMark := compare(markWithoutNetwork, expr.CmpOpEq, nativeEndian(markBits)...)
+		addRule(hasRoutingMark, setMark(0))
 	}
 }
 
 // sourceRoutingChanged reports whether the host's routing rules have changed since they were last adapted.
 func (t *table) sourceRoutingChanged(n *Network) bool {
 	plan, err := t.planSourceRouting(n)
-	return err == nil && (len(plan.missing)+len(plan.stale) > 0 || !slices.Equal(plan.networks, t.sourceRouted))
+	if err != nil {
+		return false
+	}
+	return len(plan.missing) > 0 || len(plan.stale) > 0 || !slices.Equal(plan.networks, t.sourceRouted)
 }

@@ -49,8 +49,14 @@ func TestParseClaim(t *testing.T) {
 		"router solicitation": {&ndp.RouterSolicitation{}, vip, netip.Addr{}},
 	} {
 		ip, mac, ok := parseClaim(marshal(t, c.message), c.from)
-		if ok != c.want.IsValid() || ok && (ip != c.want || mac.String() != testMAC.String()) {
-			t.Errorf("%s: %s by %s, %t; want %s", name, ip, mac, ok, c.want)
+		if ok != c.want.IsValid() {
+			t.Errorf("%s: found a binding: %t, want %t", name, ok, c.want.IsValid())
+		}
+		if !ok {
+			continue
+		}
+		if ip != c.want || mac.String() != testMAC.String() {
+			t.Errorf("%s: %s is bound to %s, want %s to %s", name, ip, mac, c.want, testMAC)
 		}
 	}
 }
@@ -81,9 +87,17 @@ func TestFrames(t *testing.T) {
 		// The IPv6 header has the hop limit at offset 7, the source at 8 and the destination at 24.
 		from, _ := netip.AddrFromSlice(frame[etherBytes+8 : etherBytes+24])
 		group, _ := netip.AddrFromSlice(frame[etherBytes+24 : etherBytes+40])
-		if net.HardwareAddr(frame[:6]).String() != c.wantMAC || net.HardwareAddr(frame[6:12]).String() != testMAC.String() ||
-			from != c.wantSource || group != c.wantGroup || frame[etherBytes+7] != ndp.HopLimit {
-			t.Errorf("%s: % x", name, frame)
+		if from != c.wantSource || group != c.wantGroup {
+			t.Errorf("%s: sent from %s to %s, want from %s to %s", name, from, group, c.wantSource, c.wantGroup)
+		}
+		if hopLimit := frame[etherBytes+7]; hopLimit != ndp.HopLimit {
+			t.Errorf("%s: the hop limit is %d, want %d", name, hopLimit, ndp.HopLimit)
+		}
+		if got := net.HardwareAddr(frame[:6]).String(); got != c.wantMAC {
+			t.Errorf("%s: the destination MAC is %s, want %s", name, got, c.wantMAC)
+		}
+		if got := net.HardwareAddr(frame[6:12]).String(); got != testMAC.String() {
+			t.Errorf("%s: the source MAC is %s, want %s", name, got, testMAC)
 		}
 		if _, err := ndp.ParseMessage(frame[etherBytes+ipv6Bytes:]); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -96,8 +110,10 @@ func FuzzClaim(f *testing.F) {
 	f.Add(marshal(f, &ndp.NeighborSolicitation{TargetAddress: vip, Options: macOption(ndp.Source)}))
 	f.Add([]byte{136, 0, 0, 0}) // a truncated neighbor advertisement
 	f.Fuzz(func(t *testing.T, message []byte) {
-		if ip, mac, ok := parseClaim(message, peer); ok && (!ip.IsValid() || len(mac) == 0) {
-			t.Errorf("claim of %s by %s", ip, mac)
+		ip, mac, ok := parseClaim(message, peer)
+		isComplete := ip.IsValid() && len(mac) > 0
+		if ok && !isComplete {
+			t.Errorf("accepted an incomplete binding of %s to %s", ip, mac)
 		}
 	})
 }

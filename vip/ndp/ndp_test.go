@@ -49,6 +49,8 @@ func newLab(t *testing.T) *lab {
 	return l
 }
 
+// openLink opens the type under test in a namespace. A Link announces IPv6 addresses, probes whether another host has one, and reports
+// a conflict when another host claims an address that it watches.
 func openLink(t *testing.T, n *netns.Namespace) *ndp.Link {
 	t.Helper()
 	var link *ndp.Link
@@ -118,8 +120,11 @@ func probeForOwner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
 	var ownerMAC net.HardwareAddr
 	netns.Eventually(t, waitTimeout, "somebody answers", func() bool {
 		responder, found, err := link.Probe(t.Context(), ip)
-		if err != nil || found != (responder != nil) {
-			t.Fatalf("probe: %s, %t, %v", responder, found, err)
+		if err != nil {
+			t.Fatalf("probe: %v", err)
+		}
+		if hasResponder := responder != nil; found != hasResponder {
+			t.Fatalf("found is %t, but the responder is %q", found, responder)
 		}
 		ownerMAC = responder
 		return found
@@ -131,7 +136,12 @@ func probeForOwner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
 // error after a timeout.
 func (l *lab) expectSolicitations(count int) <-chan error {
 	l.t.Helper()
-	const solicitation = 135 // RFC 4861 section 4.3
+	const (
+		solicitation = 135     // the ICMPv6 type; RFC 4861 section 4.3
+		typeOffset   = 14 + 40 // after the Ethernet and IPv6 headers
+		targetOffset = typeOffset + 8
+		targetEnd    = targetOffset + 16
+	)
 	var socket *ether.Socket
 	if err := l.rival.Do(func() (err error) {
 		socket, err = ether.Open(iface, unix.ETH_P_IPV6)
@@ -151,7 +161,7 @@ func (l *lab) expectSolicitations(count int) <-chan error {
 				heard <- err
 				return
 			}
-			if n >= 78 && frame[54] == solicitation && [16]byte(frame[62:78]) == vip.As16() { // the ICMPv6 type and the target address
+			if n >= targetEnd && frame[typeOffset] == solicitation && [16]byte(frame[targetOffset:targetEnd]) == vip.As16() {
 				count--
 			}
 		}
@@ -166,7 +176,7 @@ func TestProbe(t *testing.T) {
 	probesSeen := l.expectSolicitations(2)
 	ownerMAC, found, err := link.Probe(t.Context(), vip)
 	if err != nil || found || ownerMAC != nil {
-		t.Errorf("nobody has it, got %s, %t, %v", ownerMAC, found, err)
+		t.Errorf("got %s, %t, %v; want no owner for an unused address", ownerMAC, found, err)
 	}
 	if err := <-probesSeen; err != nil {
 		t.Errorf("want two probes, because the first may be lost: %v", err)
@@ -178,8 +188,9 @@ func TestProbe(t *testing.T) {
 	// A probe must not report the local host's own address as in use.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 128))
 	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	if ownerMAC, found, err = link.Probe(t.Context(), vip); err != nil || found {
-		t.Errorf("we have it, got %s, %t, %v", ownerMAC, found, err)
+	ownerMAC, found, err = link.Probe(t.Context(), vip)
+	if err != nil || found {
+		t.Errorf("got %s, %t, %v; want no other owner for the host's own address", ownerMAC, found, err)
 	}
 }
 
@@ -269,7 +280,7 @@ func TestConflicts(t *testing.T) {
 		announce(t, rivalLink)
 	}
 	l.awaitDelivery(link, rivalLink)
-	for range 2 {
+	for range 2 { // one conflict for each watched address
 		c := awaitConflict(t, link)
 		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > waitTimeout {
 			t.Errorf("conflict %+v, want the rival's", c)
@@ -400,7 +411,8 @@ func TestAThousandAnnouncements(t *testing.T) {
 	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	pending := map[netip.Addr]bool{}
 	for i := range 1000 {
-		pending[netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 14: byte(i >> 8), 15: byte(i)})] = true
+		address := netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 14: byte(i >> 8), 15: byte(i)}) // 2001::i
+		pending[address] = true
 	}
 	rivalLink.Watch(slices.Collect(maps.Keys(pending)))
 	for len(pending) > 0 { // repeat the announcements that the kernel has dropped

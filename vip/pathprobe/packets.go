@@ -21,7 +21,9 @@ const (
 	// response would hide the fault.
 	hopLimit = 3
 
-	synFlag, resetFlag, ackFlag = 0x02, 0x04, 0x10
+	synFlag   = 0x02
+	resetFlag = 0x04
+	ackFlag   = 0x10
 )
 
 // segment is a TCP segment without data.
@@ -35,7 +37,9 @@ func (s segment) isSynAck() bool { return s.flags&(synFlag|ackFlag|resetFlag) ==
 
 // respondsTo reports whether s accepts or refuses a SYN.
 func (s segment) respondsTo(syn segment) bool {
-	return s.from == syn.to && s.to == syn.from && s.flags&ackFlag != 0 && s.acknowledged == syn.sequence+1
+	isReverse := s.from == syn.to && s.to == syn.from
+	acknowledgesSYN := s.flags&ackFlag != 0 && s.acknowledged == syn.sequence+1
+	return isReverse && acknowledgesSYN
 }
 
 // packet returns the segment with its IP header.
@@ -56,16 +60,23 @@ func (s segment) packet() []byte {
 // parseSegment parses the IP and TCP headers of a packet. It returns false for other protocols, IP options and extension headers.
 func parseSegment(p []byte) (segment, bool) {
 	const plainIPv4 = 4<<4 | ipv4HeaderBytes/4 // the first byte: version 4, and a header without options
+	const (
+		// These are byte offsets in the IP headers.
+		ipv4Protocol, ipv4Source, ipv4Destination   = 9, 12, 16
+		ipv6NextHeader, ipv6Source, ipv6Destination = 6, 8, 24
+	)
+	isIPv4 := len(p) >= ipv4HeaderBytes+tcpHeaderBytes && p[0] == plainIPv4
+	isIPv6 := len(p) >= ipv6HeaderBytes+tcpHeaderBytes && p[0]>>4 == 6
 	var from, to netip.Addr
 	var tcp []byte
 	switch {
-	case len(p) >= ipv4HeaderBytes+tcpHeaderBytes && p[0] == plainIPv4 && p[9] == unix.IPPROTO_TCP:
-		from = netip.AddrFrom4([4]byte(p[12:]))
-		to = netip.AddrFrom4([4]byte(p[16:]))
+	case isIPv4 && p[ipv4Protocol] == unix.IPPROTO_TCP:
+		from = netip.AddrFrom4([4]byte(p[ipv4Source:]))
+		to = netip.AddrFrom4([4]byte(p[ipv4Destination:]))
 		tcp = p[ipv4HeaderBytes:]
-	case len(p) >= ipv6HeaderBytes+tcpHeaderBytes && p[0]>>4 == 6 && p[6] == unix.IPPROTO_TCP:
-		from = netip.AddrFrom16([16]byte(p[8:]))
-		to = netip.AddrFrom16([16]byte(p[24:]))
+	case isIPv6 && p[ipv6NextHeader] == unix.IPPROTO_TCP:
+		from = netip.AddrFrom16([16]byte(p[ipv6Source:]))
+		to = netip.AddrFrom16([16]byte(p[ipv6Destination:]))
 		tcp = p[ipv6HeaderBytes:]
 	default:
 		return segment{}, false
@@ -83,6 +94,7 @@ func parseSegment(p []byte) (segment, bool) {
 // connection only for some codes: "host unreachable" is one of them in IPv4, and "port unreachable" in IPv6.
 func unreachablePacket(source netip.Addr, about segment) []byte {
 	const (
+		// Each pair is an ICMP type and its code.
 		unreachable4, hostUnreachable4 = 3, 1
 		unreachable6, portUnreachable6 = 1, 4
 		icmpHeaderBytes                = 8
@@ -104,13 +116,19 @@ func unreachablePacket(source netip.Addr, about segment) []byte {
 // ipPacket puts the header of IPv4 (RFC 791) or IPv6 (RFC 8200) before a payload.
 func ipPacket(from, to netip.Addr, protocol byte, payload []byte) []byte {
 	if from.Is6() {
-		// The keys in these literals are byte offsets. Each literal covers the header up to the addresses.
-		header := []byte{0: 6 << 4, 6: protocol, 7: hopLimit}
+		header := make([]byte, 8) // the part before the addresses
+		header[0] = 6 << 4        // the version
+		header[6] = protocol
+		header[7] = hopLimit
 		binary.BigEndian.PutUint16(header[4:], uint16(len(payload)))
 		return slices.Concat(header, from.AsSlice(), to.AsSlice(), payload)
 	}
 	const dontFragment = 0x40
-	header := []byte{0: 4<<4 | ipv4HeaderBytes/4, 6: dontFragment, 8: hopLimit, 9: protocol, 11: 0}
+	header := make([]byte, 12)           // the part before the addresses
+	header[0] = 4<<4 | ipv4HeaderBytes/4 // the version, and the header length in 32-bit words
+	header[6] = dontFragment
+	header[8] = hopLimit
+	header[9] = protocol
 	header = slices.Concat(header, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(header[2:], uint16(len(header)+len(payload)))
 	binary.BigEndian.PutUint16(header[10:], checksum(header))

@@ -80,11 +80,14 @@ const (
 
 // Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is
 // down, how recent its state is, and its remaining faults.
+// For example, suppose that own has lost its connection to the cluster, and is Stale. As long as both serve the same objects, other is
+// only Steadier. Once other has received a change, it is Better.
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
 	ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own)
+	otherHasNotReported := other.Blind() && !other.State.Known()
 	switch {
-	case ownUnfit && !otherUnfit && other.Blind() && !other.State.Known():
+	case ownUnfit && !otherUnfit && otherHasNotReported:
 		// The other host only looks fit because its daemon has not reported any state. That does not justify a move.
 		return Preferred
 	case ownUnfit != otherUnfit:
@@ -96,13 +99,16 @@ func Compare(own, other *Host) Verdict {
 	case !own.State.Known() || own.State.Scope != other.State.Scope:
 		return compareGrades(own, other) // the digests cannot be compared
 	}
-	// Both states are comparable. A negative age means that this host's state is the older one.
-	switch age := compareAge(own.State, other.State); {
+	// Both states are comparable.
+	age := compareAge(own.State, other.State)
+	ownIsOlder := age < 0
+	ownIsNewer := age > 0
+	switch {
 	case age == 0:
 		return compareFaults(own, other)
-	case age < 0 && other.lacksFilesOf(own), age > 0 && own.lacksFilesOf(other):
+	case ownIsOlder && other.lacksFilesOf(own), ownIsNewer && own.lacksFilesOf(other):
 		return Unrelated // the host with the newer state lacks files, so each host is better in one respect
-	case age > 0:
+	case ownIsNewer:
 		return Worse
 	case own.Level < grade.Stale.Level():
 		return Preferred // this host still reads its source, so give it time to catch up
@@ -121,7 +127,8 @@ func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revi
 // compareAge returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as equal.
 func compareAge(a, b Summary) int {
 	// While both states keep changing, a small lag is normal.
-	if a.Digest == b.Digest || a.Is(Changing) && b.Is(Changing) && (a.AsOf-b.AsOf).Abs() < usualLag {
+	hasNormalLag := a.Is(Changing) && b.Is(Changing) && (a.AsOf-b.AsOf).Abs() < usualLag
+	if a.Digest == b.Digest || hasNormalLag {
 		return 0
 	}
 	// If the times are equal, a host that is waiting for a change has the older state.
@@ -147,6 +154,8 @@ func compareGrades(own, other *Host) Verdict {
 // have does not hide a fault that only one has.
 func compareFaults(own, other *Host) Verdict {
 	ownUnread, otherUnread := own.unreadSources(), other.unreadSources()
+	onlyOwnUnread := ownUnread &^ otherUnread
+	onlyOtherUnread := otherUnread &^ ownUnread
 	switch {
 	case own.lacksFilesOf(other):
 		return Better
@@ -154,11 +163,11 @@ func compareFaults(own, other *Host) Verdict {
 		return Worse
 	case own.withoutDaemon() && otherUnread == 0:
 		return Better // without its daemon, this host also runs no health checks
-	case ownUnread&^otherUnread != 0 && otherUnread&^ownUnread != 0:
+	case onlyOwnUnread != 0 && onlyOtherUnread != 0:
 		return Equal // each host misses a source that the other can read
 	case ownUnread != otherUnread:
 		// one host misses all the sources that the other misses, and more
-		return verdictIfOwnFault(ownUnread&^otherUnread != 0, Steadier)
+		return verdictIfOwnFault(onlyOwnUnread != 0, Steadier)
 	case own.Grade.Has(grade.Disk) != other.Grade.Has(grade.Disk): // only one host has a full or unwritable disk
 		return verdictIfOwnFault(own.Grade.Has(grade.Disk), LessImpaired)
 	}
@@ -196,16 +205,22 @@ func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
 	}
-	return !h.Grade.Has(grade.Network) || !other.Blind() || other.Level >= h.Level || h.Grade.Has(grade.NoDaemon)
+	otherLooksHealthier := other.Level < h.Level
+	otherMayShareFault := h.Grade.Has(grade.Network) && other.Blind() && otherLooksHealthier
+	isExcused := otherMayShareFault && !h.Grade.Has(grade.NoDaemon)
+	return !isExcused
 }
 
 // UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. It repeats the Tracker's checks
 // for outdated shares and missing routes, because the Tracker cannot make them while the other host's daemon is stopped.
 func (h *Host) UnfitComparedTo(other *Host) bool {
 	ours, theirs := &h.State, &other.State
-	// An unfit host is no standard to compare with, and an unknown state cannot be compared. Only the flag counts then.
-	if ours.Is(Unfit) || theirs.Is(Unfit) || !ours.Known() {
-		return ours.Is(Unfit)
+	if ours.Is(Unfit) {
+		return true
+	}
+	// An unfit host is no standard to compare with, and an unknown state cannot be compared.
+	if theirs.Is(Unfit) || !ours.Known() {
+		return false
 	}
 	sameCluster := ours.Cluster == theirs.Cluster
 	// h has missed a command that changed the division of traffic.

@@ -5,7 +5,9 @@ import (
 	"time"
 )
 
-// This file decides whether a gateway host is fit to serve, by comparing it with the other hosts of its group, its partners.
+// This file decides whether a gateway host is fit to serve, by comparing it with the other hosts of its group, its partners. For
+// example, a reinstalled host that sees 3 routes while its partner serves 200 is unfit, and must not take the virtual IP addresses.
+//
 // t.memory holds the facts about this host that survive a restart:
 //   - State is the routing state that it serves. State.Sums, its checksums, are nil while no state is known.
 //   - Group is the cluster that the group has agreed on.
@@ -79,7 +81,8 @@ func (t *Tracker) allReadOurCluster() bool {
 // received the routes of its group.
 func (t *Tracker) updateFitness(now time.Time) {
 	memory := &t.memory
-	if t.live() && memory.State.Cluster != memory.Group.Identity && !t.observed.ChangingHome && t.allReadOurCluster() {
+	readsUnconfirmedCluster := t.live() && memory.State.Cluster != memory.Group.Identity
+	if readsUnconfirmedCluster && !t.observed.ChangingHome && t.allReadOurCluster() {
 		t.confirmCluster()
 	}
 	found := t.findFault()
@@ -89,7 +92,8 @@ func (t *Tracker) updateFitness(now time.Time) {
 	t.unfit = found
 	// Lacking stays set until the routes have arrived, even if the partner that revealed the fault disappears.
 	memory.Lacking = memory.Lacking || found.Fault == MissingRoutes
-	if found.Fault == "" && (memory.Lacking || !memory.Established) && t.hasRoutesOfGroup(now) {
+	awaitsRoutes := memory.Lacking || !memory.Established
+	if found.Fault == "" && awaitsRoutes && t.hasRoutesOfGroup(now) {
 		memory.Established = true
 		memory.Lacking = false
 	}
@@ -116,7 +120,11 @@ func (t *Tracker) findFault() Finding {
 
 // isReference reports whether a partner's state is a valid standard for this host: the partner is alive, fit and on the group's cluster.
 func (t *Tracker) isReference(p *partner) bool {
-	return p.State.Sums != nil && !p.Unfit && !knownToDiffer(p.State.Cluster, t.memory.Group.Identity) && t.isAlive(p)
+	if p.State.Sums == nil || p.Unfit {
+		return false
+	}
+	readsOtherCluster := knownToDiffer(p.State.Cluster, t.memory.Group.Identity)
+	return !readsOtherCluster && t.isAlive(p)
 }
 
 // lacksRoutesOf reports whether this host lacks most of a partner's routes. It uses the highest number of routes that this host has
@@ -124,12 +132,20 @@ func (t *Tracker) isReference(p *partner) bool {
 // deletions), so it is the partner that has missed a deliberate change.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
+	switch {
+	case !isLessThanHalf(memory.MostRoutes, p.State.Routes):
+		return false
+	case p.Holding: // The partner's loss guard is holding on to the routes.
+		return true
+	case memory.Lacking: // The fault is already known.
+		return true
+	case memory.Established:
+		return false
+	}
+	// This host is new. It ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
 	isCurrent := p.Live && p.Unread&HomeBit == 0 // the partner has read its main source, and still can
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
-	// Having fewer routes is a fault if the partner's loss guard is holding on to them, if the fault is already known, or if this host is
-	// new. A new host ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
-	return isLessThanHalf(memory.MostRoutes, p.State.Routes) &&
-		(p.Holding || memory.Lacking || !memory.Established && (isCurrent || !sameCluster))
+	return isCurrent || !sameCluster
 }
 
 // hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If it cannot compare, serving any
@@ -140,13 +156,21 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	}
 	compared := false
 	for _, p := range t.partners {
-		if t.isReference(p) && isLessThanHalf(t.memory.MostRoutes, p.State.Routes) {
+		if !t.isReference(p) {
+			continue
+		}
+		if isLessThanHalf(t.memory.MostRoutes, p.State.Routes) {
 			return false
 		}
 		// A partner without routes proves something only if all live hosts have reported.
-		compared = compared || t.isReference(p) && (p.State.Routes > 0 || len(t.partners) >= len(t.members))
+		if p.State.Routes > 0 || len(t.partners) >= len(t.members) {
+			compared = true
+		}
 	}
-	return compared || !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.liveSince) >= establishedAfter
+	if compared {
+		return true
+	}
+	return !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.liveSince) >= establishedAfter
 }
 
 // Accept implements `headgate accept`. It makes this host's cluster the group's cluster, or stops waiting for missing routes. It

@@ -14,6 +14,9 @@ const maxMissed = 32
 // objects. A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. All times are
 // durations on the clock that the hosts share.
 //
+// For example, both hosts have the sum A in a bucket. An Ingress is edited, and the partner reports the sum B. This host records B as a
+// missed change, and forgets it when its own sum becomes B. If that takes too long, it asks for a new listing.
+//
 // The comparison uses these fields of the partner p, and of this host's Tracker t:
 //   - p.AsOf, t.memory.AsOf: the last time at which the state was known to be up to date
 //   - p.Listed, t.listedAt: the start of the last listing
@@ -61,7 +64,8 @@ func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.members, p
 // canCompare reports whether both states are known and have the same Scope (release and watched objects), and the partner is fit.
 func (t *Tracker) canCompare(p *partner) bool {
 	own := &t.memory.State
-	return own.Sums != nil && p.State.Sums != nil && own.Scope == p.State.Scope && !p.Unfit
+	bothKnown := own.Sums != nil && p.State.Sums != nil
+	return bothKnown && own.Scope == p.State.Scope && !p.Unfit
 }
 
 // compareWith updates the differences from a partner, and the changes that this host has missed.
@@ -94,21 +98,28 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	if diff.ours != ours || diff.theirs != theirs {
 		diff = difference{ours: ours, theirs: theirs, since: clock, permanent: diff.permanent}
 	}
-	diff.permanent = diff.permanent || min(t.listedAt, p.Listed) > diff.since
+	bothListedSince := t.listedAt > diff.since && p.Listed > diff.since
+	if bothListedSince {
+		diff.permanent = true
+	}
 	p.differences[bucket] = diff
 
 	missed := p.missed[bucket]
 	// Find the newest missed change that is settled: this host now has its sum, has made a listing since, or has already passed through
 	// the partner's current sum after the change was reported.
 	for i, change := range slices.Backward(missed) {
-		if change.sum == ours || change.asOf <= t.listedAt || t.history[bucketSum{bucket, theirs}] > change.receivedAt {
+		hasItsSum := change.sum == ours
+		listedSince := change.asOf <= t.listedAt
+		passedPartner := t.history[bucketSum{bucket, theirs}] > change.receivedAt
+		if hasItsSum || listedSince || passedPartner {
 			missed = missed[i+1:] // this host has caught up with that change, and so with the earlier ones
 			break
 		}
 	}
 	isRecorded := len(missed) > 0 && missed[len(missed)-1].sum == theirs
-	// Record nothing if this host has made a listing since the difference appeared, because its own sum is then proven.
-	if !isRecorded && len(missed) < maxMissed && t.listedAt <= diff.since && t.partnerIsAhead(p, bucket) {
+	canRecord := !isRecorded && len(missed) < maxMissed
+	ownSumIsProven := t.listedAt > diff.since // This host has made a listing since the difference appeared.
+	if canRecord && !ownSumIsProven && t.partnerIsAhead(p, bucket) {
 		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: clock})
 	}
 	if len(missed) == 0 || diff.permanent {
@@ -129,11 +140,19 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	case hadSameSum:
 		// This host had the partner's sum earlier, so usually the partner is behind. The exception is a state that has gone back, because
 		// etcd was restored or a new object was deleted again.
-		return p.Listed > hadUntil || justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
+		provenByListing := p.Listed > hadUntil
+		justLeftOurSum := justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
+		return provenByListing || justLeftOurSum
 	}
-	// This host has never had that sum. The partner is ahead if its state is more recent. A live partner that misses nothing is also
-	// ahead if it has just changed the bucket, or if both states have the same time.
-	return p.AsOf > t.memory.AsOf || p.Live && !p.Waiting && (justChanged || p.AsOf == t.memory.AsOf)
+	// This host has never had that sum. The partner is ahead if its state is more recent.
+	if p.AsOf > t.memory.AsOf {
+		return true
+	}
+	if !p.Live || p.Waiting {
+		return false
+	}
+	// A live partner that misses nothing is also ahead if it has just changed the bucket, or if both states have the same time.
+	return justChanged || p.AsOf == t.memory.AsOf
 }
 
 func (t *Tracker) hasMissedChanges() bool {
@@ -154,7 +173,8 @@ func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 // missedFor returns how long this host has been waiting for a change that a partner has.
 func (t *Tracker) missedFor(p *partner, clock time.Duration) (longest time.Duration) {
 	for _, missed := range p.missed {
-		longest = max(longest, clock-max(missed[0].receivedAt, t.busyAt))
+		waitingSince := max(missed[0].receivedAt, t.busyAt)
+		longest = max(longest, clock-waitingSince)
 	}
 	return longest
 }
@@ -170,8 +190,9 @@ func (t *Tracker) needsListing(clock time.Duration) bool {
 			continue
 		}
 		for _, d := range p.differences {
-			// The difference is older than the threshold listAfter, and this host has made no listing since it appeared.
-			if !d.permanent && t.listedAt <= d.since && clock-max(d.since, t.busyAt) >= listAfter {
+			age := clock - max(d.since, t.busyAt)
+			listedSince := t.listedAt > d.since
+			if !d.permanent && !listedSince && age >= listAfter {
 				return true
 			}
 		}
