@@ -102,8 +102,10 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 // errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	kind := failed.kind()
-	// Keep the account after a local error (kind ""), a rate limit or a failed validation, and if the account's lookup itself has failed.
-	if kind == "" || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure() || failed.isAccountFailure() {
+	isLocalError := kind == ""
+	hasOtherCause := isLocalError || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure()
+	// After an account failure, the lookup itself has failed, so there is nothing to check again.
+	if hasOtherCause || failed.isAccountFailure() {
 		return failed.err
 	}
 	m.ca.accountMu.Lock()

@@ -63,7 +63,8 @@ func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 		if _, err := env.ReplaceAccount(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if slices.Equal(env.store.Merge(old).Issued.Key, old.Issued.Key) {
+		merged := env.store.Merge(old)
+		if slices.Equal(merged.Issued.Key, old.Issued.Key) {
 			t.Error("merging another host's outdated record restores the old account")
 		}
 		env.advance(5 * time.Second)
@@ -81,8 +82,12 @@ func TestOnlyTheAdministratorSeesTheLinkOfAPausedAccount(t *testing.T) {
 		env.requestNames("a", shop)
 		env.advance(5 * time.Second)
 		env.wantState(shop, Failing, link)
-		if p := env.Problems(); len(p) != 1 || strings.Contains(p[0].Message, "secret") || !strings.Contains(p[0].Message, "administrator") {
-			t.Errorf("the tenant sees %+v", p)
+		problems := env.Problems()
+		if len(problems) != 1 {
+			t.Fatalf("the tenant sees %+v, want one problem", problems)
+		}
+		if message := problems[0].Message; strings.Contains(message, "secret") || !strings.Contains(message, "administrator") {
+			t.Errorf("the tenant sees %q, want a referral to the administrator, without the link", message)
 		}
 	})
 }

@@ -40,11 +40,12 @@ const kindUnavailable = "unavailable"
 func (f failure) kind() string {
 	caProblem, fromCA := errors.AsType[acme.Problem](f.err)
 	_, isNetworkError := errors.AsType[*url.Error](f.err)
+	caUnreachable := isNetworkError && !errors.Is(f.err, dns01.ErrProvider) // an unreachable DNS provider is not the CA's fault
+	caInternalError := fromCA && caProblem.Status >= http.StatusInternalServerError
 	switch {
-	// The first case falls out of the switch, so that a rate limit keeps its type even with a 5xx status.
-	case fromCA && caProblem.Type == acme.ProblemTypeRateLimited:
-	// A network error counts against the CA only if it did not occur while calling the DNS provider.
-	case f.serverError, fromCA && caProblem.Status >= http.StatusInternalServerError, isNetworkError && !errors.Is(f.err, dns01.ErrProvider):
+	case fromCA && caProblem.Type == acme.ProblemTypeRateLimited: // even with a 5xx status
+		return acme.ProblemTypeRateLimited
+	case f.serverError || caInternalError || caUnreachable:
 		return kindUnavailable
 	case fromCA && len(caProblem.Subproblems) == 1:
 		return caProblem.Subproblems[0].Type
@@ -85,7 +86,8 @@ func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time)
 	if leaf != nil && leaf.NotAfter.After(now) { // leave time for several attempts before the certificate expires
 		maxDelay = min(maxDelay, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
 	}
-	return max(f.retryAfter, retry.Backoff{Initial: initialDelay, Max: maxDelay, Factor: 4}.Delay(failures-1))
+	backoff := retry.Backoff{Initial: initialDelay, Max: maxDelay, Factor: 4}
+	return max(f.retryAfter, backoff.Delay(failures-1))
 }
 
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
@@ -124,7 +126,9 @@ func (f failure) String() string {
 		}
 		// Remove the context that the acmez library adds around the error.
 		message, _, _ := strings.Cut(f.err.Error(), " (order=")
-		return oneLine(strings.TrimPrefix(strings.TrimPrefix(message, "solving challenges: "), "presenting for challenge: "))
+		message = strings.TrimPrefix(message, "solving challenges: ")
+		message = strings.TrimPrefix(message, "presenting for challenge: ")
+		return oneLine(message)
 	}
 	detail := caProblem.Detail
 	if len(caProblem.Subproblems) == 1 {
@@ -141,7 +145,9 @@ func (f failure) String() string {
 			parts = append(parts, f.replicationErr.Error())
 		}
 	}
-	return strings.Join(slices.DeleteFunc(append(parts, f.suggestedFix()), func(s string) bool { return s == "" }), "; ")
+	parts = append(parts, f.suggestedFix())
+	parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
+	return strings.Join(parts, "; ")
 }
 
 func (f failure) suggestedFix() string {

@@ -57,7 +57,7 @@ type testEnv struct {
 	refusal    *acme.Problem
 	retryAfter string
 	orders     map[string][]time.Time // when each name was ordered
-	validated  map[string]bool        // the client has asked the CA to validate the name
+	validated  map[string]bool        // by name
 	chains     map[string][]byte
 	revokedBy  []string // which key signed each revocation: "account" or "certificate"
 	// suggestedRenewal is the start of the renewal window that the CA suggests to a client of directoryWithARI.
@@ -162,9 +162,14 @@ func (w *testEnv) status(name string) Managed {
 // wantState checks the state of a name, and that its error contains the texts.
 func (w *testEnv) wantState(name, state string, texts ...string) {
 	w.t.Helper()
-	d := w.status(name)
-	if d.State != state || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(d.Error, text) }) {
-		w.t.Fatalf("got %+v, want the state %s and an error with %q", d, state, texts)
+	got := w.status(name)
+	if got.State != state {
+		w.t.Fatalf("got %+v, want the state %s", got, state)
+	}
+	for _, text := range texts {
+		if !strings.Contains(got.Error, text) {
+			w.t.Fatalf("got %+v, want an error with %q", got, text)
+		}
 	}
 }
 
@@ -275,7 +280,11 @@ func (w *testEnv) respond(header http.Header, r *http.Request) any {
 	case "certificate":
 		return w.chains[name]
 	case "revoke":
-		w.revokedBy = append(w.revokedBy, map[bool]string{true: "account", false: "certificate"}[request.KeyID != ""])
+		signedBy := "certificate"
+		if request.KeyID != "" {
+			signedBy = "account"
+		}
+		w.revokedBy = append(w.revokedBy, signedBy)
 	}
 	return struct{}{}
 }

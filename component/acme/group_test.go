@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests check how two gateway hosts coordinate ACME orders. Each host name has a record that both hosts replicate. A host locks
+// These tests check how two gateway hosts coordinate ACME orders. Each domain has a record that both hosts replicate. A host locks
 // a name in that record before it orders, and host a is the leader because its name sorts first.
 
 // fakeChannel connects a host directly to one other host. If err is set, all requests fail.
@@ -46,12 +46,14 @@ func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 			ACME: config.ACME{CA: ca}, Host: host, Dir: t.TempDir(), Group: &fakeChannel{}, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 			SetTokens: func(context.Context, map[string]string) error { return nil },
 		})
-		m.Want(nil)
-		m.ca.err, m.group.startedAt = nil, time.Now().Add(-time.Hour)
+		m.Want(nil)    // the Kubernetes objects have been read, and need no certificates
+		m.ca.err = nil // the CA counts as reachable
+		m.group.startedAt = time.Now().Add(-time.Hour)
 		return &scheduler{Manager: m, locks: map[string]seenLock{}}
 	}
 	a, b = start("a", caOfA), start("b", caOfB)
-	a.cfg.Group.(*fakeChannel).to, b.cfg.Group.(*fakeChannel).to = b, a
+	a.cfg.Group.(*fakeChannel).to = b
+	b.cfg.Group.(*fakeChannel).to = a
 	a.syncRecords(t.Context())
 	b.syncRecords(t.Context())
 	return a, b
@@ -60,7 +62,8 @@ func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 // lockName marks a.test as being ordered by this host, and replicates the record.
 func (s *scheduler) lockName(ctx context.Context) *replica.Record {
 	r, _ := s.editRecord(ctx, "a.test", func(r *replica.Record) error {
-		r.State.Ordering, r.State.Started = s.cfg.Host, time.Now()
+		r.State.Ordering = s.cfg.Host
+		r.State.Started = time.Now()
 		return nil
 	})
 	return r
@@ -82,7 +85,8 @@ func TestHostsWithDifferentCAs(t *testing.T) {
 		if !b.isDue(r, issuedAt.Add(2*time.Hour)) {
 			t.Errorf("b keeps the %s from before its start", what)
 		}
-		if _, b = newHostPair(t, anotherCA, anotherCA); !b.isDue(r, issuedAt.Add(30*time.Minute)) {
+		_, b = newHostPair(t, anotherCA, anotherCA)
+		if !b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b keeps the %s although a has changed its CA, too", what)
 		}
 	}
@@ -92,11 +96,13 @@ func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	r := a.lockName(t.Context())
 	b.cfg.Group.(*fakeChannel).err = errors.New("it does not answer")
-	if b.syncRecords(t.Context()); b.group.isLeader() || b.isDue(r, time.Now()) {
+	b.syncRecords(t.Context())
+	if b.group.isLeader() || b.isDue(r, time.Now()) {
 		t.Error("b orders, too")
 	}
 	b.group.members["a"].lastResponse = time.Now().Add(-time.Minute)
-	if b.syncRecords(t.Context()); !b.group.isLeader() || !b.isDue(r, time.Now()) {
+	b.syncRecords(t.Context())
+	if !b.group.isLeader() || !b.isDue(r, time.Now()) {
 		t.Error("b does not take over")
 	}
 }
@@ -117,8 +123,14 @@ func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 	a.lockName(t.Context())
 	solver := &sharedSolver{Manager: a.Manager, name: "a.test"}
 	err := solver.Present(t.Context(), acme.Challenge{Type: acme.ChallengeTypeHTTP01, Token: "t", KeyAuthorization: "t.k"})
-	if err != nil || solver.replicationErr == nil || b.challenges.sentTokens["a.test/t"] != "t.k" {
-		t.Errorf("error: %v; replication error: %v; tokens of b: %v", err, solver.replicationErr, b.challenges.sentTokens)
+	if err != nil {
+		t.Errorf("the order must continue, but got %v", err)
+	}
+	if solver.replicationErr == nil {
+		t.Error("the failure of a's proxy was not recorded")
+	}
+	if got := b.challenges.sentTokens["a.test/t"]; got != "t.k" {
+		t.Errorf("b's proxy has %q for the token, want t.k", got)
 	}
 }
 
@@ -129,7 +141,9 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	if err := errors.Join(os.Remove(b.cfg.Dir), os.WriteFile(b.cfg.Dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if b.loadRecords(t.Context()) == nil || b.wantsDigest() != "" {
+	loadErr := b.loadRecords(t.Context())
+	offersToOrder := b.wantsDigest() != ""
+	if loadErr == nil || offersToOrder {
 		t.Error("b offers to order although its folder cannot be read")
 	}
 	if b.ca.loadRoots(b.cfg.Dir) == nil {
@@ -137,10 +151,12 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	}
 	b.syncRecords(t.Context())
 	b.runRound(t.Context())
+	// The overlay adds each certificate from ACME to the Kubernetes objects as a Secret.
 	if s, complete := b.overlay.Over(&snapshot.Snapshot{}); !complete || len(s.Secrets) != 1 {
 		t.Errorf("b serves %d certificates; complete: %t", len(s.Secrets), complete)
 	}
 
+	// Repair the folder. Host b must then be able to load and to save.
 	if err := errors.Join(os.Remove(b.cfg.Dir), b.loadRecords(t.Context()), b.store.Save(), b.checkRecordsLoaded()); err != nil {
 		t.Fatal(err)
 	}
@@ -184,10 +200,12 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if err := m.whyCannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
-	if b.Want(m.wanted); b.wantsDigest() == m.wantsDigest() {
+	b.Want(m.wanted)
+	if b.wantsDigest() == m.wantsDigest() { // with equal digests, b would accept this host as the leader
 		t.Error("a member that has read the source leaves the orders to this host")
 	}
-	if m.Want(nil); len(m.List()) > 0 {
+	m.Want(nil)
+	if len(m.List()) > 0 {
 		t.Errorf("%+v stays managed although the first build does not ask for it", m.List())
 	}
 }

@@ -210,9 +210,9 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 func (m *Manager) renewalNote(r *replica.Record) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	isWanted := slices.ContainsFunc(m.wanted, func(o claim.Order) bool { return string(o.Name) == r.Name })
 	switch {
-	// some Kubernetes object uses the name
-	case slices.ContainsFunc(m.wanted, func(o claim.Order) bool { return string(o.Name) == r.Name }):
+	case isWanted: // by some Kubernetes object
 		return "ACME replaces it from " + renewalTime(r).UTC().Format(time.DateOnly)
 	case model.HostName(r.Name).Wildcard() && !slices.Contains(m.cfg.Wildcards, r.Name):
 		return "it is not renewed, because acme.wildcards does not list it"

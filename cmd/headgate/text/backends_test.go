@@ -47,7 +47,8 @@ ADDRESS           WEIGHT  STATE                                      IN FLIGHT  
 a/b/80: round_robin, 0 endpoints, revision 0
 `
 	// Whitespace is collapsed, so that the widths of the columns do not matter.
-	if d := cmp.Diff(strings.Join(strings.Fields(want), " "), strings.Join(strings.Fields(out.String()), " ")); d != "" {
+	collapse := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	if d := cmp.Diff(collapse(want), collapse(out.String())); d != "" {
 		t.Errorf("(-want +got):\n%s\n%s", d, out.String())
 	}
 }

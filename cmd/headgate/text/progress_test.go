@@ -19,15 +19,19 @@ func fakeCounter(list ...int) func() (int, error) {
 	}
 }
 
-// Four polls take three intervals. The repeated count of 3 is printed only once.
+// Progress shows how many connections are still open while a host drains. Here, four polls take three intervals, and the repeated
+// count of 3 is printed only once.
 func TestProgressWaitsUntilNothingIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		start := time.Now()
 		p := Progress{W: &out}
 		left, err := p.Wait(t.Context(), fakeCounter(3, 3, 1, 0))
-		if err := errors.Join(err, p.End("no connection is open")); err != nil || left != 0 {
-			t.Fatal(left, err)
+		if err != nil || left != 0 {
+			t.Fatalf("Wait returned %d, %v; want no connection left", left, err)
+		}
+		if err := p.End("no connection is open"); err != nil {
+			t.Fatal(err)
 		}
 		if took := time.Since(start); took != 3*pollInterval {
 			t.Errorf("Wait took %s, want three poll intervals", took)
@@ -48,8 +52,14 @@ func TestProgressStopsOnTimeoutOrError(t *testing.T) {
 		start := time.Now()
 		p := Progress{W: &out, Overwrite: true}
 		left, err := p.Wait(ctx, fakeCounter(9, 7))
-		if err := errors.Join(err, p.End("%d left", left)); err != nil || left != 7 || time.Since(start) != time.Minute {
-			t.Errorf("got %d connections and error %v after %s, want 7 after one minute", left, err, time.Since(start))
+		if err != nil || left != 7 {
+			t.Errorf("Wait returned %d, %v; want 7 connections", left, err)
+		}
+		if err := p.End("%d left", left); err != nil {
+			t.Error(err)
+		}
+		if took := time.Since(start); took != time.Minute {
+			t.Errorf("Wait took %s, want one minute", took)
 		}
 		if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, eraseLine+"7 left\n") {
 			t.Errorf("got %q, want one line that ends with the final message", got)

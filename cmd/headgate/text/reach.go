@@ -101,7 +101,8 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 	for _, p := range service.Peers {
 		state := string(p.State)
 		// The gateway does not probe endpoints that it leaves to the host's own routing (WayDirect) or reaches by ClusterIP (WayService).
-		if p.State == reach.Up && (p.Way == reach.WayDirect || p.Way == reach.WayService) {
+		isUnprobed := p.Way == reach.WayDirect || p.Way == reach.WayService
+		if p.State == reach.Up && isUnprobed {
 			state = "not probed"
 		} else if p.State == reach.Up { // the state describes the network; the pod itself may still refuse connections
 			state = "node reachable"

@@ -113,15 +113,19 @@ func printTrafficSummary(w io.Writer, t traffic.Traffic, title string) {
 func sparkline(values []*float64) (line string, peak float64) {
 	columns := slices.Repeat([]float64{-1}, sparkWidth) // -1 marks a column without a measurement
 	for i, value := range values {
-		if column := i * sparkWidth / len(values); value != nil {
-			columns[column], peak = max(columns[column], *value), max(peak, *value)
+		if value != nil {
+			column := i * sparkWidth / len(values)
+			columns[column] = max(columns[column], *value)
+			peak = max(peak, *value)
 		}
 	}
 	bars := []rune("▁▂▃▄▅▆▇█")
 	drawn := slices.Repeat([]rune{'·'}, sparkWidth)
 	for i, value := range columns {
 		if value >= 0 {
-			drawn[i] = bars[int(value/cmp.Or(peak, 1)*float64(len(bars)-1)+0.5)] // rounds to the nearest bar; a peak of 0 is replaced by 1
+			fractionOfPeak := value / cmp.Or(peak, 1) // avoids a division by zero
+			nearestBar := int(fractionOfPeak*float64(len(bars)-1) + 0.5)
+			drawn[i] = bars[nearestBar]
 		}
 	}
 	return string(drawn), peak
@@ -222,7 +226,12 @@ func (v TopView) printServices(w io.Writer) {
 	if len(list) == 0 {
 		return
 	}
-	openConnections := func(s services.Service) uint64 { return cmp.Or(s.Traffic, new(services.Traffic)).Active }
+	openConnections := func(s services.Service) uint64 {
+		if s.Traffic == nil {
+			return 0
+		}
+		return s.Traffic.Active
+	}
 	slices.SortStableFunc(list, func(a, b services.Service) int { return cmp.Compare(openConnections(b), openConnections(a)) })
 	shown := min(maxServices, v.limitRows(len(list)))
 	fmt.Fprintln(w)

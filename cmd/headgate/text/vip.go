@@ -122,8 +122,10 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		notes = append(notes, "stopping")
 	}
-	// Lasting means that the addresses would outlive this process. That is not worth a note if all VIPs are announced by BGP.
-	if s.HasLongLifetime && (len(s.VIPs) == 0 || slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() })) {
+	// With a long lifetime, the addresses would outlive this process. That is not worth a note if all VIPs are announced by BGP.
+	usesNoBGP := func(v speaker.VIPStatus) bool { return !v.Mode.BGP() }
+	allUseBGP := len(s.VIPs) > 0 && !slices.ContainsFunc(s.VIPs, usesNoBGP)
+	if s.HasLongLifetime && !allUseBGP {
 		notes = append(notes, "no other member could take over: if this process ends, the addresses stay for a minute")
 	}
 	if len(notes) == 0 {
@@ -143,8 +145,10 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		p.addLine("VIP", "%s: owner %s, term %d", v.Name, owner, v.Term)
 	}
 	const maxAddresses = 4
-	p.addLine("", "%s%s", strings.Join(v.Addresses[:min(len(v.Addresses), maxAddresses)], ", "), andMore(len(v.Addresses)-maxAddresses))
-	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Intent) // Wants is a phrase such as "stands by"
+	shown := v.Addresses[:min(len(v.Addresses), maxAddresses)]
+	p.addLine("", "%s%s", strings.Join(shown, ", "), andMore(len(v.Addresses)-len(shown)))
+	// Intent is a phrase such as "stands by"
+	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Intent)
 	if v.Reason != "" {
 		p.addLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
 	}
