@@ -77,7 +77,8 @@ func (g *group) others(except string) map[string]*host {
 }
 
 func (g *group) start(name string, requested *forward.Direct) *host {
-	h, delay := &host{requested: requested}, g.responseDelay
+	h := &host{requested: requested}
+	delay := g.responseDelay
 	if g.network != nil {
 		h.place.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
 		h.edit = addControls
@@ -129,28 +130,41 @@ func dsrTo(node netip.Addr) *forward.Direct {
 func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flowCount = 5000
+		const highestFlowHash = ClientBit - 1 // higher hashes stand for session affinity entries
 		g := &group{t: t, hosts: map[string]*host{}}
 		a, b := g.start("a", dsrTo(nodeA)), g.start("b", dsrTo(nodeB))
 		advanceTime(2 * time.Second)
 		a.apply(func() {
-			a.requested, a.flows = dsrTo(nodeB), []Flow{{0, nodeB, time.Minute}} // this flow is already on the new node, and needs no pin
+			a.requested = dsrTo(nodeB)
+			a.flows = []Flow{{0, nodeB, time.Minute}} // this flow is already on the new node, and needs no pin
 			for i := range uint32(flowCount) {
-				a.flows = append(a.flows, Flow{ClientBit - 1 - i, nodeA, time.Minute})
+				a.flows = append(a.flows, Flow{highestFlowHash - i, nodeA, time.Minute})
 			}
 		})
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
-			if advanceTime(wait); b.installed().pins == nil || len(b.installed().pins.Nodes) != flowCount ||
-				b.installed().pins.Nodes[ClientBit-1] != nodeA {
-				t.Fatalf("after %s, the other host has %d pins", wait, b.PinCount())
+			advanceTime(wait)
+			pins := b.installed().pins
+			if pins == nil || len(pins.Nodes) != flowCount {
+				t.Fatalf("after %s, the other host has not installed %d pins; it knows %d", wait, flowCount, b.PinCount())
+			}
+			if node := pins.Nodes[highestFlowHash]; node != nodeA {
+				t.Fatalf("after %s, a pin leads to %s, want %s", wait, node, nodeA)
 			}
 		}
+		// DSR is turned off, and the flows end. The rules must stay until the pins have expired.
 		a.apply(func() { a.requested, a.flows = nil, nil })
 		if a.installed().direct == nil || len(a.installed().direct.Nodes) > 0 {
 			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.installed().direct)
 		}
-		if advanceTime(2 * time.Minute); a.PinCount()+b.PinCount() > 0 || b.installed().pins != nil ||
-			a.installed().direct != nil || a.Metadata() != "" {
-			t.Errorf("something is left: %d and %d pins, %+v, %q", a.PinCount(), b.PinCount(), a.installed().direct, a.Metadata())
+		advanceTime(2 * time.Minute)
+		if a.PinCount()+b.PinCount() > 0 || b.installed().pins != nil {
+			t.Errorf("pins are left: %d and %d stored, %v installed", a.PinCount(), b.PinCount(), b.installed().pins)
+		}
+		if a.installed().direct != nil {
+			t.Errorf("DSR rules are left: %+v", a.installed().direct)
+		}
+		if a.Metadata() != "" {
+			t.Errorf("gossip metadata is left: %q", a.Metadata())
 		}
 	})
 }
@@ -159,12 +173,16 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		a := g.start("a", dsrTo(nodeA))
-		a.apply(func() { a.requested, a.flows = dsrTo(nodeB), []Flow{{1, nodeA, time.Hour}} })
+		a.apply(func() {
+			a.requested = dsrTo(nodeB)
+			a.flows = []Flow{{1, nodeA, time.Hour}}
+		})
 		advanceTime(2 * time.Second)
 		g.responseDelay = time.Second / 3
 		b := g.start("b", dsrTo(nodeB))
 		for waited := time.Duration(0); !b.PinsSynced(); waited += time.Millisecond {
-			if advanceTime(time.Millisecond); waited > gracePeriod {
+			advanceTime(time.Millisecond)
+			if waited > gracePeriod {
 				t.Fatal("the new host never reports its pins as synced")
 			}
 		}
@@ -180,15 +198,20 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		old, a := g.start("old", nil), g.start("a", &forward.Direct{})
 		advanceTime(2 * time.Second)
-		if a.apply(func() { a.requested = dsrTo(nodeB) }); len(a.Verdicts()) > 0 || a.installed().direct != nil {
-			t.Errorf("a host that may be starting gives %+v and %+v", a.Verdicts(), a.installed().direct)
+		a.apply(func() { a.requested = dsrTo(nodeB) })
+		if len(a.Verdicts()) > 0 || a.installed().direct != nil {
+			t.Errorf("got %+v and %+v, want no verdict and no rules during the grace period", a.Verdicts(), a.installed().direct)
 		}
-		if advanceTime(2 * gracePeriod); !strings.Contains(a.Verdicts()[portKey].Obstacle, "edge host old does not offer it") {
-			t.Errorf("got %+v", a.Verdicts())
+
+		advanceTime(2 * gracePeriod)
+		if !strings.Contains(a.Verdicts()[portKey].Obstacle, "edge host old does not offer it") {
+			t.Errorf("got %+v, want an obstacle that names the old host", a.Verdicts())
 		}
+
 		old.apply(func() { old.requested = dsrTo(nodeB) })
-		if advanceTime(3 * time.Second); !a.Verdicts()[portKey].Ready || a.installed().direct == nil {
-			t.Errorf("got %+v and %+v", a.Verdicts(), a.installed().direct)
+		advanceTime(3 * time.Second)
+		if !a.Verdicts()[portKey].Ready || a.installed().direct == nil {
+			t.Errorf("got %+v and %+v, want DSR once all hosts offer it", a.Verdicts(), a.installed().direct)
 		}
 	})
 }

@@ -75,7 +75,10 @@ func newPinStore() pinStore {
 // put stores a pin, unless the flow has a pin that lasts as long or the port is full. It returns true if the kernel must be updated.
 func (b *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	old, known := b.ports[port][hash]
-	if known && !p.until.After(old.until) || !known && len(b.ports[port]) >= MaxFlows {
+	if known && !p.until.After(old.until) {
+		return false
+	}
+	if !known && len(b.ports[port]) >= MaxFlows {
 		return false
 	}
 	if b.ports[port] == nil {
@@ -86,7 +89,8 @@ func (b *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	if p.own {
 		b.lastOwn = b.sequence
 	}
-	b.ports[port][hash], b.log = p, append(b.log, logEntry{b.sequence, port, hash})
+	b.ports[port][hash] = p
+	b.log = append(b.log, logEntry{b.sequence, port, hash})
 	// The pin was only renewed, so the kernel's copy, which maps hashes to nodes, is still correct.
 	if old.node == p.node {
 		return false
@@ -101,10 +105,13 @@ func (b *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (ch
 	for _, f := range flows {
 		old, pinned := b.ports[s.Key][f.Hash]
 		pinIsFresh := pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2
-		if pinIsFresh || !pinned && !needsPin(s, slots, f) {
+		if pinIsFresh {
 			continue
 		}
-		changed = b.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true}) || changed
+		if pinned || needsPin(s, slots, f) {
+			pinChanged := b.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true})
+			changed = changed || pinChanged
+		}
 	}
 	return changed
 }
@@ -120,7 +127,9 @@ func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	}
 	// The lowest bit of the kernel's hash was not stored, so try both values. The hash is scaled to a slot as hash * len(slots) / 2^32.
 	for lowestBit := range uint32(2) {
-		if slots[uint64(f.Hash<<1|lowestBit)*uint64(len(slots))>>32].Addr() != f.Node {
+		kernelHash := uint64(f.Hash<<1 | lowestBit)
+		slot := (kernelHash * uint64(len(slots))) >> 32
+		if slots[slot].Addr() != f.Node {
 			return true
 		}
 	}

@@ -32,7 +32,8 @@ func (p *port) arpTarget() (arpTarget, bool) {
 		return arpTarget{}, false
 	}
 	// No probe is needed if another obstacle already rules out DSR, or if the port's address is on no interface.
-	return arpTarget{p.Interface, p.requestedDSR.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.requestedDSR.ClusterIP.Is4()
+	needed := p.Obstacle == "" && p.Interface != "" && p.requestedDSR.ClusterIP.Is4()
+	return arpTarget{p.Interface, p.requestedDSR.ClusterIP}, needed
 }
 
 // runARPProbes sends the probes that are due, and updates their obstacles.
@@ -52,17 +53,19 @@ func (k *Manager) runARPProbes(ctx context.Context) {
 			continue
 		}
 		result := arpProbe{nextRun: time.Now().Add(probeInterval)}
-		switch hardware, answered, err := k.Probe(ctx, t.iface, t.clusterIP); {
+		hardware, answered, err := k.Probe(ctx, t.iface, t.clusterIP)
+		switch {
 		case err != nil: // the link is down; the next tick tries again
 			continue
 		case answered && old.obstacle == "":
 			result.obstacle = fmt.Sprintf(
 				"the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
 					"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
-		// the obstacle stays if the node still replies, or has missed only one probe
-		case answered || old.obstacle != "" && !old.missed:
+		case answered:
 			result.obstacle = old.obstacle
-			result.missed = !answered
+		case old.obstacle != "" && !old.missed: // one missed probe does not clear the obstacle
+			result.obstacle = old.obstacle
+			result.missed = true
 		}
 		k.mu.Lock()
 		k.arpProbes[t] = result
@@ -111,10 +114,10 @@ func (k *Manager) Verdicts() map[forward.Key]forward.Verdict {
 			if p.blockedSince.IsZero() {
 				p.blockedSince = time.Now()
 			}
-		}
-		// An explicit blocker is an obstacle that the other host has reported itself, so it needs no grace period.
-		if !p.blockedSince.IsZero() && (blockedBy.explicit || time.Since(p.blockedSince) > gracePeriod) {
-			verdict.Obstacle = blockedBy.message
+			// An explicit blocker is an obstacle that the other host has reported itself, so it needs no grace period.
+			if blockedBy.explicit || time.Since(p.blockedSince) > gracePeriod {
+				verdict.Obstacle = blockedBy.message
+			}
 		}
 		// Add whether DSR connections may still exist, which nodes fail their probes and why, and whether NAT is used because all nodes fail.
 		verdict.InUse = k.inUse(key, p)

@@ -26,7 +26,7 @@ func TestOwner(t *testing.T) {
 		"nobody":                      {want: ""},
 		"nobody is ready":             {candidates: []Candidate{unready(ready("a", 1)), unready(ready("b", 2))}, current: "a", want: ""},
 		"the highest priority":        {candidates: []Candidate{ready("a", 100), ready("b", 150), ready("c", 120)}, want: "b"},
-		"0 is the default":            {candidates: []Candidate{ready("a", 0), ready("b", 101), ready("c", 99)}, want: "b"},
+		"priority 0 means 100":        {candidates: []Candidate{ready("a", 0), ready("b", 101), ready("c", 99)}, want: "b"},
 		"0 beats 99":                  {candidates: []Candidate{ready("a", 0), ready("c", 99)}, want: "a"},
 		"unready does not count":      {candidates: []Candidate{ready("a", 100), unready(ready("b", 150))}, want: "a"},
 		"preempt":                     {candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "b"},
@@ -34,17 +34,17 @@ func TestOwner(t *testing.T) {
 		"the next settled one": {
 			candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150)), ready("c", 120)}, current: "a", want: "c",
 		},
-		"a free VIP waits for nobody": {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, want: "b"},
-		"nopreempt":                   {noPreempt: true, candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "a"},
+		"unowned VIP needs no settling": {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, want: "b"},
+		"nopreempt":                     {noPreempt: true, candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "a"},
 		"nopreempt, owner unready": {
 			noPreempt: true, candidates: []Candidate{unready(ready("a", 100)), ready("b", 50)}, current: "a", want: "b",
 		},
-		"nopreempt, owner gone": {noPreempt: true, candidates: []Candidate{ready("b", 50)}, current: "a", want: "b"},
-		"draining gives away":   {candidates: []Candidate{draining(ready("a", 200)), ready("b", 1)}, current: "a", want: "b"},
+		"nopreempt, owner gone":     {noPreempt: true, candidates: []Candidate{ready("b", 50)}, current: "a", want: "b"},
+		"draining owner hands over": {candidates: []Candidate{draining(ready("a", 200)), ready("b", 1)}, current: "a", want: "b"},
 		"draining waits for no settling": {
 			noPreempt: true, candidates: []Candidate{draining(ready("a", 200)), unsettled(ready("b", 1))}, current: "a", want: "b",
 		},
-		"draining keeps what none takes": {candidates: []Candidate{draining(ready("a", 200)), unready(ready("b", 1))}, current: "a", want: "a"},
+		"draining owner has no successor": {candidates: []Candidate{draining(ready("a", 200)), unready(ready("b", 1))}, current: "a", want: "a"},
 		"all drain: no moves": {
 			noPreempt: true, candidates: []Candidate{draining(ready("a", 1)), draining(ready("b", 9))}, current: "a", want: "a",
 		},
@@ -83,8 +83,11 @@ func TestOwnerDoesNotDependOnCandidateOrder(t *testing.T) {
 		}
 		anyReady := slices.ContainsFunc(list, func(c Candidate) bool { return c.Ready })
 		ownerIndex := slices.IndexFunc(list, func(c Candidate) bool { return c.Host == owner })
-		if anyReady != (owner != "") || ownerIndex >= 0 && !list[ownerIndex].Ready {
-			t.Fatalf("owner %q of %+v", owner, list)
+		if hasOwner := owner != ""; hasOwner != anyReady {
+			t.Fatalf("owner %q of %+v; want an owner if and only if a candidate is ready", owner, list)
+		}
+		if ownerIndex >= 0 && !list[ownerIndex].Ready {
+			t.Fatalf("the owner %q of %+v is not ready", owner, list)
 		}
 		if again := Owner(p, list, owner); again != owner && !p.NoPreempt && current == "" {
 			// A settled host that has just won an unowned VIP must keep it when the election is repeated.
@@ -100,7 +103,9 @@ func TestMinimalMovement(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		list := drawCandidates(t)
 		for i := range list {
-			list[i].Ready, list[i].Settled, list[i].Draining = true, true, false
+			list[i].Ready = true
+			list[i].Settled = true
+			list[i].Draining = false
 		}
 		if len(list) < 2 {
 			return
@@ -130,7 +135,9 @@ func TestSpread(t *testing.T) {
 		count := map[Host]int{}
 		const vips = 1000
 		for i := range vips {
-			count[Owner(Policy{VIP: fmt.Sprintf("192.0.%d.%d", i/250, i%250)}, list, "")]++
+			vip := fmt.Sprintf("192.0.%d.%d", i/250, i%250)
+			owner := Owner(Policy{VIP: vip}, list, "")
+			count[owner]++
 		}
 		for host, n := range count {
 			if fair := vips / hosts; n < fair*3/4 || n > fair*5/4 {
@@ -149,7 +156,9 @@ func TestBetterIsATotalOrder(t *testing.T) {
 		for _, a := range list {
 			for _, b := range list {
 				// For two different hosts, exactly one must be better than the other.
-				if (a.Host != b.Host) != (Better("v", a, b) != Better("v", b, a)) {
+				differentHosts := a.Host != b.Host
+				exactlyOneIsBetter := Better("v", a, b) != Better("v", b, a)
+				if exactlyOneIsBetter != differentHosts {
 					t.Fatalf("%+v and %+v: %t, %t", a, b, Better("v", a, b), Better("v", b, a))
 				}
 			}

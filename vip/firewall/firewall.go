@@ -66,7 +66,9 @@ func Read(ctx context.Context) (Chains, error) {
 	}
 	legacy4, err4 := readLegacy(ctx, ipv4)
 	legacy6, err6 := readLegacy(ctx, ipv6)
-	return append(append(chains, legacy4...), legacy6...), errors.Join(err4, err6)
+	chains = append(chains, legacy4...)
+	chains = append(chains, legacy6...)
+	return chains, errors.Join(err4, err6)
 }
 
 // String returns the chain's name for use in messages.
@@ -75,10 +77,11 @@ func (c Chain) String() string {
 	case firewalld:
 		return "firewalld"
 	case ufw:
-		return "ufw (" + map[string]string{ipv4: "IPv4", ipv6: "IPv6"}[t.family] + ")"
+		familyNames := map[string]string{ipv4: "IPv4", ipv6: "IPv6"}
+		return "ufw (" + familyNames[t.family] + ")"
 	case iptables, legacy:
 		return "the chain " + c.name + " of " + t.iptablesCommand()
-	case nft:
+	case nft: // handled below
 	}
 	return "the nftables chain " + c.table.family + " " + c.table.name + " " + c.name
 }
@@ -92,15 +95,21 @@ func (c Chain) AppliesTo(a netip.Addr) bool {
 // It omits forward chains that already accept headgate's connections.
 func (all Chains) DroppingByDefault(h Hook) Chains {
 	return all.filter(func(c Chain) bool {
-		return c.hook == h && c.dropsByDefault && (h != Forward || !c.table.acceptsServices)
+		alreadyOpen := h == Forward && c.table.acceptsServices
+		return c.hook == h && c.dropsByDefault && !alreadyOpen
 	})
 }
 
 // Suspects returns the chains that might drop headgate's traffic, either by default or by port. family is any address of the IP family.
 func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
 	return all.filter(func(c Chain) bool {
-		// A rule that accepts forwarded connections clears a forward or output chain, but does not help traffic to local processes.
-		return c.hook == h && c.AppliesTo(family) && (c.dropsByDefault || c.table.dropsPorts) && (h == Input || !c.table.acceptsServices)
+		if c.hook != h || !c.AppliesTo(family) {
+			return false
+		}
+		mayDrop := c.dropsByDefault || c.table.dropsPorts
+		// A rule that accepts forwarded connections opens a forward or output chain, but does not help traffic to local processes.
+		alreadyOpen := h != Input && c.table.acceptsServices
+		return mayDrop && !alreadyOpen
 	})
 }
 

@@ -31,7 +31,8 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 	dump := func(messageType uint16, visit func(*table, nfnetlink.Attributes)) error {
 		return s.Do(nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
 			yield()
-			family, name := families[m.Family], m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // NFTA_RULE_TABLE has the same number
+			family := families[m.Family]
+			name := m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // NFTA_RULE_TABLE has the same number
 			if family == "" || strings.HasPrefix(name, "headgate_") {
 				return
 			}
@@ -42,19 +43,24 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 			visit(tables[key], m.Attributes)
 		})
 	}
-	// First list the chains, and keep the filter chains of the three hooks that matter. Then add what their tables' rules show.
-	err = errors.Join(dump(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
+	// First list the chains, and keep the filter chains of the three hooks that matter.
+	hooks := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}
+	chainsErr := dump(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
 		name := a.At(unix.NFTA_CHAIN_NAME).Text()
 		t.detectProgram(name)
-		hook := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}[a.At(
-			unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()]
-		if hook != 0 && a.At(unix.NFTA_CHAIN_TYPE).Text() == "filter" {
-			chains = append(chains, Chain{t, name, hook, a.At(unix.NFTA_CHAIN_POLICY).Number() == verdictDrop})
+		hookNumber := a.At(unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()
+		hook, relevant := hooks[hookNumber]
+		if relevant && a.At(unix.NFTA_CHAIN_TYPE).Text() == "filter" {
+			policy := a.At(unix.NFTA_CHAIN_POLICY).Number()
+			chains = append(chains, Chain{table: t, name: name, hook: hook, dropsByDefault: policy == verdictDrop})
 		}
-	}), dump(unix.NFT_MSG_GETRULE, func(t *table, a nfnetlink.Attributes) {
-		chains.recordRule(t, a.At(unix.NFTA_RULE_CHAIN).Text(), parseExpressions(a.At(unix.NFTA_RULE_EXPRESSIONS)))
-	}))
-	if err != nil {
+	})
+	// Then add what their tables' rules show.
+	rulesErr := dump(unix.NFT_MSG_GETRULE, func(t *table, a nfnetlink.Attributes) {
+		summary := parseExpressions(a.At(unix.NFTA_RULE_EXPRESSIONS))
+		chains.recordRule(t, a.At(unix.NFTA_RULE_CHAIN).Text(), summary)
+	})
+	if err := errors.Join(chainsErr, rulesErr); err != nil {
 		return nil, fmt.Errorf("read the nftables rules: %w", err)
 	}
 	return chains, nil
@@ -62,14 +68,15 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 
 // detectProgram infers which tool manages the table, from the table's name and the name of one of its chains.
 func (t *table) detectProgram(chain string) {
+	// iptables-nft creates tables and chains with its traditional names, and never uses the family inet.
+	isIptablesTable := t.family != inet && slices.Contains([]string{"filter", "mangle", "security"}, t.name)
+	isIptablesChain := chain == "INPUT" || chain == "FORWARD"
 	switch {
 	case t.name == "firewalld":
 		t.program = firewalld
 	case indicatesUFW(chain):
 		t.program = ufw
-	// iptables-nft creates tables and chains with its traditional names, and never uses the family inet.
-	case t.program == nft && t.family != inet && (chain == "INPUT" || chain == "FORWARD") &&
-		slices.Contains([]string{"filter", "mangle", "security"}, t.name):
+	case t.program == nft && isIptablesTable && isIptablesChain:
 		t.program = iptables
 	}
 }
@@ -86,15 +93,21 @@ type rule struct {
 // recordRule updates the summaries of a table and of one of its chains with a rule.
 func (all Chains) recordRule(t *table, chain string, r rule) {
 	// Dropping a port only for certain addresses is a ban, and does not close the port.
-	t.dropsPorts = t.dropsPorts || r.drops && r.matchesPorts && !r.matchesAddresses
-	t.acceptsServices = t.acceptsServices || r.accepts && r.matchesServices
+	if r.drops && r.matchesPorts && !r.matchesAddresses {
+		t.dropsPorts = true
+	}
+	if r.accepts && r.matchesServices {
+		t.acceptsServices = true
+	}
 	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>.
-	zone, isZoneChain := strings.CutPrefix(r.target, "filter_IN_")
-	if isZoneChain && t.program == firewalld && r.iface != "" && !strings.HasPrefix(zone, "policy_") {
+	zone, hasPrefix := strings.CutPrefix(r.target, "filter_IN_")
+	jumpsToZone := hasPrefix && !strings.HasPrefix(zone, "policy_")
+	if jumpsToZone && t.program == firewalld && r.iface != "" {
 		t.zones[r.iface] = zone
 	}
+	dropsEverything := r.drops && !r.conditional
 	for i, c := range all {
-		if c.table == t && c.name == chain && r.drops && !r.conditional {
+		if dropsEverything && c.table == t && c.name == chain {
 			all[i].dropsByDefault = true
 		}
 	}
@@ -120,7 +133,8 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 			verdict := data.At(unix.NFTA_IMMEDIATE_DATA).At(unix.NFTA_DATA_VERDICT)
 			code := verdict.At(unix.NFTA_VERDICT_CODE)
 			r.target = verdict.At(unix.NFTA_VERDICT_CHAIN).Text()
-			r.drops, r.accepts = code != nil && code.Number() == verdictDrop, code.Number() == verdictAccept
+			r.drops = code != nil && code.Number() == verdictDrop
+			r.accepts = code.Number() == verdictAccept
 			continue
 		case "meta": // loads packet metadata, which the next "cmp" compares
 			loadedInterfaceName = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
@@ -136,16 +150,21 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 			base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
 			size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
 			// Guess the field from its size: ports have 2 bytes, and a field of the IP header with more than 1 byte is taken for an address.
-			r.matchesPorts = r.matchesPorts || base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
-			r.matchesAddresses = r.matchesAddresses || base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
+			isPort := base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
+			isAddress := base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
+			r.matchesPorts = r.matchesPorts || isPort
+			r.matchesAddresses = r.matchesAddresses || isAddress
 		case "match": // an iptables match extension
-			name := data.At(unix.NFTA_MATCH_NAME).Text()
-			if name == "comment" {
+			switch data.At(unix.NFTA_MATCH_NAME).Text() {
+			case "comment":
 				continue
+			case "connmark":
+				r.matchesServices = r.matchesServices || bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), mark)
+			case "tcp", "udp", "multiport":
+				r.matchesPorts = true
+			case "set":
+				r.matchesAddresses = true
 			}
-			r.matchesServices = r.matchesServices || name == "connmark" && bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), mark)
-			r.matchesPorts = r.matchesPorts || name == "tcp" || name == "udp" || name == "multiport"
-			r.matchesAddresses = r.matchesAddresses || name == "set"
 		}
 		r.conditional = true
 	}

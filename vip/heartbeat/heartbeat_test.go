@@ -23,6 +23,7 @@ func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
 // heartbeats over a TCP session and over UDP. A member proves that it is alive by echoing a nonce (a challenge).
+// Status() has one entry for each member. In that entry, Detectors[0] describes the TCP session, and Detectors[1] describes UDP.
 type runningDetector struct {
 	*Detector
 	stop func()
@@ -115,8 +116,9 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 	for name, at := range map[string]string{"IPv4": "127.0.0.1:0", "IPv6": "[::1]:0"} {
 		t.Run(name, func(t *testing.T) {
 			listen := netip.MustParseAddrPort(at)
-			a, b, c := startDetector(t, Config{Host: "a", Listen: listen}), startDetector(t, Config{Host: "b", Listen: listen}), startDetector(t,
-				Config{Host: "c", Listen: listen})
+			a := startDetector(t, Config{Host: "a", Listen: listen})
+			b := startDetector(t, Config{Host: "b", Listen: listen})
+			c := startDetector(t, Config{Host: "c", Listen: listen})
 			connectAll(t, a, b, c)
 			buffer := []byte("ready")
 			if err := b.Publish(buffer); err != nil {
@@ -224,7 +226,8 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		for _, via := range []Via{Session, UDP} {
 			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
 				return slices.ContainsFunc(c.receiver.RejectedSenders(), func(s RejectedSender) bool {
-					return s.Detector == via && s.From == "127.0.0.1" && s.ClaimedHost == c.member && s.Reason == errUnknownKey.Error() && s.Count > 0
+					fromMember := s.Detector == via && s.From == "127.0.0.1" && s.ClaimedHost == c.member
+					return fromMember && s.Reason == errUnknownKey.Error() && s.Count > 0
 				})
 			})
 		}
@@ -243,8 +246,8 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 // A rotation has three steps: append the new key, move it to the front, and remove the old key. No packet may be rejected and no host
 // may be declared dead during these steps.
 func TestKeysRotateWithoutAGap(t *testing.T) {
-	a, b := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20}), startDetector(t,
-		Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
+	a := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20})
+	b := startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
 	connectAll(t, a, b)
 	old, fresh := secret("k"), secret("n")
 	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Detectors[0].Heartbeats }
@@ -326,7 +329,9 @@ func (w *fakeMember) sendUDP(to *runningDetector, b []byte) {
 func (w *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
 	w.t.Helper()
 	for _, p := range packets {
-		if _, err := conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(p))), p...)); err != nil {
+		frame := binary.BigEndian.AppendUint16(nil, uint16(len(p)))
+		frame = append(frame, p...)
+		if _, err := conn.Write(frame); err != nil {
 			w.t.Fatal(err)
 		}
 	}
@@ -344,8 +349,10 @@ func (w *fakeMember) acceptSession() net.Conn {
 	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		w.t.Fatal(err)
 	}
-	w.writeFrames(conn, w.seal(kindChallenge, overSession, [nonceBytes]byte{5}, ""))
-	for answered := false; ; {
+	nonce := [nonceBytes]byte{5}
+	w.writeFrames(conn, w.seal(kindChallenge, overSession, nonce, ""))
+	answered := false
+	for {
 		b, err := readFrame(conn)
 		if err != nil {
 			w.t.Fatal(err)
@@ -354,7 +361,9 @@ func (w *fakeMember) acceptSession() net.Conn {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		answered = answered || p.kind == kindResponse && p.nonce == [nonceBytes]byte{5}
+		if p.kind == kindResponse && p.nonce == nonce {
+			answered = true
+		}
 		if p.kind == kindChallenge && answered {
 			w.writeFrames(conn, w.seal(kindResponse, overSession, p.nonce, p.from))
 			return conn
@@ -425,7 +434,8 @@ func TestSuccessfulRedialIsNotACrash(t *testing.T) {
 	_ = conn.Close()
 	fake.incarnation = 8
 	fake.acceptSession()
-	if e := a.waitForEvent(t, Up); !e.Restarted || e.Incarnation != 8 || a.Status()[0].Crashes != 0 {
+	e := a.waitForEvent(t, Up)
+	if !e.Restarted || e.Incarnation != 8 || a.Status()[0].Crashes != 0 {
 		t.Errorf("got %+v: want a restart and no crash", e)
 	}
 }

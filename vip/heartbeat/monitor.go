@@ -116,7 +116,8 @@ func newMonitor(c monitorConfig, now time.Time) *monitor {
 
 // start resets the timers, so that the time since newMonitor is not mistaken for a stall.
 func (j *monitor) start(now time.Time) {
-	j.lastTick, j.nextTick = now, now.Add(j.interval)
+	j.lastTick = now
+	j.nextTick = now.Add(j.interval)
 	j.graceUntil = now.Add(j.memberTimeout())
 }
 
@@ -190,7 +191,8 @@ func (e *detectorState) recordPacket(now time.Time, counter uint64) {
 
 // isValidResponse reports whether the packet responds to the outstanding challenge in time.
 func (j *monitor) isValidResponse(now time.Time, peer *member, p packet) bool {
-	return !peer.nonceCreated.IsZero() && p.to == j.self && p.nonce == peer.nonce && now.Sub(peer.nonceCreated) <= nonceLifetime
+	isOutstanding := !peer.nonceCreated.IsZero() && now.Sub(peer.nonceCreated) <= nonceLifetime
+	return isOutstanding && p.to == j.self && p.nonce == peer.nonce
 }
 
 // handleHandshake records a completed TCP handshake with a member. It includes a challenge, so it proves that the member is alive.
@@ -292,10 +294,15 @@ func (j *monitor) handleSessionClosed(host string, incarnation uint64) {
 // closed its session, it has probably crashed, and gets a final challenge.
 func (j *monitor) handleDialRefused(now time.Time, host, why string) {
 	peer := j.members[host]
-	if peer == nil || peer.verdict != Up || !peer.sessionClosed || peer.suspected {
+	if peer == nil || peer.verdict != Up {
 		return
 	}
-	peer.suspected, peer.suspicion, peer.crashDeadline = true, "its session ended, and the redial: "+why, now.Add(j.crashConfirmTimeout)
+	if !peer.sessionClosed || peer.suspected {
+		return
+	}
+	peer.suspected = true
+	peer.suspicion = "its session ended, and the redial: " + why
+	peer.crashDeadline = now.Add(j.crashConfirmTimeout)
 	peer.nonceCreated = time.Time{} // forces a new nonce, because a response in flight may predate the crash
 	j.challenge(now, peer)
 }
@@ -305,6 +312,9 @@ func (j *monitor) handleDialRefused(now time.Time, host, why string) {
 func (j *monitor) nextDeadline() (time.Time, bool) {
 	var next time.Time
 	for _, peer := range j.members {
+		if peer.verdict != Up {
+			continue
+		}
 		at := later(peer.lastHeard().Add(j.memberTimeout()+1), j.graceUntil) // +1 ns, because the timeout must be exceeded
 		if !peer.quietReported {
 			at = at.Add(j.quietThreshold() - j.memberTimeout()) // Quiet is due before Silent
@@ -312,7 +322,7 @@ func (j *monitor) nextDeadline() (time.Time, bool) {
 		if peer.suspected && peer.crashDeadline.Before(at) {
 			at = peer.crashDeadline
 		}
-		if peer.verdict == Up && (next.IsZero() || at.Before(next)) {
+		if next.IsZero() || at.Before(next) {
 			next = at
 		}
 	}
@@ -332,7 +342,8 @@ func (j *monitor) advanceNextTick(now time.Time) bool {
 			at = nextChallenge
 		}
 	}
-	if at = later(at, now); !at.Before(j.nextTick) {
+	at = later(at, now)
+	if !at.Before(j.nextTick) {
 		return false
 	}
 	j.nextTick = at
@@ -343,16 +354,17 @@ func (j *monitor) advanceNextTick(now time.Time) bool {
 // because the member's response may be waiting in a socket buffer.
 func (j *monitor) confirmCrashes(now time.Time) {
 	for _, peer := range j.sortedMembers() {
-		switch {
-		case !peer.suspected || now.Before(peer.crashDeadline): // nothing is due
-		case now.Sub(peer.crashDeadline) > j.interval: // this process is late
+		if !peer.suspected || now.Before(peer.crashDeadline) {
+			continue
+		}
+		if now.Sub(peer.crashDeadline) > j.interval { // this process is late
 			peer.crashDeadline = now.Add(j.crashConfirmTimeout)
 			j.challenge(now, peer)
-		default:
-			peer.suspected = false
-			peer.crashes++
-			j.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicion + ", and no detector answered"})
+			continue
 		}
+		peer.suspected = false
+		peer.crashes++
+		j.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicion + ", and no detector answered"})
 	}
 }
 
@@ -377,7 +389,8 @@ func (j *monitor) tick(now time.Time) {
 		j.stalls++
 		j.graceUntil = now.Add(j.memberTimeout())
 	}
-	j.lastTick, j.nextTick = now, now.Add(j.interval)
+	j.lastTick = now
+	j.nextTick = now.Add(j.interval)
 	j.confirmCrashes(now)
 	for _, peer := range j.sortedMembers() {
 		if peer.verdict == Up {
