@@ -116,8 +116,9 @@ func (st *Stage) ReplacementWarnings(key snapshot.Key) []problem.Problem {
 
 // validityWarnings reports a certificate that has expired or is not valid yet. effect says what clients get.
 func (st *Stage) validityWarnings(key snapshot.Key, cert *Certificate, effect string) []problem.Problem {
-	// Use the validity period of the certificate itself.
-	switch from, until := cert.Model.NotBefore, cert.Model.NotAfter; {
+	from := cert.Model.NotBefore
+	until := cert.Model.NotAfter
+	switch {
 	case st.now.Before(from):
 		return st.secretWarning(key, problem.CertificateNotYetValid, fmt.Sprintf(
 			"the certificate is not valid before %s; %s; check the clock of its issuer", from.UTC().Format(time.RFC3339), effect))
