@@ -138,8 +138,8 @@ func Once[T any](e *Env, object snapshot.Object, variant any, parse func() (T, e
 	return e.Memo[key].value.(T), e.Memo[key].err
 }
 
-// Prune prunes the cache after the configuration has been built. It keeps only the successful results for Secrets that are
-// still in use, because Secrets may be large and slow to parse.
+// Prune shrinks the cache after the configuration has been built. It keeps only the successful results for Secrets that are still in
+// use, because Secrets may be large and slow to parse.
 func (m Memo) Prune(inUse func(*snapshot.Secret) bool) {
 	maps.DeleteFunc(m, func(key memoKey, result memoized) bool {
 		secret, isSecret := key.object.(*snapshot.Secret)

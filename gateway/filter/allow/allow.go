@@ -12,7 +12,10 @@ import (
 	"headgate/gateway/model"
 )
 
-const maxRules, maxMethods = 32, 16
+const (
+	maxRules   = 32
+	maxMethods = 16
+)
 
 // Kind describes the filter.
 func Kind() filter.Kind {
@@ -91,7 +94,8 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	for i := range f.List {
 		rules := slices.Clone(f.List[i].Rules)
 		for j := range rules {
-			if rules[j].Clients, err = rules[j].Clients.Resolve(env); err != nil {
+			rules[j].Clients, err = rules[j].Clients.Resolve(env)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -100,6 +104,7 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, nil
 }
 
+// Describe lists the rules for display. Add takes a setting's name, its value and its default.
 func (f Filter) Describe() (settings filter.Settings) {
 	for _, entry := range f.List {
 		for i, rule := range entry.Rules {

@@ -100,14 +100,22 @@ func TestUnusableReferencesFailClosed(t *testing.T) {
 // its claims from whichever of b and d precedes its first mention. So a inherits nothing.
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
-	merged, env := filterOfPolicy("d").Behind([]model.Filter{filterOfPolicy("b")}).(Filter), worldWithSecrets().Env()
+	earlier := []model.Filter{filterOfPolicy("b")}
+	merged := filterOfPolicy("d").Behind(earlier).(Filter)
+	env := worldWithSecrets().Env()
 	env.Path = &claim.Path{
 		Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}},
 	}
-	fitted, err := merged.Fit(env)
+	fitted, err := merged.Fit(env) // adapts the filter to the route
+	if err != nil {
+		t.Fatal(err)
+	}
 	list := fitted.(Filter).List
-	if err != nil || !slices.Equal(list[0].Inheritors, []string{"c", "g"}) || !slices.Equal(list[1].Inheritors, []string{"e", "f"}) {
-		t.Errorf("%+v, %v", list, err)
+	if got := list[0].Inheritors; !slices.Equal(got, []string{"c", "g"}) {
+		t.Errorf("%q inherit from b, want c and g", got)
+	}
+	if got := list[1].Inheritors; !slices.Equal(got, []string{"e", "f"}) {
+		t.Errorf("%q inherit from d, want e and f", got)
 	}
 	if merged.List[0].Inheritors != nil {
 		t.Error("the filter that other routes share was changed")

@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// pushedProvider returns the identity provider that the filter has pushed to the proxy as a shared value, and that value's name.
+// pushedProvider returns the identity provider that the filter has pushed to the proxy as a shared value, and that value's name. World
+// is a fake cluster. Its method Pushed resolves a policy and returns the JSON for the proxy, which filtertest.Pushes compares.
 func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string) {
 	t.Helper()
 	for name, value := range w.Shared {
@@ -43,9 +44,12 @@ func TestJWTWithAProvider(t *testing.T) {
 	// Before the daemon has fetched the provider's keys, the provider is pending, which is not a problem.
 	w := &blocktest.World{}
 	w.Pushed(t, Kind(), policy)
-	if p, _ := pushedProvider(t, w); !p.Pending || len(w.Problems) > 0 ||
-		p.Fetch.Servers["http://id.auth.svc:8080"].Upstream != "id.auth.svc:8080" {
-		t.Errorf("before the first fetch: %+v, %+v, %s", p, p.Fetch, blocktest.Texts(w.Problems))
+	pending, _ := pushedProvider(t, w)
+	if !pending.Pending || len(w.Problems) > 0 {
+		t.Errorf("got %+v and the problems %s, want a pending provider and no problem", pending, blocktest.Texts(w.Problems))
+	}
+	if got := pending.Fetch.Servers["http://id.auth.svc:8080"].Upstream; got != "id.auth.svc:8080" {
+		t.Errorf("the issuer's upstream is %q, want id.auth.svc:8080", got)
 	}
 
 	// The daemon has fetched keys earlier, but the latest fetch has failed. The fake World forbids connections to refused.test.

@@ -66,6 +66,7 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, err
 }
 
+// Describe lists the settings for display, each with its name, value and default. filter.Either is a conditional expression.
 func (f Filter) Describe() filter.Settings {
 	s := filter.Settings{}.
 		Add("satisfy", filter.Either(f.Any, "any", "all"), "all").

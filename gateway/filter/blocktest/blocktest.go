@@ -79,7 +79,8 @@ func (w *World) Resolve(t testing.TB, kind filter.Kind, text string) (resolved [
 	}
 	for _, f := range outcome.Filters {
 		if resolver, ok := f.(filter.Resolver); ok {
-			if f, err = resolver.Resolve(w.Env()); err != nil {
+			f, err = resolver.Resolve(w.Env())
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -64,9 +64,10 @@ const (
 	maxNames     = 16
 	maxNameBytes = 64
 	maxVersion   = 1e14 - 1 // Lua formats numbers with at most 14 digits
-	matchDigits  = 32
+	matchDigits  = 32       // the length of the hash in Filter.Match
 )
 
+// cookieName matches a name such as "theme", a prefix such as "_ga*", or "*" alone.
 var cookieName = regexp.MustCompile(`^([\w.~!#$%&'+^|-]+\*?|\*)$`)
 
 func readBlock(b *filter.Block, spec *Spec) {
@@ -139,7 +140,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	}
 	f.Buffered = profile.Buffering
 	if !profile.Buffering {
-		profile.Buffering, profile.MaxTempFile = true, -1 // caching needs buffering; -1 keeps uncached responses off the disk
+		profile.Buffering = true // caching needs buffering
+		profile.MaxTempFile = -1 // keeps uncached responses off the disk
 	}
 	if profile.BufferKiB() < model.DefaultBufferKiB {
 		profile.BufferSize, profile.BusyBuffers = 0, 0 // use the default: the cache key shares this buffer with the response headers
@@ -152,6 +154,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
+// Describe lists the settings for display. Add takes a name, a value and a default. Derived adds a value that no user has written.
 func (f Filter) Describe() filter.Settings {
 	duration := func(seconds int64) string {
 		return filter.Either(seconds == 0, "", units.FormatDuration(time.Duration(seconds)*time.Second))

@@ -71,6 +71,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
+// Describe lists the entries for display, for example in `headgate diff`.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, e := range f.List {
 		s = e.Allow.Describe(s, "clients.allow of "+e.Policy)

@@ -13,9 +13,8 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Policy: filter.ReadsBlock("compress", func(b *filter.Block, on *Spec) { b.Add(Filter{bool(*on)}) }),
-	}
+	read := func(b *filter.Block, on *Spec) { b.Add(Filter{On: bool(*on)}) }
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Policy: filter.ReadsBlock("compress", read)}
 }
 
 // Spec is the block as users write it.
@@ -44,16 +43,18 @@ const minBytes = 256
 // Fit turns compression on or off in the route's profile. Values that an nginx snippet annotation has set take precedence.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	profile := &env.Route.Profile
-	switch tuning := &profile.Tuning; {
-	// a snippet has decided, the route is gRPC, or it has no backend
-	case tuning.Gzip != 0 || env.Path.GRPC || env.Route.RespondsItself():
-	case f.On:
+	tuning := &profile.Tuning
+	setBySnippet := tuning.Gzip != 0
+	if setBySnippet || env.Path.GRPC || env.Route.RespondsItself() {
+		return nil, nil
+	}
+	if f.On {
 		tuning.Gzip = model.ToggleOn
 		tuning.GzipVary = cmp.Or(tuning.GzipVary, model.ToggleOn)
 		tuning.GzipMinBytes = cmp.Or(tuning.GzipMinBytes, minBytes)
 		tuning.GzipTypes = cmp.Or(tuning.GzipTypes, setOf(model.GzipTypeWords(), isCompressible))
 		tuning.GzipProxied = cmp.Or(tuning.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
-	default:
+	} else {
 		tuning.Gzip = model.ToggleOff
 		profile.NoBrotli = true
 	}

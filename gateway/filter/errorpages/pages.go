@@ -84,7 +84,8 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	var unused []string
 	for _, key := range slices.Sorted(maps.Keys(configMap.Data)) {
-		text, covered := configMap.Data[key], statusesOf(key)
+		text := configMap.Data[key]
+		covered := statusesOf(key)
 		if covered == nil {
 			unused = append(unused, key)
 			continue
@@ -103,7 +104,8 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	if unused != nil {
 		warn(unused[0], "is not used; "+advice)
 	}
-	p.Pages, p.Statuses = textsPrefix+filter.Hash(filter.Encode(texts)), model.NewStatuses(statuses)
+	p.Pages = textsPrefix + filter.Hash(filter.Encode(texts))
+	p.Statuses = model.NewStatuses(statuses)
 	env.Share(p.Pages, func() any { return texts })
 	return p, nil
 }
@@ -113,14 +115,17 @@ var pageName = regexp.MustCompile(`^([45](?:\d\d|xx))\.(?:html|json)$`)
 // statusesOf returns the statuses that a key such as "404.html" or "5xx.json" covers, or nil for an invalid key.
 // "4xx" and "5xx" cover only the registered status codes, because each status needs a location in nginx.conf.
 func statusesOf(key string) []int {
-	switch parts := pageName.FindStringSubmatch(key); {
-	case parts == nil:
-	case parts[1] == "4xx":
+	parts := pageName.FindStringSubmatch(key)
+	if parts == nil {
+		return nil
+	}
+	switch parts[1] {
+	case "4xx":
 		return []int{
 			400, 401, 402, 403, 404, 405, 406, 407, 408, 409, 410, 411, 412, 413, 414, 415, 416, 417, 421, 422, 423, 424, 425,
 			426, 428, 429, 431, 451,
 		}
-	case parts[1] == "5xx":
+	case "5xx":
 		return []int{500, 501, 502, 503, 504, 505, 506, 507, 508, 510, 511}
 	default:
 		if status, _ := strconv.Atoi(parts[1]); model.IsErrorStatus(status) {

@@ -37,14 +37,17 @@ type Edits struct {
 func NewEdits(list []Edit) Edits {
 	summary := make([]string, len(list))
 	for i, edit := range list {
-		summary[i] = edit[0] + " " + edit[1]
+		action, name := edit[0], edit[1]
+		summary[i] = action + " " + name
 	}
-	return Edits{list, strings.Join(summary, ", "), filter.Hash(filter.Append([]byte(`"edits":`), list))}
+	encoded := filter.Append([]byte(`"edits":`), list)
+	return Edits{List: list, Summary: strings.Join(summary, ", "), ID: filter.Hash(encoded)}
 }
 
 // describe lists header changes as settings for display. direction is "request" or "response", and set holds [name, value] pairs.
 func describe(direction string, edits Edits, set [][2]string) (s filter.Settings) {
-	if name := direction + "HeaderModifier"; edits.List != nil {
+	if edits.List != nil {
+		name := direction + "HeaderModifier"
 		s = s.Add(name, edits.Summary, "").Secret("values of "+name, filter.HashPrefix+edits.ID)
 	}
 	for _, header := range set {
@@ -95,7 +98,8 @@ func readEdit(r *filter.Rule, field, action string, h gatewayv1.HTTPHeader) Edit
 	r.CheckMaxLength(field+".value", len(h.Value), maxEditBytes)
 	// Only the value is checked here, so pass a dummy name.
 	parsed, err := model.ParseHeader("Any", h.Value)
-	if err != nil || parsed.Value == "" && action != Remove {
+	lacksValue := parsed.Value == "" && action != Remove
+	if err != nil || lacksValue {
 		r.Refuse(field+".value", "the value is empty or contains a control character; write plain text on one line")
 	}
 	return Edit{action, string(h.Name), parsed.Value}

@@ -94,7 +94,9 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 func (c Conf) decodeKey(value string) (key []byte, err error) {
 	key = []byte(value)
 	if c.Style == "standard-webhooks" {
-		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(value, "whsec_"), "=")); err != nil {
+		encoded := strings.TrimRight(strings.TrimPrefix(value, "whsec_"), "=")
+		key, err = base64.RawStdEncoding.DecodeString(encoded)
+		if err != nil {
 			return nil, errors.New("is not base64; write the secret as the sender shows it, such as whsec_ and base64")
 		}
 	}
@@ -104,6 +106,7 @@ func (c Conf) decodeKey(value string) (key []byte, err error) {
 	return key, nil
 }
 
+// Describe lists the settings for display, each with its name, value and default. Only a hash of the signing secrets is included.
 func (c Conf) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").

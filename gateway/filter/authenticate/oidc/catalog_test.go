@@ -38,9 +38,11 @@ const (
 
 // providerCases has a case for each known OpenID provider in package catalog, written from the provider's documentation or source code.
 func providerCases() map[string]providerCase {
+	// This flow gets a refresh token through the scope offline_access. The fallback scopes are tried if the provider rejects the scopes.
 	byScope := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
 	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes}
-	const realm, tenant = "/realms/REALM/protocol/openid-connect", "/TENANT-ID/oauth2/v2.0"
+	const realm = "/realms/REALM/protocol/openid-connect"
+	const tenant = "/TENANT-ID/oauth2/v2.0"
 	const pool = "https://shop.auth.eu-west-1.amazoncognito.com"
 	return map[string]providerCase{
 		"keycloak": {
@@ -110,7 +112,8 @@ func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenti
 		if !strings.HasPrefix(url, "/") {
 			return url
 		}
-		return "https://" + strings.Split(issuer, "/")[2] + url
+		issuerHost := strings.Split(issuer, "/")[2]
+		return "https://" + issuerHost + url
 	}
 	w := &blocktest.World{
 		Secrets: map[string]map[string]string{"sso": {"clientID": "edge", "clientSecret": longSecret}},
@@ -185,6 +188,7 @@ func TestSimilarProvidersAreGeneric(t *testing.T) {
 	}
 }
 
+// Each case adds fields to a provider's example policy. want is a part of the JSON of the resulting login flow.
 func TestFieldsOverrideTheCatalog(t *testing.T) {
 	for _, c := range []struct{ provider, fields, want string }{
 		{"zitadel", "scopes: [email, groups]", `"scopes":"openid email groups offline_access","fallbackScopes":["openid email groups"],`},
@@ -201,8 +205,10 @@ func TestFieldsOverrideTheCatalog(t *testing.T) {
 			`"parameters":"access_type=offline&login_hint=a+b","recheckParameters":"login_hint=a+b","expectsRefresh"`},
 		{"cognito", "logoutURL: 'https://id.test/bye'", `"logout":{"url":"https://id.test/bye"}`},
 	} {
-		got := string(filter.Append(nil, loginOf(resolveRecipe(t, c.provider, c.fields)).Flow))
-		if got = strings.ReplaceAll(got, `\u0026`, "&"); !strings.Contains(got, c.want) {
+		flow := loginOf(resolveRecipe(t, c.provider, c.fields)).Flow
+		got := string(filter.Append(nil, flow)) // encodes it as JSON
+		got = strings.ReplaceAll(got, `\u0026`, "&")
+		if !strings.Contains(got, c.want) {
 			t.Errorf("%s with %s:\ngot  %s\nwant %s", c.provider, c.fields, got, c.want)
 		}
 	}
@@ -216,6 +222,7 @@ func TestAuth0UsesTheStandardLogoutIfItsTenantOffersIt(t *testing.T) {
 	}
 }
 
+// A policy's status says how sessions are rechecked with the provider, and how long a user who was removed there can keep access.
 func TestTheStatusNamesTheModeAndTheLongestDelay(t *testing.T) {
 	for _, c := range []struct{ provider, fields, mode, message string }{
 		{"keycloak", "", "RefreshToken", "loses access within 5m. If the provider issues no refresh token"},
