@@ -44,7 +44,10 @@ func (c IngressClass) Published() []string {
 // PerClass reports whether a class's ConfigMap can override a configuration key. All other keys are global in nginx.
 func PerClass(key string) bool {
 	section, _, _ := strings.Cut(key, ".")
-	return slices.Contains([]string{"ingressDefaults", "globalAuth", "globalSnippets"}, section) || slices.Contains([]string{
+	if section == "ingressDefaults" || section == "globalAuth" || section == "globalSnippets" {
+		return true
+	}
+	return slices.Contains([]string{
 		"sslRedirect", "noAuthLocations", "limitReqStatusCode", "limitConnStatusCode", "snippets", "maxBodySize",
 		"upstreams.connectTimeout", "upstreams.readTimeout", "upstreams.sendTimeout", "upstreams.nextUpstream",
 		"upstreams.nextUpstreamTries", "upstreams.nextUpstreamTimeout", "upstreams.loadBalance", "upstreams.serviceUpstream",
@@ -55,12 +58,19 @@ func PerClass(key string) bool {
 // trust in the same way. nginx uses only the global settings, so all clients behind that proxy would appear with the proxy's IP.
 func (c Config) LosesClientIP(common Config) bool {
 	source := c.clientIPSource()
-	return source != "" && slices.ContainsFunc(c.TrustedProxies, func(proxy netip.Prefix) bool {
+	if source == "" {
+		return false
+	}
+	for _, proxy := range c.TrustedProxies {
 		includesProxy := func(network netip.Prefix) bool {
 			return network.Bits() <= proxy.Bits() && network.Contains(proxy.Addr())
 		}
-		return source != common.clientIPSource() || !slices.ContainsFunc(common.TrustedProxies, includesProxy)
-	})
+		trustedGlobally := source == common.clientIPSource() && slices.ContainsFunc(common.TrustedProxies, includesProxy)
+		if !trustedGlobally {
+			return true
+		}
+	}
+	return false
 }
 
 // clientIPSource identifies how a trusted proxy passes on the client IP. It is "" if no proxy does.
@@ -160,7 +170,8 @@ func (v classChecker) validateClassNames(key string, class IngressClass) {
 	for i, alias := range class.Aliases {
 		check(fmt.Sprintf("%s.aliases[%d]", key, i), alias)
 	}
-	if fieldKey := key + ".watchIngressWithoutClass"; class.WatchIngressWithoutClass {
+	if class.WatchIngressWithoutClass {
+		fieldKey := key + ".watchIngressWithoutClass"
 		if earlier := v.reserve("classless", fieldKey); earlier != "" {
 			v.fail(fieldKey, "%s already takes the Ingresses without a class: keep one of the two", earlier)
 		}
@@ -172,10 +183,13 @@ func (v classChecker) validateClassAddresses(key string, class IngressClass) {
 	for i, a := range class.Addresses {
 		fieldKey := fmt.Sprintf("%s.addresses[%d]", key, i)
 		accepts := func(l netip.AddrPort) bool {
-			return l.Addr() == a || l.Addr().IsUnspecified() && l.Addr().Is4() == a.Is4()
+			coversWholeFamily := l.Addr().IsUnspecified() && l.Addr().Is4() == a.Is4()
+			return l.Addr() == a || coversWholeFamily
 		}
-		switch earlier := v.reserve("address "+a.String(), fieldKey); {
-		case !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || a.Zone() != "" || a.Is4In6():
+		isUnicast := a.IsValid() && !a.IsUnspecified() && !a.IsMulticast()
+		earlier := v.reserve("address "+a.String(), fieldKey)
+		switch {
+		case !isUnicast || a.Zone() != "" || a.Is4In6():
 			v.fail(fieldKey, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
 		case earlier != "":
 			v.fail(fieldKey, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
@@ -190,9 +204,12 @@ func (v classChecker) validateClassReferences(key string, class IngressClass) {
 		{"defaultCertificate", "Secret", class.DefaultCertificate}, {"configMap", "ConfigMap", class.ConfigMap},
 		{"tcpServices", "ConfigMap", class.TCPServices}, {"udpServices", "ConfigMap", class.UDPServices},
 	} {
+		if field.value == "" {
+			continue
+		}
 		fieldKey := key + "." + field.name
-		switch _, valid := ParseKey(field.value); {
-		case field.value == "": // not set
+		_, valid := ParseKey(field.value)
+		switch {
 		case !valid:
 			v.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
 		case len(class.Addresses) == 0:

@@ -26,7 +26,14 @@ func TestIngressClassesAreChecked(t *testing.T) {
 	} {
 		c := Host{NoIPv6: true}.defaults()
 		c.IngressClasses = classes
-		if err := c.Check(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		err := c.Check()
+		if want == "" {
+			if err != nil {
+				t.Errorf("%+v: got %v, want no error", classes, err)
+			}
+			continue
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q", classes, err, want)
 		}
 	}

@@ -54,6 +54,7 @@ func (l *loader) keysThatAreSet() []string {
 // isSet reports whether the file, an environment variable or a flag sets a key.
 func (l *loader) isSet(key string) bool {
 	_, inEnvironment := os.LookupEnv(EnvName(key))
-	return inEnvironment || l.lines[strings.ToLower(key)] > 0 ||
-		slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })
+	inFile := l.lines[strings.ToLower(key)] > 0 // The loader records the line number of each key in the file.
+	inFlags := slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })
+	return inEnvironment || inFile || inFlags
 }

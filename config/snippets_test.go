@@ -13,8 +13,14 @@ func TestWrongGlobalSnippetIsRefused(t *testing.T) {
 	if err := os.WriteFile(file, []byte("globalSnippets: {server: deny all}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Load(file, nil, SourceOptional); err == nil || !strings.Contains(err.Error(), "globalSnippets.server") ||
-		!strings.Contains(err.Error(), `add ";"`) {
-		t.Errorf("got %v", err)
+	_, err := Load(file, nil, SourceOptional)
+	if err == nil {
+		t.Fatal("the invalid snippet was accepted")
+	}
+	if !strings.Contains(err.Error(), "globalSnippets.server") {
+		t.Errorf("want an error that names the key, got %v", err)
+	}
+	if !strings.Contains(err.Error(), `add ";"`) {
+		t.Errorf("want an error that asks for the semicolon, got %v", err)
 	}
 }

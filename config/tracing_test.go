@@ -12,8 +12,13 @@ func TestTracingIsChecked(t *testing.T) {
 	} {
 		c := Default()
 		c.Tracing.Endpoint = endpoint
-		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "tracing.endpoint") || strings.Contains(err.Error(), "hush") {
-			t.Errorf("%s: %v", endpoint, err)
+		err := c.Check()
+		if err == nil || !strings.Contains(err.Error(), "tracing.endpoint") {
+			t.Errorf("%s: want an error that names the key, got %v", endpoint, err)
+			continue
+		}
+		if strings.Contains(err.Error(), "hush") {
+			t.Errorf("%s: the error reveals the secret: %v", endpoint, err)
 		}
 	}
 	// Each percentage maps to the expected number of sampled requests per million.
@@ -22,7 +27,8 @@ func TestTracingIsChecked(t *testing.T) {
 		"0%": 0, "0.0001%": 1, "0.29%": 2900, "100%": 1e6, "0.01": refused, "101%": refused, "-1%": refused,
 	} {
 		c := Default()
-		c.Tracing.Endpoint, c.Tracing.Share = "http://[::1]:4318", share
+		c.Tracing.Endpoint = "http://[::1]:4318"
+		c.Tracing.Share = share
 		got := c.Tracing.Sampling().PerMillion
 		if c.Check() != nil {
 			got = refused

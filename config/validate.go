@@ -116,7 +116,11 @@ func (v *checker) validateRangesAndEnums(c *Config) {
 		if k.enum != nil {
 			requireOneOf(v, k.Name, fmt.Sprint(value), k.enum...)
 		}
-		if k.low.IsValid() && (value.Int() < k.low.Int() || value.Int() > k.high.Int()) { // low is valid only if the key has a range
+		hasRange := k.low.IsValid()
+		if !hasRange {
+			continue
+		}
+		if value.Int() < k.low.Int() || value.Int() > k.high.Int() {
 			v.fail(k.Name, outOfRange, value, k.low, k.high)
 		}
 	}
@@ -221,7 +225,8 @@ func (v *checker) validateProxy(p *Proxy) {
 func (v *checker) validateRouteSettings(c *Config) {
 	v.requireEachMatches("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath,
 		"a path prefix: write one that begins with '/' and has no spaces")
-	requireInRange(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second)) // ten years
+	const tenYears = 10 * 365 * 24 * time.Hour
+	requireInRange(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(tenYears))
 	if time.Duration(c.HSTS.MaxAge)%time.Second != 0 {
 		v.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
 	}

@@ -201,8 +201,10 @@ func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 
 // OnLink returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. All of them are in Groups.
 func (c Config) OnLink() VIP {
-	v, plan := c.VIP, c.BGPPlan()
-	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != bgpconfig.ARP })
+	plan := c.BGPPlan()
+	v := c.VIP
+	v.Groups = slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != bgpconfig.ARP })
+	v.Addresses = nil
 	return v.WithoutControlPlane() // All has already turned that VIP into a group
 }
 
@@ -262,12 +264,14 @@ func (v *checker) validateGossip(g *Gossip) {
 	for i, member := range g.Peers {
 		key := fmt.Sprintf("gossip.members[%d]", i)
 		host, port, err := net.SplitHostPort(member)
-		if n, numErr := strconv.Atoi(port); err == nil && (numErr != nil || n < 1 || n > 65535) {
-			v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
-			continue
-		}
 		if err != nil {
 			host = member // the entry has no port
+		} else {
+			number, parseErr := strconv.Atoi(port)
+			if parseErr != nil || number < 1 || number > 65535 {
+				v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
+				continue
+			}
 		}
 		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err != nil && !dnsName.MatchString(host) {
 			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)

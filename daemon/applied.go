@@ -24,22 +24,43 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	active := sy.env.active.Load()
 	options := active.options
 	// Backends must not use the addresses of this host or of the API servers, so the repeated build needs them too.
-	if options.OwnAddresses, err = assemble.OwnAddresses(); err != nil {
+	options.OwnAddresses, err = assemble.OwnAddresses()
+	if err != nil {
 		return diff.DaemonState{}, err
 	}
 	options.APIServers = sy.apiServers()
 	loopStatus := sy.loop.Status()
-	// Pointers maps the name of each object in nginx to its content hash, and Bodies maps each hash to a size.
-	// Resolutions are DNS results, and Verdicts are the results of the active health checks.
+	inNginx := &loopState.Applied
 	response := diff.Applied{
-		Version: sy.env.base.Version, Revision: loopState.Applied.Revision, Known: loopState.Applied.Known,
-		Config: loopState.Applied.Config, LuaBuild: loopState.Applied.LuaBuild, Schema: loopState.Applied.Schema,
-		StateBytes: loopState.Applied.StateBytes, MemoryRefused: loopState.Applied.MemoryRefused,
-		Pointers: loopState.Applied.Pointers, Bodies: loopState.Applied.Bodies, Identities: diff.Identities(loopState.Identities),
-		Options: diff.Options{Options: options}, Layout: active.layout, PreviewSettings: sy.translator.previewConfigMaps,
-		IngressNginx: sy.env.config.Compat.IngressNginx, IngressClasses: sy.env.config.IngressClasses,
-		Resolutions: loopState.Resolutions, Verdicts: loopState.Verdicts, StateDir: sy.env.config.StateDir, LastGood: sy.env.paths.LastGood,
-		Providers: sy.inputs.issuers.Known(), Manifests: sy.env.config.Manifests, Objects: loopStatus.Objects,
+		Version: sy.env.base.Version,
+
+		// The state of nginx.
+		Revision:      inNginx.Revision,
+		Known:         inNginx.Known,
+		Config:        inNginx.Config,
+		LuaBuild:      inNginx.LuaBuild,
+		Schema:        inNginx.Schema,
+		StateBytes:    inNginx.StateBytes,
+		MemoryRefused: inNginx.MemoryRefused,
+		Pointers:      inNginx.Pointers,                      // the content hash of each object, by name
+		Bodies:        inNginx.Bodies,                        // the size of each object, by hash
+		Identities:    diff.Identities(loopState.Identities), // TLS settings for backends
+
+		// The host's configuration.
+		Options:         diff.Options{Options: options},
+		Layout:          active.layout,
+		PreviewSettings: sy.translator.previewConfigMaps,
+		IngressNginx:    sy.env.config.Compat.IngressNginx,
+		IngressClasses:  sy.env.config.IngressClasses,
+		StateDir:        sy.env.config.StateDir,
+		LastGood:        sy.env.paths.LastGood,
+		Manifests:       sy.env.config.Manifests,
+
+		// The other inputs of the build.
+		Objects:     loopStatus.Objects,
+		Resolutions: loopState.Resolutions, // DNS results
+		Verdicts:    loopState.Verdicts,    // results of the active health checks
+		Providers:   sy.inputs.issuers.Known(),
 	}
 	sy.addExtraSources(&response)
 	// Add the facts that only this host knows.

@@ -43,7 +43,9 @@ func (o configMapState) addToBuild(r *compose.Result) *compose.Result {
 		return r
 	}
 	out := *assemble.WithProblems(r, o.Problems)
-	out.ConfigMaps = slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(r.ConfigMaps, o.wanted)), snapshot.Key.Compare))
+	keys := slices.Concat(r.ConfigMaps, o.wanted)
+	slices.SortFunc(keys, snapshot.Key.Compare)
+	out.ConfigMaps = slices.Compact(keys)
 	return &out
 }
 
@@ -121,7 +123,8 @@ func changedKeys(from, to config.Config) []string {
 			continue
 		}
 		// A class that had no settings of its own used the global settings.
-		for _, k := range cmp.Or(from.OfClass[class.Name], &from).Changes(*classConfig) {
+		previous := cmp.Or(from.OfClass[class.Name], &from)
+		for _, k := range previous.Changes(*classConfig) {
 			if config.PerClass(k.Name) {
 				names = append(names, k.Name+" of class "+class.Name)
 			}
@@ -147,8 +150,9 @@ func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layo
 	if err != nil {
 		return err
 	}
+	err = ct.plane.proxy.Test(ctx, nginxproc.Conf{Text: conf.Text})
 	var refused *nginxproc.ConfError
-	if errors.As(ct.plane.proxy.Test(ctx, nginxproc.Conf{Text: conf.Text}), &refused) {
+	if errors.As(err, &refused) {
 		return errors.New(admin.OneLine(refused.Message))
 	}
 	return nil

@@ -54,7 +54,8 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	d.closers = append(d.closers, socket.Close)
 
 	var nginxBinary string
-	if env.machine, nginxBinary, err = env.prepareMachine(ctx); err != nil {
+	env.machine, nginxBinary, err = env.prepareMachine(ctx)
+	if err != nil {
 		return err
 	}
 	src, err := newSource(env.config, env.base.Version, env.log) // the cluster, or a folder of manifests
@@ -63,7 +64,8 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	}
 	d.plane = openDataPlane(env, nginxBinary)
 	d.closers = append(d.closers, d.plane.close)
-	if d.inputs, err = openInputs(env, src, d.plane.stateLog); err != nil {
+	d.inputs, err = openInputs(env, src, d.plane.stateLog)
+	if err != nil {
 		return err
 	}
 	site := openDashboard(ctx, env)

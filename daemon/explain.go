@@ -37,11 +37,16 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 }
 
 func (s *explainService) explainRequest(ctx context.Context, request explain.Query) (explain.Explanation, error) {
-	options, loopStatus := s.active().options, s.status()
-	// Result is the latest build of the routes. Opened lists the listeners that Gateways have added to the configured listeners.
+	options := s.active().options
+	loopStatus := s.status()
 	return explain.Explain(ctx, request, s, explain.DaemonState{
-		Listeners: options.Listeners, GatewayListeners: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result,
-		Snapshot: loopStatus.Objects, Now: time.Now(), Observe: s.observe,
-		History: s.history,
+		Listeners:        options.Listeners,
+		GatewayListeners: loopStatus.Opened,
+		Settings:         options.Settings,
+		Result:           loopStatus.Result, // the latest build of the routes
+		Snapshot:         loopStatus.Objects,
+		Now:              time.Now(),
+		Observe:          s.observe,
+		History:          s.history,
 	})
 }

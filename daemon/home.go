@@ -50,7 +50,8 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 func (sy *syncer) proxyPointers() (pointers map[string]string, known bool) {
 	loop := sy.loop.Status()
 	pointers, _ = sy.plane.stateLog.Held()
-	return pointers, loop.ProxyErr == nil && loop.Proxy.Revision > 0 && loop.Proxy.Revision <= sy.plane.stateLog.Revision()
+	nginxResponded := loop.ProxyErr == nil && loop.Proxy.Revision > 0
+	return pointers, nginxResponded && loop.Proxy.Revision <= sy.plane.stateLog.Revision()
 }
 
 // stackLayers sets up the reconcile loop's input: the home cluster's objects, with the objects of each component layered on top.
@@ -74,7 +75,8 @@ type storedCopyFetcher struct {
 
 // Want requests the objects, and reports whether the reconcile loop can go on without waiting for them.
 func (n storedCopyFetcher) Want(keys []snapshot.Key) bool {
-	return n.OnDemandFetcher.Want(keys) || n.coordinator.Stored() != nil
+	loaded := n.OnDemandFetcher.Want(keys)
+	return loaded || n.coordinator.Stored() != nil
 }
 
 // checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.

@@ -45,14 +45,20 @@ func TestConflictingGlobalSettingsAreReported(t *testing.T) {
 		}
 	}
 	if got := strings.Join(conflicts, " "); got != "data[block-cidrs] data[hsts-preload] data[keep-alive]" {
-		t.Errorf("conflicts: %s", got)
+		t.Errorf("want conflicts for block-cidrs, hsts-preload and keep-alive, got %s", got)
 	}
 	if got := fmt.Sprint(result.Config.Block.CIDRs); got != "[192.0.2.0/24 10.9.0.0/16]" {
-		t.Errorf("blocked networks: %s", got)
+		t.Errorf("want the blocked networks of both ConfigMaps, got %s", got)
 	}
 	classConfig := result.Config.OfClass["internal"]
-	if classConfig.SSLRedirect || !result.Config.SSLRedirect || result.Config.HTTP.KeepAliveTimeout != config.Default().HTTP.KeepAliveTimeout {
-		t.Error("a key of the class's ConfigMap applies to all classes, or does not apply to that class")
+	if classConfig.SSLRedirect {
+		t.Error("the class's ssl-redirect must apply to that class")
+	}
+	if !result.Config.SSLRedirect {
+		t.Error("the class's ssl-redirect must not apply to other classes")
+	}
+	if result.Config.HTTP.KeepAliveTimeout != config.Default().HTTP.KeepAliveTimeout {
+		t.Error("the class's keep-alive must not change the global setting")
 	}
 	if got := classConfig.ClassAnnotations(result.Config).Values["proxy-read-timeout"]; got != "60" {
 		t.Errorf("the class has the read timeout %q, want the default of 60", got)
@@ -68,7 +74,7 @@ func TestAClassKeepsItsRestrictionsWithoutItsConfigMap(t *testing.T) {
 	if got := fmt.Sprint(restored.IngressDefaults.AllowlistSourceRange); got != "[10.0.0.0/8]" {
 		t.Errorf("the restored allow-list is %s", got)
 	}
-	s.ConfigMaps[1].Unreadable = "forbidden"
+	s.ConfigMaps[1].Unreadable = "forbidden" // edge/internal
 	if result := Apply(configWithClass(), s, Kept{}, nil); result.Unknown == "" || result.UnknownConfigMap != "edge/internal" {
 		t.Errorf("a ConfigMap that was never read does not hold the configuration back: %+v", result.Problems)
 	}
@@ -99,8 +105,11 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 			t.Fatal(err)
 		}
 		result := simulateStart(&snapshot.Snapshot{})
-		if result.Unknown != "" || len(result.Problems) != 2 || !result.Problems[0].Warning || !result.Problems[1].Warning {
-			t.Errorf("a host that has always served without the ConfigMaps does not continue with warnings: %+v", result.Problems)
+		if result.Unknown != "" {
+			t.Errorf("a host that has always served without the ConfigMaps must not wait for them: %s", result.Unknown)
+		}
+		if len(result.Problems) != 2 || !result.Problems[0].Warning || !result.Problems[1].Warning {
+			t.Errorf("want one warning for each missing ConfigMap, got %+v", result.Problems)
 		}
 		kept = result.Kept
 	}
