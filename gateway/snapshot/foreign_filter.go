@@ -42,7 +42,9 @@ func traefikFilters() []PolicyKind {
 func middlewareRestricts(spec map[string]any) bool {
 	const harmless = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
 	headers, _ := spec["headers"].(map[string]any)
-	return hasFieldsOtherThan(harmless)(spec) || mentions("allowedhosts customrequestheaders")(headers)
+	hasOtherType := hasFieldsOtherThan(harmless)
+	controlsRequests := mentions("allowedhosts customrequestheaders")
+	return hasOtherType(spec) || controlsRequests(headers)
 }
 
 func kongFilters() []PolicyKind {
@@ -93,9 +95,11 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	}
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
 	if k.Kind == KindMiddleware {
-		out.Members = decodeLeniently[struct{ Middlewares []Key }](rules["chain"]).Middlewares
+		chain := decodeLeniently[struct{ Middlewares []Key }](rules["chain"]) // a Middleware that runs other Middlewares
+		out.Members = chain.Middlewares
 		// A Middleware that only changes the path prefix or the scheme turns no client away.
-		out.AdmitsAll = !hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")(rules)
+		mayReject := hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")
+		out.AdmitsAll = !mayReject(rules)
 	}
 	if k.Kind == KindIngressRoute {
 		out.Routers = readRouters(rules, meta.Annotations)

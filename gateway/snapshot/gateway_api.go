@@ -174,13 +174,16 @@ func gatewayKinds() []Kind {
 		k.Group = GatewayGroup
 		k.Version = "v1"
 		k.Custom = true
-		k.Feature = GatewayAPI
-		if k.Name == "ReferenceGrant" {
+		// A kind is watched only while its Feature is in use.
+		switch k.Name {
+		case "GatewayClass": // reveals whether the other kinds are needed
+			k.Feature = GatewayClasses
+		case "ReferenceGrant":
 			k.Feature = ReferenceGrants
+		default:
+			k.Feature = GatewayAPI
 		}
 	}
-	// A kind is watched only while its Feature is in use. GatewayClass has its own, because it reveals whether the others are needed.
-	kinds[0].Feature = GatewayClasses
 	return append(kinds, foreignKinds()...)
 }
 

@@ -15,8 +15,10 @@ func Kinds() []Kind { return kinds() }
 
 var kinds = sync.OnceValue(listKinds) //nolint:gochecknoglobals // never changed, and needed for every object
 
+// listKinds builds the table. In each entry, listOf takes the function that converts an API object, and a function that points to the
+// field of Snapshot in which the results are stored.
 func listKinds() []Kind {
-	return append([]Kind{{
+	basic := []Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
 		Why:  "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
 		List: listOf(infallible(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
@@ -80,7 +82,8 @@ func listKinds() []Kind {
 		Feature: EdgePolicies,
 		Why:     "Authentication, limits, caching and plugins, for the objects that name a policy.",
 		List:    listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
-	}}, slices.Concat(metalLBKinds(), gatewayKinds(), foreignFilterKinds())...)
+	}}
+	return slices.Concat(basic, metalLBKinds(), gatewayKinds(), foreignFilterKinds())
 }
 
 // Kind describes one kind of Kubernetes object, and gives access to its list in a Snapshot.

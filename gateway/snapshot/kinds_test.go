@@ -26,7 +26,7 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 			continue
 		}
 		lists++
-		element := list.Elem().Elem()
+		element := list.Elem().Elem() // T in []*T
 		name := element.Name()
 		if field.Name == "BlockAffinitiesV3" {
 			name = snapshot.BlockAffinityV3
@@ -38,24 +38,35 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 		}
 		var s snapshot.Snapshot
 		o := reflect.New(element).Interface().(snapshot.Object)
-		kind.Patch(&s, map[snapshot.Key]snapshot.Object{{}: o})
-		if asSlice(reflect.ValueOf(s).FieldByIndex(field.Index)).Len() != 1 || kind.Find(&s, snapshot.Key{}) != o {
+		var key snapshot.Key
+		kind.Patch(&s, map[snapshot.Key]snapshot.Object{key: o}) // stores the object
+		stored := asSlice(reflect.ValueOf(s).FieldByIndex(field.Index))
+		if stored.Len() != 1 || kind.Find(&s, key) != o {
 			t.Errorf("the kind %s does not fill Snapshot.%s", kind.Name, field.Name)
 		}
 	}
-	if kinds := len(slices.DeleteFunc(slices.Clone(snapshot.Kinds()), snapshot.Kind.Foreign)); kinds != lists {
-		t.Errorf("%d kinds for %d lists", kinds, lists)
+	withoutForeign := slices.DeleteFunc(slices.Clone(snapshot.Kinds()), snapshot.Kind.Foreign) // see the next test
+	if len(withoutForeign) != lists {
+		t.Errorf("%d kinds for %d lists", len(withoutForeign), lists)
 	}
 }
 
 // The policies of other products ("foreign" kinds) share one map in Snapshot. Each kind must have its own entry in it.
 func TestEachForeignKindHasAListOfItsOwn(t *testing.T) {
 	s := &snapshot.Snapshot{}
-	for _, kind := range slices.DeleteFunc(slices.Clone(snapshot.Kinds()), func(k snapshot.Kind) bool { return !k.Foreign() }) {
-		before, o := s, &snapshot.ForeignPolicy{}
-		s = new(*s)
-		kind.Patch(s, map[snapshot.Key]snapshot.Object{{}: o})
-		if kind.Find(before, snapshot.Key{}) != nil || kind.Find(s, snapshot.Key{}) != snapshot.Object(o) {
+	var key snapshot.Key
+	for _, kind := range snapshot.Kinds() {
+		if !kind.Foreign() {
+			continue
+		}
+		before := s
+		s = new(*s) // a shallow copy
+		policy := &snapshot.ForeignPolicy{}
+		kind.Patch(s, map[snapshot.Key]snapshot.Object{key: policy})
+		if kind.Find(s, key) != snapshot.Object(policy) {
+			t.Errorf("%s does not store its object", kind.Name)
+		}
+		if kind.Find(before, key) != nil {
 			t.Errorf("%s shares its list with another kind, or with an earlier snapshot", kind.Name)
 		}
 	}

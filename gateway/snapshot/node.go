@@ -112,7 +112,8 @@ func parseFlannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) Flan
 		VNI     uint32
 		VtepMAC string
 	}{VNI: 1} // flannel's default, which its old releases do not write
-	if json.Unmarshal([]byte(data), &device) != nil || device.VNI == 0 || device.VNI >= 1<<24 { // A VXLAN network ID has 24 bits.
+	err := json.Unmarshal([]byte(data), &device)
+	if err != nil || device.VNI == 0 || device.VNI >= 1<<24 { // A VXLAN network ID has 24 bits.
 		return end
 	}
 	if mac, ok := parseUnicastMAC(device.VtepMAC); ok {
@@ -135,7 +136,8 @@ func parseUnicastMAC(text string) (mac [6]byte, ok bool) {
 		}
 		mac[i] = byte(n)
 	}
-	return mac, mac != [6]byte{} && mac[0]&1 == 0 // The lowest bit of the first byte marks multicast.
+	isMulticast := mac[0]&1 != 0
+	return mac, mac != [6]byte{} && !isMulticast
 }
 
 func fromCalico(annotations map[string]string) *CalicoNode {

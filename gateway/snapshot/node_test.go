@@ -54,13 +54,15 @@ status:
 		}},
 		{"Node", `status: {conditions: [{type: Ready, status: Unknown}]}`, &snapshot.Node{}},
 		{"Node", `metadata: {labels: {node.kubernetes.io/exclude-from-external-load-balancers: ""}}`, &snapshot.Node{Excluded: true}},
+		// Flannel's VXLAN devices. The network ID (VNI) defaults to 1.
 		{"Node", flannel(`{"VtepMAC":"02:00:00:00:00:0a"}`) + `
     flannel.alpha.coreos.com/public-ipv6: "fd00::1"
     flannel.alpha.coreos.com/backend-v6-data: '{"VNI":4096,"VtepMAC":"02:00:00:00:00:0b"}'`, &snapshot.Node{Flannel: &snapshot.FlannelNode{
 			Backend: "vxlan",
-			IPv4:    snapshot.FlannelEnd{PublicIP: v4, VNI: 1, MAC: [6]byte{2, 5: 10}},
-			IPv6:    snapshot.FlannelEnd{PublicIP: v6, VNI: 4096, MAC: [6]byte{2, 5: 11}},
+			IPv4:    snapshot.FlannelEnd{PublicIP: v4, VNI: 1, MAC: [6]byte{0x02, 0, 0, 0, 0, 0x0a}},
+			IPv6:    snapshot.FlannelEnd{PublicIP: v6, VNI: 4096, MAC: [6]byte{0x02, 0, 0, 0, 0, 0x0b}},
 		}}},
+		// No device, a zero MAC, a broadcast MAC, and a VNI that does not fit into 24 bits.
 		{"Node", flannel(`null`), noTunnel},
 		{"Node", flannel(`{"VtepMAC":"00:00:00:00:00:00"}`), noTunnel},
 		{"Node", flannel(`{"VtepMAC":"ff:ff:ff:ff:ff:ff"}`), noTunnel},
@@ -81,6 +83,7 @@ metadata:
 			&snapshot.Node{OVN: &snapshot.OVNNode{Subnets: prefixes("10.128.0.0/23")}},
 		},
 
+		// Calico's blocks count only if they are confirmed, not deleted, and belong to a real node.
 		{
 			"BlockAffinity", `spec: {node: n1, cidr: 10.1.0.0/26, state: confirmed, deleted: "false"}`,
 			&snapshot.BlockAffinity{Node: "n1", CIDR: prefixes("10.1.0.0/26")[0]},

@@ -59,17 +59,19 @@ func OutlineOf(route Route) RouteOutline {
 		Filters     []outlineFilter
 		BackendRefs []struct{ Filters []outlineFilter }
 	}
-	spec := decodeLeniently[struct {
+	type decodedRoute struct {
 		Spec struct {
 			ParentRefs []outlineRef
 			Hostnames  []string
 			Rules      []rule
 		}
-	}](route).Spec
+	}
+	spec := decodeLeniently[decodedRoute](route).Spec
 
 	outline := RouteOutline{Hostnames: spec.Hostnames}
 	for _, ref := range spec.ParentRefs {
-		outline.Parents = append(outline.Parents, cmp.Or(ref.Namespace, route.Metadata().Namespace)+"/"+ref.Name+"#"+ref.SectionName)
+		namespace := cmp.Or(ref.Namespace, route.Metadata().Namespace)
+		outline.Parents = append(outline.Parents, namespace+"/"+ref.Name+"#"+ref.SectionName)
 	}
 	for _, specRule := range spec.Rules {
 		for _, backend := range specRule.BackendRefs {
@@ -105,8 +107,8 @@ func (g *Gateway) ClientValidation() (texts []string) {
 		return nil
 	}
 	frontend := g.Spec.TLS.Frontend
-	// The default settings are listed as port 0.
-	for _, port := range append([]gatewayv1.TLSPortConfig{{TLS: frontend.Default}}, frontend.PerPort...) {
+	defaults := gatewayv1.TLSPortConfig{Port: 0, TLS: frontend.Default}
+	for _, port := range append([]gatewayv1.TLSPortConfig{defaults}, frontend.PerPort...) {
 		texts = append(texts, fmt.Sprint("port ", port.Port))
 		if v := port.TLS.Validation; v != nil {
 			for _, authority := range v.CACertificateRefs {

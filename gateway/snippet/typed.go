@@ -26,14 +26,14 @@ type Annotation struct {
 var (
 	anyLine      = regexp.MustCompile(`^(.+)$`)
 	oneWord      = regexp.MustCompile(`^(\w+)$`)
-	nameAndValue = regexp.MustCompile(`^(\w[\w-]*):\s*(.+)$`)
-	headerList   = regexp.MustCompile(`^((?:\w[\w-]*\*?[, ]*)+)$`)
-	methodList   = regexp.MustCompile(`^((?:[A-Z]{3,20}(?:[, ]+|$))+)$`)
-	pathList     = regexp.MustCompile(`^((?:/[^\s,*?%]*[, ]*)+)$`)
-	redirectLine = regexp.MustCompile(`^(\S+)\s+(\S+)\s+(30[12378])$`)
-	rewriteLine  = regexp.MustCompile(`^(\S+)\s+(/\S*)$`)
-	responseLine = regexp.MustCompile(`^(/\S*)\s+([245]\d\d)\s+(\S+/\S+)\s+(.+)$`)
-	replaceLine  = regexp.MustCompile(`^(.+?) => ?(.*)$`)
+	nameAndValue = regexp.MustCompile(`^(\w[\w-]*):\s*(.+)$`)                      // X-Tenant: north
+	headerList   = regexp.MustCompile(`^((?:\w[\w-]*\*?[, ]*)+)$`)                 // Server, X-Internal-*
+	methodList   = regexp.MustCompile(`^((?:[A-Z]{3,20}(?:[, ]+|$))+)$`)           // GET, POST
+	pathList     = regexp.MustCompile(`^((?:/[^\s,*?%]*[, ]*)+)$`)                 // /metrics, /admin
+	redirectLine = regexp.MustCompile(`^(\S+)\s+(\S+)\s+(30[12378])$`)             // ^/old/(.*) /new/$1 308
+	rewriteLine  = regexp.MustCompile(`^(\S+)\s+(/\S*)$`)                          // ^/api/(.*) /$1
+	responseLine = regexp.MustCompile(`^(/\S*)\s+([245]\d\d)\s+(\S+/\S+)\s+(.+)$`) // /ping 200 text/plain pong
+	replaceLine  = regexp.MustCompile(`^(.+?) => ?(.*)$`)                          // old text => new text
 )
 
 func singleDirective(name string, args ...string) []directive {
@@ -62,7 +62,8 @@ func withList(name string, first ...string) func([]string) []directive {
 // name, value syntax, description, example, context, whether it restricts access, line pattern and build function.
 // The context inServer is nginx's server block, and inPaths stands for the locations of the Ingress's paths.
 func Typed() []Annotation {
-	const headers, names = "one `Name: value` per line; values may contain variables", "header names; `*` at the end matches any rest"
+	const headers = "one `Name: value` per line; values may contain variables"
+	const names = "header names; `*` at the end matches any rest"
 	return []Annotation{
 		{"allow-methods", "methods", "Other methods get 405. GET includes HEAD.", "GET, POST", inServer, true, methodList, allowMethods},
 		{
@@ -80,16 +81,19 @@ func Typed() []Annotation {
 			"require-headers", "one `Name: value` per line", "Requests that lack one of them get 403.", "X-Edge-Key: k-100",
 			inServer, true, nameAndValue,
 			func(groups []string) []directive {
-				return ifBlock("$http_"+strings.ReplaceAll(groups[0], "-", "_"), "!~", "^"+regexp.QuoteMeta(groups[1])+"$",
-					singleDirective("return", "403"))
+				name, value := groups[0], groups[1]
+				variable := "$http_" + strings.ReplaceAll(name, "-", "_")
+				return ifBlock(variable, "!~", "^"+regexp.QuoteMeta(value)+"$", singleDirective("return", "403"))
 			},
 		},
 		{
 			"respond", "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", "Fixed answers. They need no authentication.",
 			`/robots.txt 200 text/plain Disallow: /\n`,
 			inPaths, false, responseLine, func(groups []string) []directive {
-				return ifBlock("$uri", "=", groups[0], append(singleDirective("more_set_headers", "Content-Type: "+groups[2]),
-					singleDirective("return", groups[1], strings.ReplaceAll(groups[3], `\n`, "\n"))...))
+				path, status, contentType, body := groups[0], groups[1], groups[2], groups[3]
+				setType := singleDirective("more_set_headers", "Content-Type: "+contentType)
+				respond := singleDirective("return", status, strings.ReplaceAll(body, `\n`, "\n"))
+				return ifBlock("$uri", "=", path, slices.Concat(setType, respond))
 			},
 		},
 		{
@@ -128,7 +132,7 @@ func Typed() []Annotation {
 		{
 			"cookie-flags", "secure, httponly, samesite=strict, lax or none", "Sets attributes of all cookies of the backend.",
 			"secure, samesite=lax",
-			inPaths, false, anyLine, withList("proxy_cookie_flags", "~"),
+			inPaths, false, anyLine, withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
 		},
 		{
 			"gzip", "media types, `*`, or off", "Compresses responses of these types and HTML.", "application/json, text/css", inPaths,
@@ -203,6 +207,9 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	if a.line == methodList {
 		value = strings.Join(strings.Fields(value), " ")
 	}
+	isAllowedHeader := func(header string) bool {
+		return slices.ContainsFunc(in.AllowedHeaders, func(allowed string) bool { return strings.EqualFold(allowed, header) })
+	}
 	var list []directive
 	for i, line := range strings.Split(value, "\n") {
 		groups := a.line.FindStringSubmatch(strings.TrimSpace(line))
@@ -213,9 +220,7 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 			return nil, fmt.Errorf("there are too many lines; write at most %d", maxListItems)
 		case groups == nil:
 			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
-		case a.Name == "response-headers" && in.SnippetsDisabled && !slices.ContainsFunc(in.AllowedHeaders, func(name string) bool {
-			return strings.EqualFold(name, groups[1])
-		}):
+		case a.Name == "response-headers" && in.SnippetsDisabled && !isAllowedHeader(groups[1]):
 			return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", groups[1])
 		}
 		list = append(list, a.build(groups[1:])...)

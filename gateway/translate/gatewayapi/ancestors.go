@@ -25,13 +25,14 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 			r.routed[use.service] = map[snapshot.Key]int{}
 		}
 		counts := r.routed[use.service]
-		if counts[use.gateway] += delta; counts[use.gateway] == 0 {
+		counts[use.gateway] += delta
+		if counts[use.gateway] == 0 {
 			delete(counts, use.gateway)
 		}
 		if len(counts) == 0 {
 			delete(r.routed, use.service)
 		}
-		r.markChanged(gatewaysOf, use.service)
+		r.markChanged(gatewaysOf, use.service) // gatewaysOf names the dependency "the Gateways that use this Service"
 	}
 }
 
@@ -57,7 +58,8 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 		conditions[i].ObservedGeneration = policy.Generation
 	}
 	status := &Status[gatewayv1.PolicyStatus]{Meta: &policy.Meta}
-	for _, gateway := range slices.SortedFunc(maps.Keys(ancestors), snapshot.Key.Compare)[:min(len(ancestors), maxAncestors)] {
+	gateways := slices.SortedFunc(maps.Keys(ancestors), snapshot.Key.Compare)
+	for _, gateway := range gateways[:min(len(gateways), maxAncestors)] {
 		status.Status.Ancestors = append(status.Status.Ancestors, gatewayv1.PolicyAncestorStatus{
 			AncestorRef: refToGateway(gateway), ControllerName: r.gateways[gateway].controller, Conditions: conditions,
 		})
@@ -66,9 +68,8 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	// another controller still writes the status of all its Gateways.
 	policyClaim := newClaim(KindBackendTLSPolicy, &policy.Meta)
 	policyClaim.Problems = problems
-	policyClaim.Shadow = !slices.ContainsFunc(status.Status.Ancestors, func(a gatewayv1.PolicyAncestorStatus) bool {
-		return a.ControllerName != NoController
-	})
+	isControlledByHeadgate := func(a gatewayv1.PolicyAncestorStatus) bool { return a.ControllerName != NoController }
+	policyClaim.Shadow = !slices.ContainsFunc(status.Status.Ancestors, isControlledByHeadgate)
 	r.publish(deps.reader, policyClaim)
 	r.statuses.policies.set(key, status)
 }

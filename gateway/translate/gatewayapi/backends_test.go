@@ -20,7 +20,9 @@ const (
 	bundleCAValidation = "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 )
 
-// putTLSPolicy creates a BackendTLSPolicy for the Service a/app. section is "" or, for example, "sectionName: tcp".
+// A scene is a fake cluster. Spec adds an object from YAML fields, putGateway adds the Gateway a/edge, and Build translates
+// everything. The Service a/app has port 80, which is named "tcp".
+// putTLSPolicy creates a BackendTLSPolicy for that Service. section is "" or, for example, "sectionName: tcp".
 func (s scene) putTLSPolicy(name, section, validation string) {
 	s.Spec("BackendTLSPolicy a/"+name, "targetRefs: [{kind: Service, name: app, "+section+"}]", "validation: {"+validation+"}")
 }
@@ -41,8 +43,7 @@ func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 	s.putGateway(webListener)
 	s.putRouteToApp("HTTPRoute", "")
 	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid"
-	// Each case is {spec.validation, expected conditions}.
-	for _, c := range [][2]string{
+	for _, c := range []struct{ validation, wantConditions string }{
 		{"hostname: app.example", invalid},
 		{"hostname: 10.0.0.1, wellKnownCACertificates: System", invalid},
 		{"hostname: app.example, wellKnownCACertificates: example.com/ours", invalid},
@@ -51,8 +52,8 @@ func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 		{"hostname: app.example, caCertificateRefs: [{kind: Secret, name: cert}]", noCA + "InvalidCACertificateRef"},
 		{bundleCAValidation, noCA + "InvalidCACertificateRef"},
 	} {
-		s.putTLSPolicy("policy", "", c[0])
-		s.expect("policy = edge "+c[1], "route = ok", "upstreams =")
+		s.putTLSPolicy("policy", "", c.validation)
+		s.expect("policy = edge "+c.wantConditions, "route = ok", "upstreams =")
 	}
 	s.putCABundle()
 	s.expect("policy = edge ok", "upstreams = a/app/80")
@@ -75,12 +76,14 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	} {
 		s.putTLSPolicy(c.name, c.section, "wellKnownCACertificates: System, hostname: "+c.name)
 		s.expect(c.name+" = edge "+c.verdict, "p1 = edge ok")
+		// Each policy uses its own name as the hostname. Model.Shared holds the TLS settings in use.
 		if shared := s.Build().Model.Shared; len(shared) != 1 || string(shared[0].Value.(delivery.TLS).ServerName) != c.winner {
 			t.Errorf("with %s, %s has not won", c.name, c.winner)
 		}
 	}
 }
 
+// a/app is an ExternalName alias for b/vault. The policy of b/vault applies whenever the name certainly refers to that Service.
 func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -111,7 +114,7 @@ func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "vault.b", Err: "no such name", Unknown: true}}
 	expectName("DNS does not know the name", "vault.example")
 
-	putVaultPolicy("hostname: vault.example")
+	putVaultPolicy("hostname: vault.example") // invalid, because it has no CA
 	s.expect("upstreams =")
 }
 
@@ -135,18 +138,17 @@ func TestInvalidSettingsOfRules(t *testing.T) {
 // Timeouts, retries, sessions and backend TLS must not need a new profile, because a profile is an nginx location and causes a reload.
 // The redacted configuration dump must contain neither the client's private key nor the session key.
 func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
-	// Each case is {route kind, appProtocol, extra fields of the rule}.
-	for _, c := range [][3]string{
+	for _, c := range []struct{ kind, appProtocol, ruleFields string }{
 		{"HTTPRoute", "http", "timeouts: {request: 2h}, retry: {codes: [418]}"},
 		{"HTTPRoute", "kubernetes.io/h2c", "timeouts: {request: 0s}"},
 		{"GRPCRoute", "grpc", ""},
 	} {
 		s := newScene(t)
-		s.Spec("Service a/app", "ports: [{port: 80, appProtocol: "+c[1]+"}]")
+		s.Spec("Service a/app", "ports: [{port: 80, appProtocol: "+c.appProtocol+"}]")
 		s.putGateway(webListener, "tls: {backend: {clientCertificateRef: {name: cert}}}")
 		s.putCABundle()
 		initialProfiles := s.Build().Model.Profiles
-		s.putRouteToApp(c[0], "sessionPersistence: {}, "+c[2])
+		s.putRouteToApp(c.kind, "sessionPersistence: {}, "+c.ruleFields)
 		plain := s.Build().Model
 		s.putTLSPolicy("policy", "", bundleCAValidation)
 		secured := s.Build().Model
@@ -155,8 +157,11 @@ func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 		}
 		d, tls := deliveryOf(secured, secured.Hosts[0])
 		shown := luastate.Redacted(luastate.NewEncoder().Encode(secured))
-		if len(tls.Key) == 0 || bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, []byte(d.Session.Key)) {
-			t.Errorf("%v: %s", c, shown)
+		if len(tls.Key) == 0 {
+			t.Errorf("%v: the client's key is missing from the configuration", c)
+		}
+		if bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, []byte(d.Session.Key)) {
+			t.Errorf("%v: the dump reveals a key: %s", c, shown)
 		}
 	}
 }
@@ -164,7 +169,8 @@ func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 // deliveryOf returns the backend settings (the delivery filter) of a host's first route, and the TLS settings that they refer to.
 func deliveryOf(m *model.Model, h *model.Host) (delivery.Filter, delivery.TLS) {
 	d, _ := model.FilterOf[delivery.Filter](h.Routes[0].Filters)
-	return d, m.Shared[slices.IndexFunc(m.Shared, func(s *model.Shared) bool { return s.Name == d.TLS })].Value.(delivery.TLS)
+	at := slices.IndexFunc(m.Shared, func(s *model.Shared) bool { return s.Name == d.TLS })
+	return d, m.Shared[at].Value.(delivery.TLS)
 }
 
 func (s scene) putV1alpha2Policy(name, spec string) {
@@ -186,16 +192,15 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
 	s.putRouteToApp("HTTPRoute", "")
-	// Each case is {extra targetRef field, spec.tls, fields with problems, upstreams in use}.
-	for _, c := range [][4]string{
-		{"", "hostname: app.example", "spec.tls.caCertRefs"},
-		{"", "hostname: app.example, wellKnownCACerts: Ours", "spec.tls.wellKnownCACerts"},
-		{"", "hostname: app.example, caCertRefs: [{kind: ConfigMap, name: gone}]", "spec.tls.caCertRefs, spec.tls.caCertRefs[0]"},
+	for _, c := range []struct{ targetField, tls, wantProblemFields, wantUpstreams string }{
+		{"", "hostname: app.example", "spec.tls.caCertRefs", ""},
+		{"", "hostname: app.example, wellKnownCACerts: Ours", "spec.tls.wellKnownCACerts", ""},
+		{"", "hostname: app.example, caCertRefs: [{kind: ConfigMap, name: gone}]", "spec.tls.caCertRefs, spec.tls.caCertRefs[0]", ""},
 		{"sectionName: typo", "hostname: app.example, wellKnownCACerts: System", "spec.targetRef", "a/app/80"},
 		{"namespace: a", "hostname: app.example, wellKnownCACerts: System", "", "a/app/80"},
 	} {
-		s.putV1alpha2Policy("a/policy", "targetRef: {kind: Service, name: app, "+c[0]+"}, tls: {"+c[1]+"}")
-		s.expect("policy problems = "+c[2], "upstreams = "+c[3])
+		s.putV1alpha2Policy("a/policy", "targetRef: {kind: Service, name: app, "+c.targetField+"}, tls: {"+c.tls+"}")
+		s.expect("policy problems = "+c.wantProblemFields, "upstreams = "+c.wantUpstreams)
 	}
 }
 
@@ -231,6 +236,6 @@ func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
 		s.expectServed("a/ c/")
 		s.putV1alpha2Policy(namespace+"/policy",
 			"targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
-		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
+		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1)) // only the host of the policy's namespace fails
 	}
 }

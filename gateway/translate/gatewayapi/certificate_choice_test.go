@@ -11,6 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// These tests check which certificates a listener serves. A scene is a fake cluster in which the Secrets a/cert and b/cert are valid
+// for *.example, and the Secret "none" does not exist. edgeWithACME adds a Gateway with one HTTPS listener and the annotation that
+// asks for ACME certificates.
 // certificateValidFor returns a Secret with a certificate for the names that expires d after composetest.Now.
 func certificateValidFor(d time.Duration, names ...string) *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: names, NotAfter: composetest.Now().Add(d).Format(time.RFC3339)})
@@ -19,7 +22,7 @@ func certificateValidFor(d time.Duration, names ...string) *snapshot.Secret {
 // stagingCertificate returns a certificate from an ACME staging CA, which clients do not trust.
 func stagingCertificate(names ...string) *snapshot.Secret {
 	secret := certificateValidFor(1000*time.Hour, names...)
-	secret.Data[claim.StagingMark] = nil
+	secret.Data[claim.StagingMark] = nil // only the presence of the key matters
 	return secret
 }
 
@@ -79,8 +82,7 @@ func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 }
 
 func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
-	// The two values are the expected certificates before and after the wildcard certificate is issued.
-	for hostname, want := range map[string][2]string{
+	for hostname, want := range map[string]struct{ beforeWildcard, withWildcard string }{
 		"hostname: x.example, ": {"@acme/x.example", "@acme/*.example"},
 		"":                      {"@acme/x.example [x.example]", "@acme/*.example [*.example]"},
 		"hostname: '*.example', ": {
@@ -92,21 +94,23 @@ func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
 		s.putRouteWithHosts("a/shop", "x.example")
 		s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
-		s.expectCertificates(want[0])
+		s.expectCertificates(want.beforeWildcard)
 		s.Put("Secret @acme/*.example", wildcardCertificate())
-		s.expectCertificates(want[1])
+		s.expectCertificates(want.withWildcard)
 	}
 }
 
 // The listener prefers its ACME certificate. It uses its own Secret if that certificate is about to expire or comes from staging.
-// s.Later moves the test's clock forward.
+// s.ClockOffset moves the test's clock forward.
 func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
 	s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
 	s.expectCertificates("@acme/x.example")
-	if s.ClockOffset = s.Build().CertificatesChange.Sub(composetest.Now()); s.ClockOffset != 55*time.Minute {
+	nextBuild := s.Build().CertificatesChange
+	s.ClockOffset = nextBuild.Sub(composetest.Now())
+	if s.ClockOffset != 55*time.Minute {
 		t.Errorf("the next build is due after %s, want five minutes before the certificate expires", s.ClockOffset)
 	}
 	s.expectCertificates("a/cert")
@@ -179,6 +183,7 @@ func TestTheCertificateOfAnotherHostDoesNotMakeAListenerProgrammed(t *testing.T)
 	s := newScene(t)
 	s.Put("Secret @acme/unrelated.example", wildcardCertificate())
 	s.putGateway("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: none}]}}")
+	// The listener has no attached routes, and both conditions are False with these reasons.
 	s.expect("edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef")
 }
 

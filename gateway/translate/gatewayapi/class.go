@@ -38,8 +38,9 @@ func (r *reader) readClass(key snapshot.Key) {
 	c := newClaim(KindGatewayClass, &class.Meta)
 	addProblems(c, refused)
 	r.publish(c.Key(), c)
+	accepted := conditionTrueUnless(c.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)
 	r.statuses.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: c.Meta, Status: gatewayv1.GatewayClassStatus{
-		Conditions:        []metav1.Condition{conditionTrueUnless(c.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)},
+		Conditions:        []metav1.Condition{accepted},
 		SupportedFeatures: supportedFeatures(),
 	}})
 }

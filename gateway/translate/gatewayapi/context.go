@@ -49,7 +49,9 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 		c.reportUnresolved(field, reason, message)
 		return claim.Backend{Invalid: message}, nil
 	}
-	if group, kind := valueOr(ref.Group, ""), valueOr(ref.Kind, kindService); group != "" || kind != kindService {
+	group := valueOr(ref.Group, "")
+	kind := valueOr(ref.Kind, kindService)
+	if group != "" || kind != kindService {
 		return fail(gatewayv1.RouteReasonInvalidKind, wrongKind(group, kind, kindService))
 	}
 	key := refKey(c.meta.Namespace, ref.Namespace, ref.Name)
@@ -88,7 +90,8 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 	}
 	message := fmt.Sprintf("Service %s has no %s port %d; add it", key, protocol, number)
 	if len(otherPorts) > 0 {
-		message += fmt.Sprintf(", or write one of %v", otherPorts[:min(len(otherPorts), 8)])
+		const maxSuggestions = 8
+		message += fmt.Sprintf(", or write one of %v", otherPorts[:min(len(otherPorts), maxSuggestions)])
 	}
 	return fail(gatewayv1.RouteReasonBackendNotFound, message)
 }
