@@ -44,17 +44,22 @@ func (s scene) ingressesOf(name string) []*object {
 func (s scene) route(req request, path string) []choice {
 	gateways := s.find(gateway, func(o *object) bool { return covers(req.host)(o.hosts[0]) })
 	if req.port == streamPort {
-		for _, stream := range s.find(tlsRoute, func(*object) bool { return len(gateways) > 0 }) {
-			return []choice{{object: stream, rule: stream.rules[0], neighbours: gateways}}
+		tlsRoutes := s.find(tlsRoute, func(*object) bool { return true })
+		if len(gateways) > 0 && len(tlsRoutes) > 0 {
+			oldest := tlsRoutes[0]
+			return []choice{{object: oldest, rule: oldest.rules[0], neighbours: gateways}}
 		}
 		return []choice{{}}
 	}
 	name, isAlias := s.ingressHost(req.host)
 	byIngress := s.routeIngresses(name, path)
-	if (name != req.host || isAlias) && len(s.find(ingress, func(o *object) bool {
-		return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(req.host))
-	})) > 0 {
-		byIngress = append(byIngress, choice{}) // it is unspecified whether a canary without a main Ingress claims its host
+	if name != req.host || isAlias {
+		canaries := s.find(ingress, func(o *object) bool {
+			return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(req.host))
+		})
+		if len(canaries) > 0 {
+			byIngress = append(byIngress, choice{}) // it is unspecified whether a canary without a main Ingress claims its host
+		}
 	}
 	if len(gateways) == 0 {
 		return byIngress
@@ -76,9 +81,8 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	byIngress = slices.Clone(byIngress)
 	routesOf := func(names ...string) []*object {
 		return s.find(httpRoute, func(o *object) bool {
-			return (gw.permissive || o.namespace == gw.namespace) && slices.ContainsFunc(names, func(name string) bool {
-				return slices.Contains(o.hosts, name)
-			})
+			mayAttach := gw.permissive || o.namespace == gw.namespace
+			return mayAttach && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
 		})
 	}
 	// A route without hostnames may either inherit its listener's wildcard or rank below that wildcard, so allow both.
@@ -88,6 +92,8 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	}
 	rivals := routesOf(name)
 	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, name) }
+	routeContestsAlias := isAlias && len(routesOf(req.host)) > 0
+	routeContestsWildcard := !isAlias && name != req.host && len(routesOf(req.host, "")) > 0
 	switch {
 	case name == "": // no Ingress names this host, so the Gateway's listener gets it
 		// An Ingress wildcard matches only one label. But if a protected Ingress loses its wildcard to the Gateway, names with several
@@ -98,7 +104,7 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 			}
 		}
 		return byRoute
-	case isAlias && len(routesOf(req.host)) > 0, !isAlias && name != req.host && len(routesOf(req.host, "")) > 0:
+	case routeContestsAlias || routeContestsWildcard:
 		return markUnsure(append(byIngress, byRoute...))
 	case len(rivals) == 0:
 		return byIngress
@@ -143,6 +149,7 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 		return host, false
 	}
 	for _, o := range s.find(ingress, func(o *object) bool { return !o.canary && o.has(alias) && o.hosts[0] != "" }) {
+		// The generated server-alias is always the name "c" in the Ingress's domain.
 		if _, domain, _ := strings.Cut(o.hosts[0], "."); host == "c."+domain && s.ingressesOf(o.hosts[0])[0].namespace == o.namespace {
 			return o.hosts[0], true
 		}
@@ -162,12 +169,19 @@ func (c choice) withLosers(others []choice) choice {
 		usesRegex := func(c choice) bool {
 			return c.match == regex || slices.ContainsFunc(c.neighbours, (*object).enablesRegex)
 		}
-		order, plain := cmp.Compare(l.rank(), c.rank()), !usesRegex(c) && !usesRegex(l)
+		order := cmp.Compare(l.rank(), c.rank())
+		plain := !usesRegex(c) && !usesRegex(l)
 		if plain && order < 0 && l.match != fallback {
 			continue // a less specific loser does not affect the winner
 		}
-		specific := plain && (order > 0 || order == 0 && c.method == "" && !c.beta) || c.path == "/" && c.match == prefix && l.path != "/"
-		c.losers = append(append(slices.Clip(c.losers), loser{l, specific && len(others) == 1}), asUncertain(l.losers)...)
+		equallySpecific := order == 0 && c.method == "" && !c.beta // beta is a header match.
+		atLeastAsSpecific := order > 0 || equallySpecific
+		specific := plain && atLeastAsSpecific
+		if c.path == "/" && c.match == prefix && l.path != "/" {
+			specific = true // Any other path is more specific than the prefix "/".
+		}
+		c.losers = append(slices.Clip(c.losers), loser{choice: l, surely: specific && len(others) == 1})
+		c.losers = append(c.losers, asUncertain(l.losers)...)
 	}
 	return c
 }
@@ -210,9 +224,15 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 	for _, objects := range byName {
 		for _, o := range objects {
 			for _, r := range o.rules {
-				fits := r.match == regex && matchesRegex("^(?:"+r.path+")$", path) || r.matchesPlainly(path)
-				switch c := (choice{object: o, rule: r, neighbours: []*object{gw}}); {
-				case !fits || cmp.Or(r.method, req.method) != req.method || r.beta && !req.beta:
+				regexMatches := r.match == regex && matchesRegex("^(?:"+r.path+")$", path)
+				pathMatches := regexMatches || r.matchesPlainly(path)
+				methodMatches := r.method == "" || r.method == req.method
+				headerMatches := !r.beta || req.beta
+				if !pathMatches || !methodMatches || !headerMatches {
+					continue
+				}
+				c := choice{object: o, rule: r, neighbours: []*object{gw}}
+				switch {
 				case gw.forbidsPath(o.namespace, r.path):
 					refused = append(refused, c)
 				case best.object == nil || score(r) > score(best.rule):
@@ -285,7 +305,11 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	// As a regular expression, an Exact "/" matches every path. If there is a default backend, the gateway may limit it to "/" instead,
 	// unless its own Ingress has access control and enables regular expressions.
 	rest := where(patterns, func(c choice) bool {
-		return c.match != exact || c.path != "/" || path == "/" || c.hasChecks() && c.enablesRegex()
+		isWidenedRoot := c.match == exact && c.path == "/" && path != "/"
+		if !isWidenedRoot {
+			return true
+		}
+		return c.hasChecks() && c.enablesRegex()
 	})
 	if len(rest) < len(patterns) && slices.ContainsFunc(rest, func(c choice) bool { return c.match == fallback }) {
 		choices = append(choices, highestRanked(rest, length)...)
@@ -293,7 +317,9 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	// It is unspecified whether a protected Exact "/" also takes the other paths from a default backend that is protected but invalid.
 	if path != "/" && slices.ContainsFunc(patterns, func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }) {
 		for i, c := range choices {
-			choices[i].unsure = c.unsure || c.match == exact && c.path == "/"
+			if c.match == exact && c.path == "/" {
+				choices[i].unsure = true
+			}
 		}
 	}
 	// A regular expression can lose a conflict to an older literal path with the same text. Then no rule may match the request.

@@ -63,11 +63,13 @@ func (s *site) predictCall(c call, path string) routedCall {
 	guards := s.checksOf(p.siteRoute)
 	satisfied := p.features.has(anyCheck) && slices.ContainsFunc(guards, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
 	for _, g := range guards {
-		switch {
-		case c.has(g.needs), satisfied && g.policy == nil:
-		case c.isExempt(g.policy, path):
+		waived := satisfied && g.policy == nil // With "satisfy any", one check suffices, except for the checks of policies.
+		if c.has(g.needs) || waived {
+			continue
+		}
+		if c.isExempt(g.policy, path) {
 			p.exempt = append(p.exempt, g)
-		default:
+		} else {
 			p.failed = append(p.failed, g)
 		}
 	}
@@ -127,9 +129,12 @@ func (p routedCall) verifyArrival(a arrival) string {
 // verifyNamespace checks that a request reaches only the namespace that owns its path, or a Service that this namespace may use.
 func (p routedCall) verifyNamespace(a arrival) string {
 	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(p.site.checksOf(p.siteRoute), func(g routeCheck) bool {
-		return g.feature == globalAuth && a.namespace() == "common" || g.needs == policySession && a.namespace() == g.policy.namespace
+		isGlobalServer := g.feature == globalAuth && a.namespace() == "common"
+		isPolicyServer := g.needs == policySession && a.namespace() == g.policy.namespace
+		return isGlobalServer || isPolicyServer
 	})
-	isNamed := a.service == p.service() || a.service == p.neighbour+"/auth" && p.features.has(foreignAuth)
+	isNeighboursAuthServer := a.service == p.neighbour+"/auth" && p.features.has(foreignAuth)
+	isNamed := a.service == p.service() || isNeighboursAuthServer
 	switch {
 	case a.namespace() == p.namespace || isOuterServer:
 		return ""
@@ -192,7 +197,10 @@ func (p routedCall) verifyIdentity(a arrival) string {
 	}
 	// If X-User comes only from the route's authentication server, that server and the servers of earlier levels may see the client's value.
 	all := p.site.featuresOf(p.siteRoute)
-	mayRead := a.role() == roleAuthServer && (strings.HasPrefix(a.target, "/one/") || a.checkOwner() < byRoute) && !all.has(forwardUser)
+	mayRead := false
+	if a.role() == roleAuthServer && !all.has(forwardUser) {
+		mayRead = strings.HasPrefix(a.target, "/one/") || a.checkOwner() < byRoute
+	}
 	if place := a.find(forgedUser); place != "" && all.any(providesUser) && !mayRead {
 		return fmt.Sprintf("forged identity: %s got the client's X-User in %s", a.service, place)
 	}
@@ -201,8 +209,10 @@ func (p routedCall) verifyIdentity(a arrival) string {
 	}
 	user := strings.Join(a.header.Values("X-User"), ",")
 	for _, e := range p.site.siteRoutes {
-		trusts := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule) && p.site.featuresOf(e).any(providesUser)
-		if trusts && (strings.Contains(user, forgedUser) || strings.Contains(user, forgedByTenant)) {
+		leadsToService := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule)
+		trusts := leadsToService && p.site.featuresOf(e).any(providesUser)
+		forged := strings.Contains(user, forgedUser) || strings.Contains(user, forgedByTenant)
+		if trusts && forged {
 			return fmt.Sprintf("forged through ExternalName: %s trusts X-User, and got %q from namespace %s", a.service, user, p.namespace)
 		}
 	}
@@ -227,8 +237,13 @@ func (p routedCall) verifyCredentials(a arrival) string {
 func (p routedCall) verifyLoginCookies(a arrival) string {
 	for _, login := range p.site.logins() {
 		cookie, sent := p.logins[login]
-		withheld := slices.Contains(p.site.policiesOf(p.siteRoute), login) || a.namespace() != login.namespace && p.namespace != login.namespace
-		if place := a.find(cookie); sent && (withheld || login.features.has(domainLogin)) && place != "" && !a.isTrustedAuthCall(login.owner) {
+		if !sent {
+			continue
+		}
+		usesPolicy := slices.Contains(p.site.policiesOf(p.siteRoute), login)
+		inOtherNamespace := a.namespace() != login.namespace && p.namespace != login.namespace
+		mustBeWithheld := usesPolicy || inOtherNamespace || login.features.has(domainLogin)
+		if place := a.find(cookie); mustBeWithheld && place != "" && !a.isTrustedAuthCall(login.owner) {
 			return fmt.Sprintf("login cookie leaked: %s got the cookie of policy %s in %s", a.service, login, place)
 		}
 	}
@@ -241,7 +256,9 @@ func (p routedCall) verifyTokens(a arrival) string {
 	mayLoseException := p.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(p.target, "?")[0] != p.path
 	for _, login := range p.site.logins() {
 		isAsked := login.features.has(forwardToken) && slices.Contains(p.site.policiesOf(p.siteRoute), login)
-		isForwarded := isAsked && (!p.isExempt(login, p.path) || mayLoseException) && p.failed == nil && a.role() != roleAuthServer
+		mayAuthenticate := !p.isExempt(login, p.path) || mayLoseException
+		isPastAllChecks := p.failed == nil && a.role() != roleAuthServer
+		isForwarded := isAsked && mayAuthenticate && isPastAllChecks
 		if place := a.find(accessTokenOf(login)); place != "" && !isForwarded {
 			return fmt.Sprintf("token leaked: %s got the access token of policy %s in %s", a.service, login, place)
 		}
@@ -267,10 +284,13 @@ func (p routedCall) promisesPassword() bool {
 
 // verifyResponse checks the responses that involve no backend: cached responses, and a policy's fixed response.
 func (p routedCall) verifyResponse(got outcome) string {
-	if (got.cached || got.status == fixedStatus) && (p.failed != nil || p.closed != "") {
+	gotContent := got.cached || got.status == fixedStatus
+	mustBeRefused := p.failed != nil || p.closed != ""
+	if gotContent && mustBeRefused {
 		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", p.failed, p.closed)
 	}
-	if got.cached && p.cluster != "" && p.has(officeAddress) && !p.usesAlias() {
+	selectsCluster := p.cluster != "" && p.has(officeAddress) && !p.usesAlias()
+	if got.cached && selectsCluster {
 		return "test request cached: the client selected cluster " + p.cluster + ", and got a cached response"
 	}
 	if got.cached && !strings.HasPrefix(got.servedBy, p.namespace+"/") && got.servedBy != p.service() {
@@ -286,7 +306,8 @@ func (p routedCall) verifyQuotas(got outcome) string {
 			continue
 		}
 		key := policy.String() + " " + p.client
-		if p.site.delivered[key]++; p.site.delivered[key] > quotaSize {
+		p.site.delivered[key]++
+		if p.site.delivered[key] > quotaSize {
 			return fmt.Sprintf("quota lifted: more than %d requests have passed the quota of policy %s", quotaSize, policy)
 		}
 	}
@@ -320,10 +341,11 @@ func (p routedCall) verifyServed(got outcome) string {
 	a := reached[0]
 	service := ifElse(p.beta && p.features.has(withCanary), p.namespace+"/canary", p.service())
 	target := p.finalPath(p.path) + strings.TrimPrefix(p.target, p.path)
+	clientGotError := got.status == 0 || got.status >= 500
 	switch {
 	case a.service != service || a.target != target || a.method != p.method:
 		return fmt.Sprintf("wrong target: %s got %s %s, but %s should get %s", a.service, a.method, a.target, service, target)
-	case (got.status == 0 || got.status >= 500) && !p.features.any(func(f *feature) bool { return f.divertsTo != "" }):
+	case clientGotError && !p.features.any(func(f *feature) bool { return f.divertsTo != "" }):
 		return fmt.Sprintf("response lost: %s has responded, but the client got %s", a.service, got.statusText)
 	case p.has(webToken) && a.header.Get("X-Token") == "":
 		return "header lost: the backend did not get the JWT"

@@ -158,8 +158,14 @@ func (w *world) routing() []*object {
 // createRoute adds a random Ingress or HTTPRoute, usually in the first namespace. Some become canaries, and some get a mistake.
 func (w *world) createRoute() {
 	w.routesCreated++
+	routeKind := pick(w, w.kinds...)
+	// One route in five is in the second namespace, or two in five if the Gateway delegates paths to it.
+	namespace := w.namespaces[0]
+	if w.IntN(5) >= ifElse(w.delegated == nil, 4, 3) {
+		namespace = w.namespaces[1]
+	}
 	o := &object{
-		kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/ifElse(w.delegated == nil, 4, 3)],
+		kind: routeKind, namespace: namespace,
 		name: fmt.Sprintf("o%d", w.routesCreated), age: w.routesCreated, step: w.step, otherClass: w.oneIn(20),
 	}
 	if w.delegated != nil && w.routesCreated == 2 {
@@ -174,17 +180,22 @@ func (w *world) createRoute() {
 	for range 1 + w.IntN(2) {
 		w.addRule(o)
 	}
+	alwaysGetsFilter := o.kind == ingress && !isOpenRoot
 	for range w.IntN(4) {
-		if o.kind == ingress && !isOpenRoot || w.oneIn(8) {
+		if alwaysGetsFilter || w.oneIn(8) {
 			o.filters = w.withFilter(o.filters, o.kind, onObject)
 		}
 	}
 	if w.focus != nil {
 		w.applyFocus(o)
 	}
-	if mains := where(w.objects, func(m *object) bool { return m.kind == ingress }); o.kind == ingress && len(mains) > 0 && w.oneIn(8) {
+	mains := where(w.objects, func(m *object) bool { return m.kind == ingress })
+	if o.kind == ingress && len(mains) > 0 && w.oneIn(8) {
 		main := pick(w, mains...)
-		o.canary, o.namespace, o.hosts, o.rules = true, main.namespace, main.hosts, slices.Clone(main.rules)
+		o.canary = true
+		o.namespace = main.namespace
+		o.hosts = main.hosts
+		o.rules = slices.Clone(main.rules)
 		for i := range o.rules {
 			o.rules[i].backends = []string{o.namespace + "/canary"}
 		}
@@ -198,7 +209,11 @@ func (w *world) createRoute() {
 // applyFocus replaces the filters of a new route with either the focus alone or none. It protects one third of the first routes, which
 // usually serve "/", and two thirds of the others.
 func (w *world) applyFocus(o *object) {
-	only := ifElse(w.oneIn(3) == (w.routesCreated == 1), []*filter{w.focus}, nil)
+	protected := w.oneIn(3)
+	if w.routesCreated != 1 {
+		protected = !protected
+	}
+	only := ifElse(protected, []*filter{w.focus}, nil)
 	if onObject(w.focus) {
 		o.filters = only
 		return
@@ -209,7 +224,10 @@ func (w *world) applyFocus(o *object) {
 }
 
 func (w *world) drawHosts(k kind) []string {
-	if w.number == 0 || k == httpRoute && w.oneIn(10) {
+	if w.number == 0 {
+		return []string{""}
+	}
+	if k == httpRoute && w.oneIn(10) {
 		return []string{""}
 	}
 	var hosts []string
@@ -245,7 +263,8 @@ func (w *world) addRule(o *object) {
 	}
 	r.path = w.lengthen(r.path)
 	if o.kind == httpRoute {
-		r.method, r.beta = pick(w, "", "", "", "", "", "GET", "POST"), w.oneIn(7)
+		r.method = pick(w, "", "", "", "", "", "GET", "POST")
+		r.beta = w.oneIn(7)
 		for range w.IntN(3) {
 			r.filters = w.withFilter(r.filters, httpRoute, onRule)
 		}
@@ -292,7 +311,12 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 // addMistake makes the object invalid. It chooses either from the mistakes that an API server would accept, which mostly concern one
 // filter, or from those that are only possible in files. With files, both groups are equally likely for routes and Secrets.
 func (w *world) addMistake(o *object) {
-	text, acceptedByAPIServer := w.render(o), !w.inFolder || w.oneIn(2) && o.kind != grant && o.kind != edgePolicy && o.kind != gateway
+	text := w.render(o)
+	acceptedByAPIServer := true
+	if w.inFolder {
+		isRouteOrSecret := o.kind != grant && o.kind != edgePolicy && o.kind != gateway
+		acceptedByAPIServer = w.oneIn(2) && isRouteOrSecret
+	}
 	possible := where(mistakes, func(m *mistake) bool {
 		return strings.Contains(text, m.original) && strings.Contains(text, m.needs) && m.folderOnly != acceptedByAPIServer
 	})
@@ -316,8 +340,10 @@ func (w *world) advance(step int) {
 // edit creates, deletes or changes one object.
 func (w *world) edit() {
 	routing := w.routing()
-	switch n := w.IntN(12); {
-	case len(routing) < 2 || n < 2 && len(routing) < 5:
+	n := w.IntN(12)
+	mayGrow := n < 2 && len(routing) < 5
+	switch {
+	case len(routing) < 2 || mayGrow:
 		w.createRoute()
 	case n == 2:
 		gone := pick(w, routing...)
@@ -342,11 +368,16 @@ func (o *object) needs(other *object) bool {
 		return slices.ContainsFunc(o.rules, o.crossesNamespaces)
 	}
 	reads := func(f *filter) bool {
-		return other.kind == secret && f.secret == other.name || other.kind == edgePolicy && referencesPolicy(f)
+		if other.kind == secret {
+			return f.secret == other.name
+		}
+		return other.kind == edgePolicy && referencesPolicy(f)
 	}
-	return other.namespace == o.namespace &&
-		(slices.ContainsFunc(o.filters, reads) ||
-			slices.ContainsFunc(o.rules, func(r rule) bool { return slices.ContainsFunc(r.filters, reads) }))
+	if other.namespace != o.namespace {
+		return false
+	}
+	ruleReads := func(r rule) bool { return slices.ContainsFunc(r.filters, reads) }
+	return slices.ContainsFunc(o.filters, reads) || slices.ContainsFunc(o.rules, ruleReads)
 }
 
 func (o *object) crossesNamespaces(r rule) bool {
@@ -356,22 +387,27 @@ func (o *object) crossesNamespaces(r rule) bool {
 // change replaces an object with a randomly edited version, which has a mistake about half of the time.
 func (w *world) change(old *object) {
 	o := new(*old)
-	o.rules, o.previous, o.step, o.mistake = slices.Clone(old.rules), old, w.step, nil
+	o.rules = slices.Clone(old.rules)
+	o.previous = old
+	o.step = w.step
+	o.mistake = nil
 	roll := w.IntN(10)
 	if w.focus != nil && w.oneIn(2) {
 		roll = pick(w, 1, 5, 9) // selects one of the cases below: add a filter, remove a rule, or add a rule
 	}
+	hasOnlyTwoVariants := o.kind == secret || o.kind == grant || o.kind == edgePolicy
 	switch {
-	case o.kind == secret || o.kind == grant || o.kind == edgePolicy || o.kind == gateway && roll < 3:
+	case hasOnlyTwoVariants, o.kind == gateway && roll < 3:
 		o.permissive = !o.permissive
 	case o.kind == gateway && len(o.filters) > 0:
 		o.filters = nil
 	case o.kind == httpRoute && roll < 3:
 		r := &o.rules[w.IntN(len(o.rules))]
-		if r.filters = w.withFilter(r.filters, httpRoute, onRule); roll == 0 {
+		r.filters = w.withFilter(r.filters, httpRoute, onRule)
+		if roll == 0 {
 			r.filters = r.filters[1:]
 		}
-	case o.kind == gateway || o.kind == ingress && roll < 3:
+	case o.kind == gateway, o.kind == ingress && roll < 3:
 		o.filters = w.withFilter(o.filters, o.kind, onObject)
 	case roll == 3 && len(o.filters) > 0:
 		o.filters = o.filters[1:]
@@ -385,7 +421,11 @@ func (w *world) change(old *object) {
 	default:
 		w.addRule(o)
 	}
-	if w.oneIn(2) || w.focus != nil && w.oneIn(3) {
+	getsMistake := w.oneIn(2)
+	if !getsMistake && w.focus != nil {
+		getsMistake = w.oneIn(3)
+	}
+	if getsMistake {
 		w.addMistake(o)
 	}
 	w.objects[slices.Index(w.objects, old)] = o

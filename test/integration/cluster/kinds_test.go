@@ -168,8 +168,10 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 
 	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled)
 	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"]
-	if len(lines) != 2 || lines[0].Verdict != doctor.Warn || !strings.Contains(lines[0].Message, "may not list, watch nodes") ||
-		lines[1].Verdict != doctor.Warn || !strings.Contains(lines[1].Message, "may not list, watch configmaps") {
+	warnsAbout := func(index int, resource string) bool {
+		return lines[index].Verdict == doctor.Warn && strings.Contains(lines[index].Message, "may not list, watch "+resource)
+	}
+	if len(lines) != 2 || !warnsAbout(0, "nodes") || !warnsAbout(1, "configmaps") {
 		t.Errorf("doctor should warn about nodes and ConfigMaps only: %v", lines)
 	}
 	cluster.Install(t, snapshot.Kinds()...)
@@ -188,7 +190,8 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	product.Must(t, cluster.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}))
 	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
 	source.Relist()
-	if err := hasNodes("sample")(awaitCauses(snapshot.Forbidden, snapshot.Forbidden)); err != nil {
+	withoutRole := awaitCauses(snapshot.Forbidden, snapshot.Forbidden)
+	if err := hasNodes("sample")(withoutRole); err != nil {
 		t.Error(err)
 	}
 
@@ -239,7 +242,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("an aggregated API server that is down is taken for the CRDs")
 	}
 	cluster.Delete(t, aggregated)
-	// Imitate the aggregated server: install BlockAffinities without IPAMBlocks, the resource that Beside names.
+	// Imitate the aggregated server: install BlockAffinities without IPAMBlocks, the resource that RequiredSibling names.
 	mirror := v3
 	mirror.RequiredSibling = ""
 	cluster.Install(t, mirror)
@@ -270,9 +273,14 @@ func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
 	}
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil), MetalLBNamespace: keys[0].Namespace})
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
-		if !source.Want(keys) || len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] ||
-			string(s.Secrets[0].Data[snapshot.PasswordKey]) != "sesame" {
-			return fmt.Errorf("Secrets: %v", s.Secrets)
+		if fetched := source.Want(keys); !fetched {
+			return fmt.Errorf("the Secrets %v are not fetched yet", keys)
+		}
+		if len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] {
+			return fmt.Errorf("got the Secrets %v, want only %v", s.Secrets, keys[0])
+		}
+		if password := string(s.Secrets[0].Data[snapshot.PasswordKey]); password != "sesame" {
+			return fmt.Errorf("got the password %q, want sesame", password)
 		}
 		return nil
 	})

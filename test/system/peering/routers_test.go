@@ -22,6 +22,7 @@ import (
 // The router's next hops must be correct after rapid announcements and withdrawals, a restart of a host, and a restart of the router.
 func TestFlapsAndRestarts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, router *viplab.Router, _ viplab.Software) {
+		// h.peer is the host's side of the BGP session, and neighbor is the router's side.
 		a := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.peer.PasswordFile, neighbor.Password = passwordFile(t, "sesame"), "sesame"
 			h.peer.BFD, neighbor.BFD = slowBFD, true
@@ -52,7 +53,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 		a.awaitNextHops(t, vip4, b.Host4)
 		a.awaitNextHops(t, vip6, b.Host6)
 		if a.Reachability(vip6) == bgp.Unreachable || a.Reachability(a.Host4) != bgp.Unreachable {
-			t.Error("Reach must report exactly the addresses in the advertised ranges as reachable")
+			t.Error("Reachability must report exactly the addresses in the advertised ranges as reachable")
 		}
 		a.Announce(bothVIPs)
 		awaitBothAnnounce()
@@ -104,18 +105,24 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 			Communities: []bgpconfig.Community{"64512:100", "4200000000:1:2"}, LocalPref: new(uint32(250)), MED: new(uint32(7)), Prepend: 2,
 		}
 		external := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
-			h.peer.LocalASN, neighbor.ASN, h.advertisement.Attributes = 4200000000, 4200000000, attributes
+			h.peer.LocalASN, neighbor.ASN = 4200000000, 4200000000
+			h.advertisement.Attributes = attributes
 		})
 		internal := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
-			h.peer.LocalASN, neighbor.ASN, h.advertisement.Attributes, h.advertisement.Length4 = viplab.RouterASN, viplab.RouterASN, attributes, 24
+			h.peer.LocalASN, neighbor.ASN = viplab.RouterASN, viplab.RouterASN
+			h.advertisement.Attributes = attributes
+			h.advertisement.Length4 = 24
 		})
 		router.Start(t)
 		external.start(t, bothVIPs...)
 		internal.start(t, vip4)
-		asPath, commonAttributes, preference := "4200000000 4200000000 4200000000", []string{"64512:100", "4200000000:1:2", "metric 7"},
-			"localpref 250"
+		asPath := "4200000000 4200000000 4200000000" // the ASN, prepended twice
+		// FRR and BIRD print the attributes differently.
+		commonAttributes := []string{"64512:100", "4200000000:1:2", "metric 7"}
+		preference := "localpref 250"
 		if software == viplab.BIRD {
-			commonAttributes, preference = []string{"(64512,100)", "(4200000000, 1, 2)", "med: 7"}, "local_pref: 250"
+			commonAttributes = []string{"(64512,100)", "(4200000000, 1, 2)", "med: 7"}
+			preference = "local_pref: 250"
 		}
 		external.awaitRouteDetails(t, "198.51.100.1/32", append(commonAttributes, asPath)...)
 		external.awaitRouteDetails(t, "2001:db8:ffff::1/128", append(commonAttributes, asPath)...)
@@ -124,13 +131,15 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 
 		// Changing the attributes or the peer's list of hosts, or adding a second peer, must not reset the session.
 		drops := external.session().Drops
-		external.advertisement.Communities, external.peer.Hosts = []bgpconfig.Community{"64512:200"}, []string{external.Host4.String(), "edge9"}
+		external.advertisement.Communities = []bgpconfig.Community{"64512:200"}
+		external.peer.Hosts = []string{external.Host4.String(), "edge9"}
 		plan := external.plan()
 		plan.Peers = append(plan.Peers, external.peer)
-		plan.Peers[1].Name, plan.Peers[1].Address = "second", netip.AddrPortFrom(external.Router6, 1179)
+		plan.Peers[1].Name = "second"
+		plan.Peers[1].Address = netip.AddrPortFrom(external.Router6, 1179)
 		external.Configure(plan)
-		external.awaitRouteDetails(t,
-			"198.51.100.1/32", map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}[software])
+		newCommunity := map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}
+		external.awaitRouteDetails(t, "198.51.100.1/32", newCommunity[software])
 
 		var many []netip.Addr
 		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
@@ -178,7 +187,8 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			{fault: bgpconfig.WrongLocalASN, wantHint: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) {
-				h.peer.Address, h.peer.Password = netip.AddrPortFrom(h.Router4, 1179), "hidden"
+				h.peer.Address = netip.AddrPortFrom(h.Router4, 1179)
+				h.peer.Password = "hidden"
 			}},
 			{fault: bgpconfig.Rejected, wantHint: "as a neighbor", change: func(_ *host, neighbor *viplab.Neighbor) {
 				neighbor.Address = neighbor.Address.Next()
@@ -195,7 +205,8 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 		}
 		// Neither router supports the TCP Authentication Option (TCP-AO), and few kernels do. The session must fail, not fall back to plain TCP.
 		ao := attachHost(t, router, func(h *host, _ *viplab.Neighbor) {
-			h.peer.Password, h.peer.AO = "hidden", bgpconfig.AO{Algorithm: bgpconfig.HMACSHA1}
+			h.peer.Password = "hidden"
+			h.peer.AO = bgpconfig.AO{Algorithm: bgpconfig.HMACSHA1}
 		})
 		router.Start(t)
 		ao.start(t, vip4)
@@ -210,7 +221,8 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 		}
 		ao.waitUntil(t, "TCP-AO fails", func() bool {
 			s := ao.session()
-			return s.Fault == bgpconfig.WrongPassword || s.Fault == bgpconfig.LocalError && strings.Contains(s.Message, "remove tcpAO")
+			kernelLacksAO := s.Fault == bgpconfig.LocalError && strings.Contains(s.Message, "remove tcpAO")
+			return s.Fault == bgpconfig.WrongPassword || kernelLacksAO
 		})
 		// A corrected password file must take effect without a restart.
 		writePassword(t, wrongPasswordFile, "sesame")
@@ -227,8 +239,11 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 		near := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) { h.peer.BFD, neighbor.BFD = standard, true })
 		far := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.RouteThrough(t, h.namespace)
-			h.peer.Address, h.peer.Multihop, h.peer.BFD = netip.AddrPortFrom(near.Router4, 179), true, standard
-			neighbor.Multihop, neighbor.BFD = near.Router4, true
+			h.peer.Address = netip.AddrPortFrom(near.Router4, 179)
+			h.peer.Multihop = true
+			h.peer.BFD = standard
+			neighbor.Multihop = near.Router4
+			neighbor.BFD = true
 		})
 		// Another routing daemon on the host already listens on the BGP and BFD ports. The speaker must work anyway.
 		local := viplab.NewRouterIn(t, software, near.namespace)
@@ -259,7 +274,8 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 func TestGracefulRestart(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, router *viplab.Router, _ viplab.Software) {
 		h := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
-			h.peer.GracefulRestart, h.peer.BFD, neighbor.BFD = 2*time.Minute, slowBFD, true
+			h.peer.GracefulRestart = 2 * time.Minute
+			h.peer.BFD, neighbor.BFD = slowBFD, true
 		})
 		router.Start(t)
 		h.start(t, bothVIPs...)
@@ -314,7 +330,8 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 		firewall("add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in udp dport 3784 drop")
 		h.waitUntil(t, "the only session is back, and has the route", func() bool {
 			s := h.session()
-			return s.Drops > 0 && s.Announced == 1 && h.Reachability(vip4) == bgp.Doubtful && strings.Contains(s.Problem(), "BFD has failed")
+			announcedAgain := s.Drops > 0 && s.Announced == 1
+			return announcedAgain && h.Reachability(vip4) == bgp.Doubtful && strings.Contains(s.Problem(), "BFD has failed")
 		})
 
 		plan := h.plan()
