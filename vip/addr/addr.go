@@ -177,7 +177,8 @@ func (s *Set) Apply(desired []Address) error {
 	errs = append(errs, s.addOrRefresh(wanted, existing, &changed))
 	s.waitUntilReachable(changed.fresh)
 	s.yield()
-	errs = append(errs, s.removeUnwanted(wanted, existing, &changed), s.addSubnetRoutes(wanted, foreign))
+	errs = append(errs, s.removeUnwanted(wanted, existing, &changed))
+	errs = append(errs, s.addSubnetRoutes(wanted, foreign))
 	changed.logTo(s.log)
 	return errors.Join(errs...)
 }
@@ -198,7 +199,8 @@ func (s *Set) waitUntilReachable(fresh []resolvedAddress) {
 			pending = append(pending, target)
 		}
 	}
-	if pending = s.unreachable(pending); len(pending) == 0 {
+	pending = s.unreachable(pending)
+	if len(pending) == 0 {
 		return
 	}
 	timer := time.NewTimer(routeTimeout)
@@ -485,20 +487,25 @@ func (s *Set) addOrRefresh(wanted []resolvedAddress, existing inventory, changed
 		}
 		due = append(due, target)
 	}
-	return errors.Join(append(errs, s.replace(due, existing, changed))...)
+	errs = append(errs, s.replace(due, existing, changed))
+	return errors.Join(errs...)
 }
 
 // isUpToDate reports whether the kernel has the address, and its lifetime needs no refresh yet.
 func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
 	actual, ok := existing.find(target)
-	// If either lifetime is infinite (0), the address is up to date only if it exists and both are infinite.
-	if !ok || target.Lifetime == 0 || actual.lifetime == 0 {
-		return ok && target.Lifetime == actual.lifetime
+	if !ok {
+		return false
+	}
+	// If either lifetime is infinite (0), both must be.
+	if target.Lifetime == 0 || actual.lifetime == 0 {
+		return target.Lifetime == actual.lifetime
 	}
 	last := s.lastRefresh[target.entry()]
 	age := time.Since(last.refreshedAt)
-	// The last condition detects a lifetime that another program has shortened. It allows one second, because the kernel rounds.
-	return last.lifetime == target.Lifetime && age < target.Lifetime/refreshDivisor && actual.lifetime >= target.Lifetime-age-time.Second
+	refreshedRecently := last.lifetime == target.Lifetime && age < target.Lifetime/refreshDivisor
+	shortenedByOtherProgram := actual.lifetime < target.Lifetime-age-time.Second // One second allows for the kernel's rounding.
+	return refreshedRecently && !shortenedByOtherProgram
 }
 
 // replace does the equivalent of "ip addr replace" for each address.
@@ -583,7 +590,8 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, chang
 	}
 	s.owned = remaining
 	// If this write fails, the stale entries in the file are harmless, because entries are always checked against the kernel.
-	return errors.Join(append(errs, saveState(s.statePath, remaining))...)
+	errs = append(errs, saveState(s.statePath, remaining))
+	return errors.Join(errs...)
 }
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
@@ -658,8 +666,8 @@ func Cleanup(stateFile string) error {
 		}
 	}
 	// An incomplete listing may have missed owned addresses, so then try to remove every recorded address.
-	for _, e := range owned.list() {
-		if existing.partial {
+	if existing.partial {
+		for _, e := range owned.list() {
 			toRemove = append(toRemove, e.toKernelAddress())
 		}
 	}
@@ -668,7 +676,9 @@ func Cleanup(stateFile string) error {
 		return err
 	}
 	defer batch.close()
-	if err := errors.Join(removeAll(batch, toRemove, func() {})...); err != nil {
+	noYield := func() {}
+	errs := removeAll(batch, toRemove, noYield)
+	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	return statefile.Remove(stateFile)
