@@ -90,13 +90,14 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	if got := result.Outcome(); got != "imported=[*.a.test a.test b.test]" {
 		t.Errorf("the outcome is %s", got)
 	}
+	// Each name gets a note on its renewal. The wildcard needs a setting, a.test is renewed after 60 days, and nothing uses b.test.
 	for i, want := range []string{"acme.wildcards", "from 2027-03-02", "once an object asks"} {
 		if note := result.Names[i].Note; !strings.Contains(note, want) {
 			t.Errorf("the note of %s is %q, want %q in it", result.Names[i].Name, note, want)
 		}
 	}
 	if got := s.List()[0]; got.State != Valid || !got.Imported || got.Error != "" {
-		t.Errorf("the name is listed as %+v", got)
+		t.Errorf("the name is listed as %+v, want it valid, imported and without an error", got)
 	}
 	r := s.store.Get("a.test")
 	if s.isDue(r, issuedAt.Add(59*day)) || !s.isDue(r, issuedAt.Add(60*day)) {
@@ -115,14 +116,22 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 func TestAnImportReachesTheOtherHosts(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	ca := newSigner("old")
-	if result := mustImport(t, b, ca.issue(time.Now(), 90*day, "a.test")); a.store.Get("a.test").Leaf() == nil || result.Warnings != nil {
-		t.Errorf("the other host does not have the certificate at once: %+v", result)
+	result := mustImport(t, b, ca.issue(time.Now(), 90*day, "a.test"))
+	if result.Warnings != nil {
+		t.Errorf("the import gives the warnings %q, want none", result.Warnings)
 	}
+	if a.store.Get("a.test").Leaf() == nil {
+		t.Error("the other host does not have the certificate at once")
+	}
+
 	b.cfg.Group.(*fakeChannel).err = errors.New("no route to host")
-	if result := mustImport(t, b, ca.issue(time.Now(), 90*day, "b.test")); len(result.Warnings) != 1 {
-		t.Errorf("a host that is cut off gives the warnings %q", result.Warnings)
+	result = mustImport(t, b, ca.issue(time.Now(), 90*day, "b.test"))
+	if len(result.Warnings) != 1 {
+		t.Errorf("a host that is cut off gives the warnings %q, want one", result.Warnings)
 	}
-	if a.syncRecords(t.Context()); a.store.Get("b.test").Leaf() == nil {
+
+	a.syncRecords(t.Context())
+	if a.store.Get("b.test").Leaf() == nil {
 		t.Error("the other host does not fetch what it has missed")
 	}
 }
@@ -146,7 +155,9 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 		{selfSigned, "self-signed"},
 		{ca.issue(now, 61*day, "a.test"), ""},
 	} {
-		if got := mustImport(t, s, c.request).Names[0]; got.Imported != (c.skipReason == "") || !strings.Contains(got.Note, c.skipReason) {
+		got := mustImport(t, s, c.request).Names[0]
+		wantImported := c.skipReason == ""
+		if got.Imported != wantImported || !strings.Contains(got.Note, c.skipReason) {
 			t.Errorf("got %+v, want it skipped for the reason %q", got, c.skipReason)
 		}
 	}
@@ -186,6 +197,7 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 		return ca.sign(template)
 	}
 	s := loneHost(t.TempDir(), theCA, &now)
+	// Each key is a part of the expected error.
 	for want, request := range map[string]ImportRequest{
 		"the key does not belong to the certificate": {Chain: good.Chain, Key: ca.issue(now, day, "a.test").Key},
 		"the key is missing":                         {Chain: good.Chain},
@@ -221,7 +233,8 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 	now = now.Add(day)
 	staging := loneHost(t.TempDir(), "staging", &now)
 	staging.Want([]claim.Order{{Name: "a.test"}})
-	if r := staging.store.Merge(production.store.Get("a.test")); !staging.isDue(r, now) {
+	merged := staging.store.Merge(production.store.Get("a.test"))
+	if !staging.isDue(merged, now) {
 		t.Fatal("the staging CA is not tried")
 	}
 	staging.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))

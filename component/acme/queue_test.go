@@ -43,8 +43,8 @@ func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 		address   string
 		headStart time.Duration // how long before the good name the failing names are requested
 	}{
-		"added together, beyond the share of the namespace": {count: 120, address: otherAddress},
-		"which point at the gateway":                        {count: 20, address: gatewayAddress, headStart: 10 * time.Second},
+		"more failing names than a namespace may order": {count: 120, address: otherAddress},
+		"failing names that point at the gateway":       {count: 20, address: gatewayAddress, headStart: 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, env *testEnv) {
@@ -74,6 +74,7 @@ func newCandidate(name, namespace string, p prospect) candidate {
 	return candidate{&replica.Record{Name: name}, namespace, p}
 }
 
+// Names under slow.test use the slow DNS-01 challenge. admit opens an order if the limits allow it, and reports whether it did.
 func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: config.ACMEDNS{Domains: []string{"slow.test"}}})
@@ -84,8 +85,13 @@ func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 		if len(s.openOrders) != maxOpenOrders/2 {
 			t.Errorf("one namespace has %d open orders, want %d", len(s.openOrders), maxOpenOrders/2)
 		}
-		if !s.admit(newCandidate(shop, "a", likelyToSucceed)) || !s.admit(newCandidate("b.slow.test", "b", likelyToSucceed)) {
-			t.Error("a name with another challenge or of another namespace has to wait")
+		admitted := s.admit(newCandidate(shop, "a", likelyToSucceed))
+		if !admitted {
+			t.Error("a name with another challenge has to wait")
+		}
+		admitted = s.admit(newCandidate("b.slow.test", "b", likelyToSucceed))
+		if !admitted {
+			t.Error("a name of another namespace has to wait")
 		}
 	})
 }
@@ -96,6 +102,7 @@ func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 	if s.timeoutOf("*.example.com") < time.Hour+orderTimeout || s.timeoutOf(shop) != orderTimeout {
 		t.Errorf("timeouts: %s with DNS-01, %s with HTTP-01", s.timeoutOf("*.example.com"), s.timeoutOf(shop))
 	}
+	// Host b has been ordering the wildcard for an hour.
 	theirs := &replica.Record{Name: "*.example.com", State: replica.State{Ordering: "b"}}
 	s.locks[theirs.Name] = seenLock{since: time.Now().Add(-time.Hour)}
 	if !s.isBeingOrdered(theirs) {
@@ -113,8 +120,12 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 		}
 		clear(s.openOrders)
 	}
-	if admitted < 100 || admitted > 105 || !s.admit(newCandidate(shop, "a", likelyToSucceed)) {
-		t.Errorf("%d retries were admitted, want 100 and then a new name", admitted)
+	if admitted < 100 || admitted > 105 {
+		t.Errorf("%d retries were admitted, want about 100", admitted)
+	}
+	newNameAdmitted := s.admit(newCandidate(shop, "a", likelyToSucceed))
+	if !newNameAdmitted {
+		t.Error("the retries have left no order for a new name")
 	}
 }
 

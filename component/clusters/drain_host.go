@@ -26,7 +26,8 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 		return h
 	}
 	// Counting is pointless while the cluster still gets new traffic, or is the only one that can serve some Service.
-	if h.Error = cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c)); h.Error != "" {
+	h.Error = cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c))
+	if h.Error != "" {
 		return h
 	}
 	addresses := backendAddresses(run, c)
@@ -34,7 +35,8 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	// Some TCP and UDP Services are forwarded by the kernel. Their connections have no sockets, so read the kernel's counters.
 	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
 		var counters map[forward.Key]forward.Stats
-		if counters, err = m.host.ForwardingStats(ctx); err == nil {
+		counters, err = m.host.ForwardingStats(ctx)
+		if err == nil {
 			err = h.countKernelFlows(run.Result.Model, counters, addresses)
 		}
 	}

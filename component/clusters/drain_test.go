@@ -31,7 +31,9 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 		"connections in the kernel: 1, of dns/resolver (udp)": {KernelConnections: 1, KernelServices: []string{"dns/resolver (udp)"}},
 	} {
 		d := summarizeDrain("blue", []HostDrain{host, {}}, time.Minute)
-		if got := strings.Join(d.Hosts[0].Left, "; "); got != want || d.Drained != (want == "") {
+		got := strings.Join(d.Hosts[0].Left, "; ")
+		wantDrained := want == ""
+		if got != want || d.Drained != wantDrained {
 			t.Errorf("drained: %t with %q left, want %q", d.Drained, got, want)
 		}
 	}
@@ -50,7 +52,9 @@ func TestClustersThatNeverDrain(t *testing.T) {
 		"a share of namespace shop":       {NamespaceShares: map[string]snapshot.Share{"blog": {}, "shop": {Weight: 1}}},
 		"only the home serves auth/login": {Home: true},
 	} {
-		if got := whyNeverDrains(r, cluster); !strings.Contains(got, want) || want == "" && got != "" {
+		got := whyNeverDrains(r, cluster)
+		unexpectedReason := want == "" && got != ""
+		if unexpectedReason || !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -29,6 +29,7 @@ func shopWith(endpoints string) *snapshot.Snapshot {
 	w := composetest.NewWorld()
 	w.Spec("IngressClass edge", "controller: headgate.io/ingress")
 	w.Spec("Ingress shop/web", "ingressClassName: edge", "defaultBackend: {service: {name: web, port: {number: 80}}}")
+	// The gateway recognizes two kubeconfigs for the same cluster by equal UIDs, so give each fake cluster its own.
 	w.Spec("Service shop/web", "ports: [{port: 80}]").Metadata().UID = "with " + endpoints
 	w.Apply("EndpointSlice shop/web", `{metadata: {namespace: shop, labels: {kubernetes.io/service-name: web}},
   addressType: IPv4, ports: [{}], endpoints: [`+endpoints+`]}`)
@@ -120,7 +121,7 @@ func (h *edgeHost) wantGreenWeight(t *testing.T, weight uint16) {
 
 func (h *edgeHost) removeAndAddGreen() {
 	without := h.config
-	without.Clusters = h.config.Clusters[1:]
+	without.Clusters = h.config.Clusters[1:] // green is the first entry
 	h.configure(&without)
 	h.configure(&h.config)
 }
@@ -133,8 +134,12 @@ func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
 		a.partner.wantGreenWeight(t, 10)
 		a.partner.boot(t, "b")
 		a.partner.wantGreenWeight(t, 10)
-		if o := a.Overview(t.Context()); o.Hosts[0].Error != "" || o.Clusters[1].Services != 1 || o.Clusters[1].StoredAt.IsZero() {
-			t.Errorf("want an agreeing partner and green's stored Service, got %+v", o)
+		overview := a.Overview(t.Context())
+		if partner := overview.Hosts[0]; partner.Error != "" {
+			t.Errorf("the partner reports %q, want no error", partner.Error)
+		}
+		if green := overview.Clusters[1]; green.Services != 1 || green.StoredAt.IsZero() {
+			t.Errorf("got %+v, want green with one Service from its cache file", green)
 		}
 	})
 }
@@ -207,6 +212,7 @@ func TestARebuiltClusterInheritsNoTraffic(t *testing.T) {
 func TestAShiftAppliesAlthoughItCannotBeStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newEdgeHost(t, "a", greenPod)
+		// Replace the folder with a file, so that nothing can be written into it.
 		if err := os.RemoveAll(Folder(a.config.StateDir)); err != nil {
 			t.Fatal(err)
 		}
@@ -285,7 +291,9 @@ func TestAClusterWithAShareCannotBeRemoved(t *testing.T) {
 		a := newEdgeHost(t, "a", greenPod)
 		for _, percent := range []int{50, 0} {
 			a.shiftToGreen(t, percent)
-			if err := a.CheckReload("", config.Config{}); (err != nil) != (percent > 0) {
+			err := a.CheckReload("", config.Config{})
+			wantRefused := percent > 0
+			if refused := err != nil; refused != wantRefused {
 				t.Errorf("with %d%% for green, its removal gives %v", percent, err)
 			}
 		}

@@ -33,11 +33,13 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	out.ClusterTestNetworks = s.testNetworks
 	out.Clusters = s.record.effectiveClusters(s.clusters, home)
 	for _, c := range out.Clusters {
-		switch cluster := s.members[c.Name]; {
-		case c.Home: // its objects are base itself
-		case cluster == nil || s.duplicateOf(cluster, home, base) != "": // it is not watched, or is a duplicate
+		if c.Home {
+			continue // its objects are base itself
+		}
+		cluster := s.members[c.Name] // nil if the cluster is not watched
+		if cluster == nil || s.duplicateOf(cluster, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
-		default:
+		} else {
 			c.Objects = cluster.endpoints.Load().Objects
 		}
 	}
@@ -76,7 +78,12 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startDelay)
 	defer cancel()
-	await(ctx, func() bool { return m.stillReading() == "" && (!m.host.InGroup() || m.state.HasSynced()) })
+	await(ctx, func() bool {
+		if m.stillReading() != "" {
+			return false
+		}
+		return !m.host.InGroup() || m.state.HasSynced()
+	})
 	m.starting.Store(false)
 	m.Notify()
 }

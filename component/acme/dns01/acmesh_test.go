@@ -62,8 +62,12 @@ func TestAcmeShThatHangsIsStopped(t *testing.T) {
 	settings, out := installProvider(t, `dns_test_add() { touch "$OUT"; sleep 3600; }`)
 	t.Setenv("TMPDIR", t.TempDir())
 	ctx, cancel := context.WithCancel(t.Context())
+	scriptHasStarted := func() bool {
+		_, err := os.Stat(out)
+		return err == nil
+	}
 	go func() {
-		for _, err := os.Stat(out); err != nil && ctx.Err() == nil; _, err = os.Stat(out) {
+		for !scriptHasStarted() && ctx.Err() == nil {
 			time.Sleep(5 * time.Millisecond) // the script gives no other signal
 		}
 		cancel()
@@ -105,13 +109,21 @@ func TestParseVariables(t *testing.T) {
 		"BASH_ENV=hidden": "BASH_ENV is not a credential",
 	} {
 		_, err := ParseVariables([]byte("GOOD=1\n" + line))
-		if err == nil || !strings.HasPrefix(err.Error(), "line 2: ") || !strings.Contains(err.Error(), want) ||
-			strings.Contains(err.Error(), "hidden") {
-			t.Errorf("%q: got %v, want %q", line, err, want)
+		if err == nil {
+			t.Errorf("%q is accepted", line)
+			continue
+		}
+		message := err.Error()
+		if !strings.HasPrefix(message, "line 2: ") || !strings.Contains(message, want) {
+			t.Errorf("%q: got %q, want an error for line 2 with %q", line, message, want)
+		}
+		if strings.Contains(message, "hidden") {
+			t.Errorf("the error reveals the secret: %q", message)
 		}
 	}
 }
 
+// redact removes credentials from a script's output, also if they are escaped for JSON or a URL. It hides long tokens too.
 func TestRedact(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://ann:letmein@127.0.0.1:3128")
 	credentials := []Variable{{"TTL", "60"}, {"PASSWORD", `p/60 "w`}, {"EMPTY", ""}, {"USER", "ann"}}

@@ -34,9 +34,12 @@ echo "$* $HEADGATE_ACME_ZONE $HTTPS_PROXY $no_proxy$KUBE_TOKEN" >>"$0.calls"
 echo credential
 [ "$1" = present ]
 `)
-	addErr, removeErr := hook(program).Add(t.Context(), record), hook(program).Remove(t.Context(), record)
-	if addErr != nil || removeErr == nil || strings.Contains(removeErr.Error(), "credential") {
-		t.Errorf("present: %v; cleanup, which fails: %v", addErr, removeErr)
+	if err := hook(program).Add(t.Context(), record); err != nil {
+		t.Errorf("present: %v", err)
+	}
+	removeErr := hook(program).Remove(t.Context(), record)
+	if removeErr == nil || strings.Contains(removeErr.Error(), "credential") {
+		t.Errorf("cleanup: got %v, want an error without the script's output", removeErr)
 	}
 	const arguments = " _acme-challenge.shop.example.com. -value example.com. http://127.0.0.1:3128 internal\n"
 	if calls, err := os.ReadFile(program + ".calls"); string(calls) != "present"+arguments+"cleanup"+arguments {
@@ -50,7 +53,8 @@ type fakeCloudflare struct{ changes []string }
 
 func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
 	const entry = `{"id": "r1", "type": "TXT", "name": "_acme-challenge.shop.example.com", "content": "\"-value\""}`
-	w, result := httptest.NewRecorder(), entry
+	w := httptest.NewRecorder()
+	result := entry
 	switch {
 	case r.Header.Get("Authorization") != "Bearer token":
 		w.WriteHeader(http.StatusForbidden)
@@ -60,8 +64,8 @@ func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
 		result = "[" + entry + "]"
 	case r.Method == http.MethodPost:
 		body, _ := io.ReadAll(r.Body)
-		f.changes = append(f.changes,
-			fmt.Sprint("add ", strings.Contains(string(body), "_acme-challenge.shop") && strings.Contains(string(body), "-value")))
+		isExpected := strings.Contains(string(body), "_acme-challenge.shop") && strings.Contains(string(body), "-value")
+		f.changes = append(f.changes, fmt.Sprint("add ", isExpected))
 	default:
 		f.changes = append(f.changes, r.Method+" "+filepath.Base(r.URL.Path))
 	}
@@ -73,9 +77,14 @@ func TestCloudflare(t *testing.T) {
 	api := new(fakeCloudflare)
 	// a byte order mark and CRLF must be ignored
 	provider := cloudflareAPI{tokenFile: writeTempFile(t, "\ufefftoken\r\n"), client: &http.Client{Transport: api}}
-	addErr, removeErr := provider.Add(t.Context(), record), provider.Remove(t.Context(), record)
-	if addErr != nil || removeErr != nil || !slices.Equal(api.changes, []string{"add true", "DELETE r1"}) {
-		t.Errorf("%v, %v, changes %q", addErr, removeErr, api.changes)
+	if err := provider.Add(t.Context(), record); err != nil {
+		t.Errorf("add: %v", err)
+	}
+	if err := provider.Remove(t.Context(), record); err != nil {
+		t.Errorf("remove: %v", err)
+	}
+	if want := []string{"add true", "DELETE r1"}; !slices.Equal(api.changes, want) {
+		t.Errorf("got the changes %q, want %q", api.changes, want)
 	}
 	provider.tokenFile = writeTempFile(t, "CF_API_TOKEN = token\n")
 	if err := provider.Add(t.Context(), record); err == nil || strings.Contains(err.Error(), "CF_API") {

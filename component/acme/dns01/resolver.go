@@ -39,8 +39,10 @@ func (l lookup) query(ctx context.Context, name string, recordType uint16) (*dns
 	}
 	err := errors.New("there is no name server; write acme.dns.resolvers")
 	for _, server := range servers {
+		question := new(dns.Msg).SetQuestion(name, recordType)
 		var response *dns.Msg
-		if response, err = l.exchange(ctx, new(dns.Msg).SetQuestion(name, recordType), server); err == nil {
+		response, err = l.exchange(ctx, question, server)
+		if err == nil {
 			return response, nil
 		}
 	}

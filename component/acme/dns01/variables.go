@@ -33,6 +33,7 @@ func (v Variable) File(root string) string {
 }
 
 var (
+	// assignment matches NAME=value or "export NAME=value". The value must not begin with "=", or a bare base64 token would match.
 	assignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=([^=].*)$`)
 	// reserved matches the variables that would make the shell run or trace code, make acme.sh log secrets, or move acme.sh out of its
 	// temporary folder.
@@ -67,7 +68,8 @@ func ParseVariables(text []byte) ([]Variable, error) {
 	}
 	var variables []Variable
 	for i, line := range strings.Split(string(text), "\n") {
-		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		v, err := parseVariable(line)

@@ -76,9 +76,11 @@ func readAll(dir string, read func(path string) (*Record, error)) (records []*Re
 		if filepath.Ext(e.Name()) != ".json" {
 			continue
 		}
-		if r, err := read(filepath.Join(dir, e.Name())); err != nil {
+		r, err := read(filepath.Join(dir, e.Name()))
+		if err != nil {
 			return nil, err
-		} else if r != nil && e.Name() == FileName(r.Name)+".json" { // skip a file under another name, such as a backup copy
+		}
+		if r != nil && e.Name() == FileName(r.Name)+".json" { // skip a file under another name, such as a backup copy
 			records = append(records, r)
 		}
 	}
@@ -134,8 +136,11 @@ func (s *Store) Merge(theirs *Record) *Record {
 	defer s.writing.Unlock()
 	ours := s.lookup(theirs.Name)
 	merged := merge(ours, theirs)
-	// Store a changed record, unless it is new to this host and has already expired.
-	if merged != ours && (ours != nil || s.expired == nil || !s.expired(merged)) {
+	if merged == ours {
+		return merged
+	}
+	newButExpired := ours == nil && s.expired != nil && s.expired(merged)
+	if !newButExpired {
 		s.put(merged)
 	}
 	return merged
