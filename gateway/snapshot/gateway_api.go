@@ -11,7 +11,7 @@ import (
 // This file defines the copies of Gateway API objects that a Snapshot holds. They omit the status and the resource version, so that a
 // status update does not trigger a rebuild of the configuration. Objects from manifest files lack the defaults that the CRDs would
 // add.
-//
+
 // GatewayGroup is the API group of Gateway API.
 const GatewayGroup = gatewayv1.GroupName
 

@@ -475,13 +475,13 @@ func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 // an element of a host's "rules" as rule.x.
 func luaVariableNames() map[string]string {
 	return map[string]string{
-		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded",
-		"host routes guarded":  "pushed|decoded",
+		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded|route",
+		"host routes guarded":  "pushed|decoded|route",
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
-		"host routes closings": "deny_prefix", "host routes closings except": "rule|except",
+		"host routes closings": "deny_prefix|rule", "host routes closings except": "rule|except",
 		"upstream": "config", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed",
 		"upstream budget":   "pushed",
-		"upstream clusters": "clusters|pushed", "upstream clusters shares": "share", "upstream clusters testClients": "decoded",
+		"upstream clusters": "clusters|pushed", "upstream clusters shares": "pushed", "upstream clusters testClients": "decoded",
 		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",
 	}
 }

@@ -161,8 +161,6 @@ func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 // implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
 // ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally. If
 // the path restricts access, the duplicate is closed until the proxy has validated the pattern.
-//
-//nolint:revive // flag-parameter: a property of the host
 func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
 	// The path restricts access if it is closed, has an IP list, or has other access control.
 	restrictsAccess := c.Entry.Closed != "" || c.Entry.Clients != nil || c.isProtected()
