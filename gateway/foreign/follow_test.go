@@ -69,8 +69,10 @@ func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
 		{"[web.test]", "[web.test, other.test]", false},
 		{"authorization", "cors: {}, authorization", false},
 	} {
-		s := snapshotFromYAML(t, strings.Replace(objects, edit.from, edit.to, 1), copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
-		if refs := DetectEdits(s, NewObjects(s), nil).FailClosedRefs(theCopy); len(refs) > 0 != edit.wantFailClosed {
+		edited := strings.Replace(objects, edit.from, edit.to, 1)
+		s := snapshotFromYAML(t, edited, copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
+		refs := DetectEdits(s, NewObjects(s), nil).FailClosedRefs(theCopy)
+		if failsClosed := len(refs) > 0; failsClosed != edit.wantFailClosed {
 			t.Errorf("%s instead of %s: closed by %v, want closed: %t", edit.to, edit.from, refs, edit.wantFailClosed)
 		}
 	}
@@ -126,16 +128,21 @@ func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 	} {
 		s := snapshotFromYAML(t, c.objects)
 		edits := DetectEdits(s, NewObjects(s), nil)
-		if refs := edits.FailClosedRefs(adopted); len(refs) > 0 != c.wantFailClosed || len(edits.Problems) > 0 != c.wantProblem {
-			t.Errorf("%s: closed by %v, with the problems %v", name, refs, edits.Problems)
+		refs := edits.FailClosedRefs(adopted)
+		if failsClosed := len(refs) > 0; failsClosed != c.wantFailClosed {
+			t.Errorf("%s: closed by %v, want closed: %t", name, refs, c.wantFailClosed)
+		}
+		if hasProblem := len(edits.Problems) > 0; hasProblem != c.wantProblem {
+			t.Errorf("%s: the problems are %v, want a problem: %t", name, edits.Problems, c.wantProblem)
 		}
 	}
 
 	// The administrator can also declare in headgate.yaml that the object has been replaced.
 	s := snapshotFromYAML(t, ingressRouteWithLogin)
 	confirmed := claim.Replaced{Object: keyOf("IngressRoute/shop/admin"), Fingerprint: NewObjects(s).Fingerprint("IngressRoute/shop/admin")}
-	if refs := DetectEdits(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).
-		FailClosedRefs(adopted); refs != nil {
+	configured := []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}
+	edits := DetectEdits(s, NewObjects(s), configured)
+	if refs := edits.FailClosedRefs(adopted); refs != nil {
 		t.Errorf("an IngressRoute that the configuration confirms closes its host: %v", refs)
 	}
 }

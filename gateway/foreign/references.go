@@ -18,6 +18,7 @@ const (
 	RouterMiddlewares = traefikRouterPrefix + "middlewares"
 )
 
+// objectNamePattern matches "Kind/[namespace/]name[@provider]".
 var objectNamePattern = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{0,62}/([a-z0-9-]{1,63}/)?[A-Za-z0-9][A-Za-z0-9._-]{0,252}(@[a-z]{1,32})?$`)
 
 // ValidObject reports whether the text is a valid way to name another gateway product's object in headgate.yaml, such as
@@ -40,7 +41,8 @@ func ReferredKind(annotation string) string {
 	return ""
 }
 
-// referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order.
+// referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order. A finding is an access
+// control annotation of another gateway product, and f.On is the object that has it.
 func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)

@@ -50,7 +50,8 @@ func (s *Service) Slots() []netip.AddrPort {
 		proportionalEnd := uint32((cumulativeWeight*uint64(size) + totalWeight/2) / totalWeight)
 		remainingShares := uint32(len(s.Shares) - 1 - i)
 		to := min(max(proportionalEnd, from+1), size-remainingShares)
-		fillSlots(slots, from, to, slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.Has(p.Address) }))
+		usablePeers := slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.Has(p.Address) })
+		fillSlots(slots, from, to, usablePeers)
 		from = to
 	}
 	return slots
@@ -59,6 +60,9 @@ func (s *Service) Slots() []netip.AddrPort {
 // fillSlots assigns slots[from:to] to the peers by Maglev hashing (Eisenbud et al., NSDI 2016, section 3.4).
 // Each peer gets slots in proportion to its weight, and adding or removing a peer moves few slots of the other peers.
 func fillSlots(slots []netip.AddrPort, from, to uint32, peers []Peer) {
+	if len(peers) == 0 {
+		return
+	}
 	// Each peer visits the slots in its own order, which is derived from its address, and claims the next free slot on its turn.
 	type cursor struct{ slot, step, credit uint32 }
 	size := uint32(len(slots))
@@ -70,10 +74,12 @@ func fillSlots(slots []netip.AddrPort, from, to uint32, peers []Peer) {
 		cursors[i] = cursor{slot: binary.BigEndian.Uint32(sum[:]) % size, step: binary.BigEndian.Uint32(sum[4:])%(size-1) + 1}
 		maxWeight = max(maxWeight, uint32(p.Weight))
 	}
-	for i, free := 0, to-from; free > 0 && len(peers) > 0; i = (i + 1) % len(cursors) {
+	free := to - from
+	for i := 0; free > 0; i = (i + 1) % len(cursors) {
 		current := &cursors[i]
 		// A peer earns its weight as credit in each round, and a slot costs maxWeight. So lighter peers skip some turns.
-		if current.credit += uint32(peers[i].Weight); current.credit < maxWeight {
+		current.credit += uint32(peers[i].Weight)
+		if current.credit < maxWeight {
 			continue
 		}
 		current.credit -= maxWeight

@@ -42,7 +42,8 @@ func (s *fakeCluster) applyAndExpect(want string) {
 	}
 	var got []string
 	for _, lease := range s.leases {
-		got = append(got, fmt.Sprintf("%s=%d", lease.Owner.Name, lease.Served[0].Address.As4()[3]))
+		lastOctet := lease.Served[0].Address.As4()[3]
+		got = append(got, fmt.Sprintf("%s=%d", lease.Owner.Name, lastOctet))
 	}
 	if strings.Join(got, " ") != want {
 		s.t.Fatalf("got %v, want %s", got, want)
@@ -79,7 +80,11 @@ func TestTheHistoryIsBounded(t *testing.T) {
 		records = append(records, Freed{Owner: owner, Address: netip.MustParseAddr("192.0.2.20"), Serial: i + 1})
 	}
 	history := History(nil).Merge(records)
-	if text := history.Text(); len(history) != maxFreed || len(text) > maxFreedBytes || ParseHistory(text)[0] != records[len(records)-1] {
-		t.Errorf("%d records and %d bytes, beginning with %v", len(history), len(text), history[0])
+	text := history.Text()
+	if len(history) != maxFreed || len(text) > maxFreedBytes {
+		t.Errorf("%d records and %d bytes, want %d records and at most %d bytes", len(history), len(text), maxFreed, maxFreedBytes)
+	}
+	if first := ParseHistory(text)[0]; first != records[len(records)-1] {
+		t.Errorf("the history begins with %v, want the newest record", first)
 	}
 }

@@ -37,13 +37,15 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 			if c.Port != 0 {
 				j.field(fieldClosingPort).number(int64(c.Port))
 			}
-			j.field(fieldClosingExcept).array(len(c.Except), func(k int) { j.object(func() { encodeMatch(c.Except[k]) }) })
+			j.field(fieldClosingExcept).array(len(c.Except), func(k int) {
+				j.object(func() { encodeMatch(c.Except[k]) })
+			})
 			encodeSource(j, c.For) // the object that requires the access check
 		})
 	})
 }
 
-// describeClosings turns the encoded closings of a route into a human-readable setting.
+// describeClosings turns the encoded closings of a route into a human-readable setting. read decodes one field of a JSON object.
 func describeClosings(route fields) filter.Settings {
 	var texts []string
 	for _, f := range read[[]fields](route, fieldClosings) {

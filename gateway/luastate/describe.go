@@ -38,8 +38,10 @@ func Describe(pointer string, body []byte, refs References) []Part {
 	if json.Unmarshal(body, &object) != nil || object == nil {
 		return nil
 	}
-	switch kind, _, _ := strings.Cut(pointer, "/"); {
-	case kind == "host" && (object[fieldRuleList] != nil || object[fieldPages] != nil): // a Gateway API host
+	kind, _, _ := strings.Cut(pointer, "/")
+	hasRules := object[fieldRuleList] != nil || object[fieldPages] != nil
+	switch {
+	case kind == "host" && hasRules: // a Gateway API host
 		return describeRuleHost(object, refs)
 	case kind == "host": // an Ingress host
 		return describeHost(object, refs)

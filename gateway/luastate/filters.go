@@ -44,23 +44,26 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(pushed)) {
 		// all.Kinds is the registry of filter kinds. Unknown kinds are skipped.
-		if kindIndex := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name }); kindIndex >= 0 {
-			inlined, references := splitReferences(pushed[name])
-			// The name of a stored check is derived from its content. Secret lets a diff detect a change without showing the name.
-			for _, reference := range references {
-				settings = settings.Secret(all.Kinds()[kindIndex].Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
-				noteOwner(reference.Origin)
+		kindIndex := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name })
+		if kindIndex < 0 {
+			continue
+		}
+		kind := all.Kinds()[kindIndex]
+		inlined, references := splitReferences(pushed[name])
+		// The name of a stored check is derived from its content. Secret lets a diff detect a change without showing the name.
+		for _, reference := range references {
+			settings = settings.Secret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
+			noteOwner(reference.Origin)
+		}
+		decoded := decodeAs(kind.Zero, inlined)
+		settings = append(settings, decoded.Describe()...)
+		// An Origin identifies a policy that has contributed to the filter.
+		for _, origin := range filter.Origins(decoded) {
+			noteOwner(origin)
+			if text := origin.Exceptions(); text != "" && !slices.Contains(exceptions[origin.Policy], text) {
+				exceptions[origin.Policy] = append(exceptions[origin.Policy], text)
 			}
-			f := decodeAs(all.Kinds()[kindIndex].Zero, inlined)
-			settings = append(settings, f.Describe()...)
-			// An Origin identifies a policy that has contributed to the filter.
-			for _, o := range filter.Origins(f) {
-				noteOwner(o)
-				if text := o.Exceptions(); text != "" && !slices.Contains(exceptions[o.Policy], text) {
-					exceptions[o.Policy] = append(exceptions[o.Policy], text)
-				}
-				exemptLists[o.Policy] = append(exemptLists[o.Policy], o.ExemptLists()...)
-			}
+			exemptLists[origin.Policy] = append(exemptLists[origin.Policy], origin.ExemptLists()...)
 		}
 	}
 	for _, policy := range slices.Sorted(maps.Keys(exceptions)) {

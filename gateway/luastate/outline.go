@@ -75,7 +75,8 @@ func outlineRoutes(host fields) []*model.Route {
 		add(model.PathRegex, pattern, int(n))
 	}
 	// The field "elder" holds the prefixes that a regex may outrank, so they come last.
-	addPaths(model.PathPrefix, read[map[string]int](read[fields](host, fieldElder), fieldPrefix))
+	elder := read[fields](host, fieldElder)
+	addPaths(model.PathPrefix, read[map[string]int](elder, fieldPrefix))
 	return routes
 }
 

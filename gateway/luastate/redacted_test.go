@@ -12,7 +12,7 @@ import (
 // Redaction must hide every string that no rule explicitly allows, including fields that a later version adds.
 // Each case is a key and its JSON. "hunter2" stands for a secret that must disappear, and "shown" must stay visible.
 func TestUnknownStringsAreRedacted(t *testing.T) {
-	for _, c := range [][2]string{
+	for _, c := range []struct{ key, json string }{
 		{"host/a", `{"name":"shown","new":"hunter2"}`},
 		{"host/a", `{"name":"shown","routes":[{"new":["hunter2"]}]}`},
 		{"host/a", `{"name":"shown","routes":[{"backends":[{"new":"hunter2"}]}]}`},
@@ -27,7 +27,8 @@ func TestUnknownStringsAreRedacted(t *testing.T) {
 		{"setting/new", `{"name":"hunter2","shown":true}`},
 		{"new/a", `{"name":"hunter2","shown":true}`},
 	} {
-		pointer, body := c[0], []byte(c[1])
+		pointer := c.key
+		body := []byte(c.json)
 		once := RedactedBody(pointer, body)
 		if bytes.Contains(once, []byte("hunter")) || !bytes.Contains(once, []byte("shown")) || !json.Valid(once) {
 			t.Errorf("%s is shown as %s", body, once)
@@ -41,7 +42,9 @@ func TestUnknownStringsAreRedacted(t *testing.T) {
 		}
 		// The output for users must not depend on the secret at all, because even a hash would let someone confirm a guess.
 		concealed := func(body []byte) string {
-			return string(Concealed(NewState(newObject(strings.Replace(pointer, "0123", Hash(body), 1), body)), redact.Blank))
+			key := strings.Replace(pointer, "0123", Hash(body), 1) // "0123" stands for the hash of the content
+			state := NewState(newObject(key, body))
+			return string(Concealed(state, redact.Blank))
 		}
 		if concealed(body) != concealed(other) {
 			t.Errorf("people see something that depends on the secret: %s", concealed(body))

@@ -43,7 +43,9 @@ func encodeRules(all []*model.Route, names *profileNames) []byte {
 	j.object(func() {
 		j.field(fieldRuleList).array(len(rules), func(i int) { encodeRule(&j, rules[i], routes) })
 		j.field(fieldRoutes)
-		j.buf = append(append(append(j.buf, '['), routes.buf...), ']')
+		j.buf = append(j.buf, '[')
+		j.buf = append(j.buf, routes.buf...)
+		j.buf = append(j.buf, ']')
 	})
 	return j.buf
 }
@@ -73,7 +75,10 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 		if delegated := variants[0].Yields; delegated != nil {
 			j.field(fieldRuleDelegatedPrefixes).array(len(*delegated), func(i int) { j.text((*delegated)[i]) })
 		}
-		j.field(fieldRuleTo).array(len(variants), func(i int) { j.number(int64(routes.add(variants[i]))) })
+		j.field(fieldRuleTo).array(len(variants), func(i int) {
+			routeNumber := routes.add(variants[i])
+			j.number(int64(routeNumber))
+		})
 		if len(variants) > 1 {
 			j.field(fieldWeights).array(len(variants), func(i int) { j.number(int64(variants[i].Variant.Weight)) })
 		}
@@ -120,7 +125,8 @@ func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile)
 		profile.RequestUnbuffered = false
 		profile.BodyMinutes = defaultProfile.BodyMinutes
 	}
-	if profile.BodyClass = defaultProfile.BodyClass; profile == defaultProfile {
+	profile.BodyClass = defaultProfile.BodyClass
+	if profile == defaultProfile {
 		j.field(fieldInline).number(maxBodyBytes)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// schema describes the configuration that a Lua plugin accepts. These tests check the EdgePolicy block "plugins" against it.
 const schema = `{"fields": {
 	"mode": {"type": "string", "enum": ["log", "block"], "default": "log"},
 	"rules": {"type": "list", "max": 2, "items": {"type": "object", "fields": {
@@ -27,7 +28,8 @@ const schema = `{"fields": {
 type installedPlugins struct{ filter.World }
 
 func (installedPlugins) Plugin(name string) *snapshot.Plugin {
-	switch p := (&snapshot.Plugin{Name: name, Source: "source", Hooks: []string{"body"}}); name {
+	p := &snapshot.Plugin{Name: name, Source: "source", Hooks: []string{"body"}}
+	switch name {
 	case "checked":
 		_ = json.Unmarshal([]byte(schema), &p.Schema)
 		return p
@@ -45,10 +47,12 @@ func newWorld() *blocktest.World {
 func TestPushedJSON(t *testing.T) {
 	w := newWorld()
 	hashes := regexp.MustCompile(`[0-9a-f]{32}`)
-	filtertest.Pushes(t, hashes.ReplaceAll(w.Pushed(t, Kind(), `- {name: free, optional: true}`), nil),
+	pushed := w.Pushed(t, Kind(), `- {name: free, optional: true}`)
+	filtertest.Pushes(t, hashes.ReplaceAll(pushed, nil),
 		`{"list":[{"policy":"shop/p","name":"free","optional":true,"hooks":["body"],"code":"plugin-code-","use":"plugin-use-"}]}`)
 }
 
+// If some of the values for the proxy are background tasks of plugins, WithTaskList inserts one more value that lists their names.
 func TestTaskListNamesTheTasks(t *testing.T) {
 	plain := []*model.Shared{{Name: "keys-1"}, {Name: usePrefix + "1"}}
 	if got := WithTaskList(plain); !slices.Equal(got, plain) {
@@ -89,7 +93,8 @@ func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 		}
 		env := w.Env()
 		env.Route = &model.Route{}
-		if _, _ = resolved[0].(Filter).Fit(env); !env.Route.Profile.BodyFilter {
+		_, _ = resolved[0].(Filter).Fit(env) // adapts the route to the plugin's body hook
+		if !env.Route.Profile.BodyFilter {
 			t.Errorf("%s: the route lacks the phase for bodies", entryYAML)
 		}
 	}
@@ -120,8 +125,12 @@ func TestInvalidEntriesFailClosed(t *testing.T) {
 	} {
 		w := newWorld()
 		_, err := w.Resolve(t, Kind(), "- {"+entryYAML+"}")
-		if got := blocktest.Texts(w.Problems); err == nil || !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+		got := blocktest.Texts(w.Problems)
+		if err == nil || !strings.Contains(got, want) {
 			t.Errorf("%.80s: got %v, with the problems\n%swant %q", entryYAML, err, got, want)
+		}
+		if strings.Contains(got, "hunter2") {
+			t.Errorf("%.80s: a problem quotes the secret:\n%s", entryYAML, got)
 		}
 	}
 }

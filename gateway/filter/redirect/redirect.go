@@ -21,6 +21,7 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "redirect.handler",
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
+		// For the manual: the tests that show the annotations' compatibility with ingress-nginx.
 		Proofs: []filter.Proof{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
 	}
 }
@@ -65,6 +66,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return f
 }
 
+// Describe lists the settings for display, each with its name, value and default. filter.Or dereferences a pointer that may be nil.
 func (f Filter) Describe() filter.Settings {
 	u := filter.Or(f.URL, URL{})
 	return filter.Settings{}.

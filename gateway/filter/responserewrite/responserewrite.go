@@ -33,25 +33,35 @@ type Filter struct {
 // Replacement is the old text and the new one. The zero value replaces nothing.
 type Replacement [2]model.Template
 
-func (r Replacement) String() string { return filter.Either(r[0] == "", "", string(r[0]+" "+r[1])) }
+func (r Replacement) from() model.Template { return r[0] }
+
+func (r Replacement) to() model.Template { return r[1] }
+
+func (r Replacement) String() string {
+	if r.from() == "" {
+		return ""
+	}
+	return string(r.from() + " " + r.to())
+}
 
 func (Filter) Kind() string { return "response_rewrite" }
 
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
+// Describe lists the settings for display, each with its name, value and default.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("proxy-cookie-domain", f.CookieDomain.String(), "").
 		Add("proxy-cookie-path", f.CookiePath.String(), "").
-		Add("proxy-redirect-from", string(f.Location[0]), "").
-		Add("proxy-redirect-to", string(f.Location[1])+filter.Either(f.Relative, " (relative)", ""), "")
+		Add("proxy-redirect-from", string(f.Location.from()), "").
+		Add("proxy-redirect-to", string(f.Location.to())+filter.Either(f.Relative, " (relative)", ""), "")
 }
 
 func fromIngress(in *filter.Ingress) {
 	f := annotations.Get[Filter](in.Values)
 	// Location is rewritten only if both proxy-redirect-from and proxy-redirect-to are set.
-	if f.Location[0] != "" && f.Location[1] != "" {
+	if f.Location.from() != "" && f.Location.to() != "" {
 		f.Relative = in.Values.RelativeRedirects
 	} else {
 		f.Location = Replacement{}
@@ -64,7 +74,9 @@ func fromIngress(in *filter.Ingress) {
 func declareAnnotations() []annotations.Annotation {
 	const pairValues = `"off", or the old and the new text, in double quotes if they contain spaces; variables such as $host are filled in`
 	requiresBoth := annotations.NoEffectIf("proxy-redirect-from and proxy-redirect-to work only together", func(v *Filter) bool {
-		return (v.Location[0] == "") != (v.Location[1] == "")
+		hasFrom := v.Location.from() != ""
+		hasTo := v.Location.to() != ""
+		return hasFrom != hasTo
 	})
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that endpoints set. Case and a leading dot are ignored.",
@@ -100,7 +112,8 @@ var (
 // replacementParser returns the Parse function for an annotation whose value is "FROM TO" or "off".
 func replacementParser(field func(*Filter) *Replacement) func(string, *Filter) error {
 	return func(value string, into *Filter) error {
-		if value = strings.TrimSpace(value); value == switchedOff {
+		value = strings.TrimSpace(value)
+		if value == switchedOff {
 			return nil
 		}
 		words := wordPair.FindStringSubmatch(value)

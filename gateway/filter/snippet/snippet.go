@@ -23,6 +23,7 @@ func Kind() filter.Kind {
 	const test = "TestSnippetCases"
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.MayRestrict, Module: "snippet.handler", Annotations: declareAnnotations(),
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: snippet.Configuration, Test: test, Difference: "Translated, never pasted."},
 			{Names: snippet.Server, Test: test, Difference: "Translated, and only for the paths of its own Ingress."},
@@ -99,14 +100,19 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 // affects routing, or sets request headers, which the backend might trust.
 func (f Filter) Optional() bool { return !f.Restricts && !f.AffectsRouting && !f.SetsHeaders }
 
+// Describe lists the rules for display. It includes only a hash of the program. Derived adds values that headgate has computed.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {
 		source, what, _ := strings.Cut(line, ": ")
 		s = s.Add("["+what+"]", source, "")
 	}
+	restriction := "no"
+	if f.Restricts {
+		restriction = filter.Either(f.Everywhere, "on all paths", "in locations")
+	}
 	return s.Secret("rules", filter.HashPrefix+f.ID).
 		Derived("path of the rules", string(f.PathType)+" "+f.Path).
-		Derived("rules restrict access", filter.Either(f.Restricts, filter.Either(f.Everywhere, "on all paths", "in locations"), "no")).
+		Derived("rules restrict access", restriction).
 		Derived("only rules answer", strconv.FormatBool(f.NoBackend))
 }
 
