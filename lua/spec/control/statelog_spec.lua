@@ -6,17 +6,20 @@ local statelog = require "headgate.control.statelog"
 
 local HASH_1, HASH_2 = fixture.hash(1), fixture.hash(2)
 
--- Encode one batch of the log. Flag 1 marks the last batch of a push.
+local MORE_BATCHES, LAST_BATCH = 0, 1 -- the flags of a batch; a push may consist of several batches
+local ENOENT, EACCES = 2, 13
+
+-- Encode one batch. A log is the magic string "HGSTATE1", followed by batches.
 local function batch(flags, revision, payload)
-    local head = fixture.u32(flags) .. fixture.u32(0) .. fixture.u32(revision)
-        .. fixture.u32(#payload)
+    local revision_u64 = fixture.u32(0) .. fixture.u32(revision)
+    local head = fixture.u32(flags) .. revision_u64 .. fixture.u32(#payload)
     return "HGB1" .. head .. fixture.u32(fixture.crc32(head .. payload)) .. payload
 end
 
 local SCHEMA = fixture.record("B", "schema", "1")
-local FIRST_PUSH = batch(0, 5, SCHEMA .. fixture.record("B", HASH_1, "one"))
-    .. batch(1, 5, fixture.record("P", "host/a", HASH_1) .. fixture.record("R", "", "5"))
-local SECOND_PUSH = batch(1, 6, SCHEMA .. fixture.record("B", HASH_2, "two")
+local FIRST_PUSH = batch(MORE_BATCHES, 5, SCHEMA .. fixture.record("B", HASH_1, "one"))
+    .. batch(LAST_BATCH, 5, fixture.record("P", "host/a", HASH_1) .. fixture.record("R", "", "5"))
+local SECOND_PUSH = batch(LAST_BATCH, 6, SCHEMA .. fixture.record("B", HASH_2, "two")
     .. fixture.record("P", "host/a", HASH_2) .. fixture.record("R", "", "6")
     .. fixture.record("X", HASH_1, ""))
 
@@ -66,7 +69,7 @@ describe("statelog", function()
     it("ignores a push that contains a flipped bit", function()
         for at = 1, #SECOND_PUSH, 3 do
             local byte = SECOND_PUSH:byte(at)
-            byte = byte % 2 == 0 and byte + 1 or byte - 1
+            byte = byte % 2 == 0 and byte + 1 or byte - 1 -- flip the lowest bit
             local corrupted = SECOND_PUSH:sub(1, at - 1) .. string.char(byte) .. SECOND_PUSH:sub(at + 1)
             local loaded = load_log("HGSTATE1" .. FIRST_PUSH .. corrupted)
             -- The revision in the header of a batch is covered by the checksum, too.
@@ -76,10 +79,10 @@ describe("statelog", function()
 
     it("rejects a wrong magic string, a wrong schema and a missing schema", function()
         assert.equal("not a state log", (load_log("HGSTATE2" .. FIRST_PUSH)).error)
-        local other = batch(1, 5, fixture.record("B", "schema", "2")
+        local other = batch(LAST_BATCH, 5, fixture.record("B", "schema", "2")
             .. fixture.record("R", "", "5"))
         assert.match("schema 2", (load_log("HGSTATE1" .. other)).error)
-        local none = batch(1, 5, fixture.record("R", "", "5"))
+        local none = batch(LAST_BATCH, 5, fixture.record("R", "", "5"))
         assert.match("schema", (load_log("HGSTATE1" .. none)).error)
     end)
 
@@ -93,7 +96,7 @@ describe("statelog", function()
         local function missing(err, code)
             return statelog.load({ path = "x", open = function() return nil, err, code end })
         end
-        assert.same({ from = "empty", revision = 0 }, missing("x: No such file", 2))
-        assert.equal("x: Permission denied", missing("x: Permission denied", 13).error)
+        assert.same({ from = "empty", revision = 0 }, missing("x: No such file", ENOENT))
+        assert.equal("x: Permission denied", missing("x: Permission denied", EACCES).error)
     end)
 end)

@@ -15,8 +15,10 @@ describe("the list of headers", function()
         ngx_http_lua_ffi_req_get_headers_count = function() return #request_headers end,
         ngx_http_lua_ffi_req_get_headers = function(_, into)
             for i, header in ipairs(request_headers) do
-                into[i - 1].key.len, into[i - 1].value.len = #header[1], #header[2]
-                into[i - 1].key.data, into[i - 1].value.data = header[1], header[2]
+                local entry = into[i - 1] -- a C array starts at 0
+                local name, value = header[1], header[2]
+                entry.key.data, entry.key.len = name, #name
+                entry.value.data, entry.value.len = value, #value
             end
             return 0
         end,
@@ -38,7 +40,7 @@ describe("the list of headers", function()
     end)
 
     it("finds the first value of a header, and counts all", function()
-        request_headers = { USER_AGENT, { "traceparenz", "x" } }
+        request_headers = { USER_AGENT, { "traceparenz", "x" } } -- a different name of the same length
         assert.same({ nil, 0 }, { headers.find("traceparent") })
         for count = 1, 100 do
             table.insert(request_headers, count == 1 and TRACEPARENT or { "traceparent", "00-2-longer" })

@@ -25,10 +25,13 @@ end
 describe("the compiler", function()
     it("compares numbers correctly when registers are scarce", function()
         compiler.configure()
-        local from, to, wrong_results = ffi.new("int[10]"), ffi.new("int[11]"), 0
+        local from, to = ffi.new("int[10]"), ffi.new("int[11]")
+        local wrong_results = 0
         local function compare_repeatedly()
-            for _ = 1, 300 do
-                wrong_results = wrong_results + (is_below(from, to, { 10, 20 }, 2, 15) and 0 or 1)
+            for _ = 1, 300 do -- often enough for LuaJIT to compile is_below
+                if not is_below(from, to, { 10, 20 }, 2, 15) then -- 15 is below bounds[2]
+                    wrong_results = wrong_results + 1
+                end
             end
         end
         jit.off(compare_repeatedly) -- the trace must begin in is_below

@@ -6,9 +6,12 @@ describe("heap", function()
     local decoded_objects, heap_kib, gc_settings, tuner
 
     before_each(function()
-        decoded_objects, heap_kib, gc_settings = 0, 1000, {}
+        decoded_objects = 0
+        heap_kib = 1000
+        gc_settings = {}
         tuner = heap.new({
             built = function() return decoded_objects end,
+            -- A fake collectgarbage, which records the settings and counts how often one is changed.
             collect = function(option, value)
                 if option == "count" then
                     return heap_kib
@@ -34,7 +37,7 @@ describe("heap", function()
         decoded_objects = 1300 -- 100 objects per second are below the threshold
         tuner:tick()
         assert.equal(160, gc_settings.setpause)
-        tuner:tick()
+        tuner:tick() -- two at the start, and one for each change of the pause
         assert.equal(4, gc_settings.calls)
     end)
 
@@ -54,7 +57,9 @@ describe("heap", function()
             built = n
             if n % 1000 == 0 then
                 paced:tick()
-                peak = n > 2000 and math.max(peak, collectgarbage("count") - base) or peak
+                if n > 2000 then -- give the tuner two ticks to react
+                    peak = math.max(peak, collectgarbage("count") - base)
+                end
             end
         end
         collectgarbage()

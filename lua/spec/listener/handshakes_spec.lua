@@ -3,9 +3,10 @@ local handshakes = require "headgate.listener.handshakes"
 --- Simulate a TLS handshake on a Gateway listener.
 -- @treturn string the IDs of the offered certificates, "generated" for the fallback from nginx.conf, or the reason for the rejection
 local function offered(listener, server_name)
-    local chains, rejected = {}, false
+    local chains = {}
+    local rejected -- the reason, if the handshake is rejected
     local function succeed() return true end
-    handshakes.new({
+    local handlers = handshakes.new({
         ssl = {
             server_name = function() return server_name end,
             clear_certs = succeed,
@@ -25,10 +26,18 @@ local function offered(listener, server_name)
             destination = function() return "192.0.2.10", 443 end,
             authorities = function() return "the old CAs" end,
         },
-        parsed = function(id) return { chain = id } end,
+        parsed = function(id) return { chain = id } end, -- parses a certificate; here its ID stands for its chain
         reject = function(reason) rejected = reason end,
-    }).certificate(error)()
-    return rejected or chains[1] and table.concat(chains, " ") or "generated"
+    })
+    local ingress_handler = error -- must not be called for a Gateway listener
+    local choose_certificate = handlers.certificate(ingress_handler)
+    choose_certificate()
+    if rejected then
+        return rejected
+    elseif #chains == 0 then
+        return "generated"
+    end
+    return table.concat(chains, " ")
 end
 
 -- Describe one certificate of a listener. `only` means that the daemon has assigned it to the name, so it is offered alone.
@@ -62,7 +71,7 @@ describe("the certificates of a listener", function()
         -- The fake connection was set up with "the old CAs", so this simulates a change of the client CAs during the handshake.
         listener.authorities = "the new CAs"
         assert.equal("client-ca-unavailable", offered(listener, "a.apps.test"))
-        listener.closed = true
+        listener.closed = true -- the listener fails closed
         assert.equal("no-certificate", offered(listener, "shop.test"))
     end)
 end)

@@ -1,5 +1,7 @@
 local listeners = require "headgate.listener.listeners"
 
+local CONFIG_VERSION = 1
+
 --- Create a listener lookup with two Ingress classes that have their own addresses. Other addresses, such as 192.0.2.11, are shared.
 -- `hosts` is the set of configured hostnames, where "wiki.test/@internal" is wiki.test in the class "internal".
 local function new_lookup(hosts, gateway_ports)
@@ -10,6 +12,7 @@ local function new_lookup(hosts, gateway_ports)
             { name = "internal", addresses = { "10.0.0.10" }, defaultCertificate = "edge/corp" },
         },
     }
+    -- A fake of the worker's configuration cache. kind() returns a store, whose get() passes an object through build().
     local state = {
         kind = function(_, _, build)
             return { get = function(_, name) return name == "ports" and build(ports) or nil end }
@@ -19,7 +22,7 @@ local function new_lookup(hosts, gateway_ports)
         state = state, config = { gateway_ports = gateway_ports or {} },
         has_host = function(name) return hosts[name] == true end,
     })
-    assert.truthy(lookup:in_use(1))
+    assert.truthy(lookup:in_use(CONFIG_VERSION))
     return lookup
 end
 
@@ -43,7 +46,7 @@ describe("the addresses of Ingress classes", function()
         })
         -- Report whether a challenge for the hostname must not be served on the address.
         local function withholds(address, name)
-            return lookup:withholds(lookup:port(address, 80), name, 1)
+            return lookup:withholds(lookup:port(address, 80), name, CONFIG_VERSION)
         end
         assert.is_false(withholds("10.0.0.10", "wiki.test"))
         assert.is_true(withholds("192.0.2.10", "wiki.test"))
@@ -51,7 +54,7 @@ describe("the addresses of Ingress classes", function()
         assert.is_true(withholds("10.0.0.10", "shop.test"))
         assert.is_false(withholds("192.0.2.10", "shop.test"))
         assert.is_false(withholds("192.0.2.11", "shop.test"))
-        assert.is_false(withholds("192.0.2.11", "of-a-gateway.test"))
+        assert.is_false(withholds("192.0.2.11", "of-a-gateway.test")) -- no Ingress class has this host
     end)
 end)
 
@@ -62,13 +65,13 @@ describe("the listeners that cover a host name", function()
             return { get = function(_, key) return objects[key] and build(objects[key], key) end }
         end
         local lookup = listeners.new({ state = { kind = kind }, config = { gateway_ports = {} } })
-        return lookup:covering(name, 1)
+        return lookup:covering(name, CONFIG_VERSION)
     end
 
     it("are found on all ports", function()
         local objects = {
             ports = { addresses = {}, ports = { "0.0.0.0:80", "[::]:443", "0.0.0.0:81" } },
-            ["port/0.0.0.0:80"] = { listeners = { [""] = "any", ["b.test"] = "other" } },
+            ["port/0.0.0.0:80"] = { listeners = { [""] = "any", ["b.test"] = "other" } }, -- "" matches every hostname
             ["port/[::]:443"] = { listeners = { ["*.test"] = "wide", ["a.shop.test"] = "exact" } },
         }
         assert.same({ any = true, wide = true, exact = true }, covering("a.shop.test", objects))

@@ -4,11 +4,12 @@ local shedding = require "headgate.overload.shedding"
 local usage = require "headgate.overload.usage"
 
 local CONNECTION_LIMIT = 2000
+local TRUSTED_PROXY = "10.0.0.1" -- the default sender of requests
 
 --- Simulate a worker. Each admitted request holds two connections (client and backend) forever, unless it is "quick".
 -- So 750 requests use 75% of the limit.
 local function new_worker()
-    local worker = { now = 0, busy = 0, censuses = 0, pooled = {} }
+    local worker = { now = 0, busy = 0, censuses = 0, pooled = {} } -- pooled lists idle backend connections
     local accounts = {} -- the connections that each Service holds, by the number that shedding.lua assigns
     local current_account, client_ip
     worker.connections = {
@@ -18,7 +19,7 @@ local function new_worker()
         unassign = function() current_account = nil end,
         make_room = function() end,
         take_closed = function() return 0 end,
-        is_trusted = function(ip) return ip == "10.0.0.1" end,
+        is_trusted = function(ip) return ip == TRUSTED_PROXY end,
         census = function()
             worker.censuses = worker.censuses + 1
             local copy = {}
@@ -44,7 +45,9 @@ local function new_worker()
         local held = accounts[current_account] or { total = 0, waiting = 0, clients = {} }
         accounts[current_account] = held
         held.total = held.total + 2
-        held.waiting = held.waiting + (kind == "hung" and 2 or 0)
+        if kind == "hung" then -- the request still waits for the backend's response
+            held.waiting = held.waiting + 2
+        end
         held.clients[client_ip] = (held.clients[client_ip] or 0) + 2
         worker.busy = worker.busy + 2
     end
@@ -52,7 +55,7 @@ local function new_worker()
     --- Send requests of the kind "quick", "hung" or "websocket"; return how many were admitted.
     function worker.send(count, kind, service, ip)
         local admitted = 0
-        client_ip = ip or "10.0.0.1"
+        client_ip = ip or TRUSTED_PROXY
         for _ = 1, count do
             worker.now = worker.now + 0.001
             if worker.shedding.admit_to_backend(service .. "/80") then
@@ -89,7 +92,7 @@ describe("load shedding", function()
 
     it("stops a hung Service before a larger healthy one", function()
         worker.send(650, "websocket", "shop/chat")
-        assert.is_true(worker.send(2000, "hung", "blog/web") < 150)
+        assert.is_true(worker.send(2000, "hung", "blog/web") < 150) -- 100 more requests reach 75 %
         assert.equal(10, worker.send(10, "websocket", "shop/chat"))
     end)
 
@@ -121,6 +124,7 @@ describe("load shedding", function()
     end)
 
     it("reports the fullest worker, its users, and shedding in the last minute", function()
+        -- Worker 1 has already published its low usage. The simulated worker is number 0.
         local stored = { ["connections/1"] = { used = 10, limit = CONNECTION_LIMIT, refused = false } }
         local function identity(value) return value end
         local report = usage.new({

@@ -16,7 +16,9 @@ describe("the rate limit", function()
     local function count_allowed(bucket, now, requests)
         local n = 0
         for _ = 1, requests do
-            n = n + (rate.take(dict, "client", bucket, now) and 1 or 0)
+            if rate.take(dict, "client", bucket, now) then
+                n = n + 1
+            end
         end
         return n
     end
@@ -25,14 +27,15 @@ describe("the rate limit", function()
         for _, per_second in ipairs({ 1, 3, 7, 300 }) do
             local bucket = rate.bucket(per_second, 1, 5 * per_second)
             dict:flush_all()
-            assert.equal(5 * per_second + 1, count_allowed(bucket, 4e7, 2000))
-            assert.equal(2 * per_second, count_allowed(bucket, 4e7 + 2, 2000))
+            local start = 4e7 -- an arbitrary time
+            assert.equal(5 * per_second + 1, count_allowed(bucket, start, 2000))
+            assert.equal(2 * per_second, count_allowed(bucket, start + 2, 2000))
         end
     end)
 
     it("does not save up idle time", function()
         local bucket = rate.bucket(60, 60, 2)
-        assert.equal(3, count_allowed(bucket, 100, 10))
+        assert.equal(3, count_allowed(bucket, 100, 10)) -- one request and a burst of two
         assert.equal(3, count_allowed(bucket, 5000, 10))
     end)
 end)
@@ -41,14 +44,15 @@ describe("the limit of requests in flight", function()
     it("is shared by all workers, and releases only the requests of a dead worker", function()
         local store = stores.new():open("requests", "shop")
         local request_id = 0
-        local shared = { dict = fixture.dict(), home = fixture.dict(), now = os.time }
+        local shared = { dict = fixture.dict(), home = fixture.dict(), now = os.time } -- two fake shared dicts for the counters
         shared.dict.expire = function() end
         local function new_worker(pid)
             local counters = assert(shared_counters.open(shared))
-            counters:claim(pid, function() return true end)
+            local function is_alive() return true end
+            counters:claim(pid, is_alive) -- registers the worker
             return in_flight.new({
                 counters = counters, now = os.time,
-                place = function() return request_id end,
+                place = function() return request_id end, -- identifies the current request; leave() ends that request
             })
         end
         -- Start a new request of a client that may have two requests in flight. Report whether it is allowed.
@@ -60,7 +64,7 @@ describe("the limit of requests in flight", function()
         assert.same({ true, true, false }, { start_request(a), start_request(b), start_request(a) })
         a:leave() -- the refused request holds nothing
         assert.is_false(start_request(a))
-        -- Worker b dies, which frees its slot.
+        -- Worker b dies, which frees its slot. reap() takes the caller's PID, and a function that says which workers are alive.
         a.counters:reap(1, function(pid) return pid == 1 end)
         assert.same({ true, false }, { start_request(a), start_request(a) })
         -- The first request ends, which frees another slot.

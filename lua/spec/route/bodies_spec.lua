@@ -7,28 +7,46 @@ local MIB = 1024 * 1024
 -- nginx buffers large request and response bodies in temporary files. bodies.lua shares that disk space (100 MiB here) fairly
 -- between hostnames and namespaces. enter() reserves space for the current request, and leave() releases it.
 -- The tests switch between requests by setting request_id.
+--
+-- The expected numbers follow from these shares:
+--   - A host may use 4/5, and a namespace 9/10, of the space that the others leave free.
+--   - Temporary files get half of the 1000 file descriptors. A host may use 4/5 of those that the others leave free.
+--   - All responses together get half of the space, and one namespace gets half of that (25 MiB).
+--
+-- The arguments of enter() are: host, length, the route's size limit, the route's nginx buffer profile, and the route.
 describe("the disk space for bodies", function()
     local request_id, free_disk_bytes, space
 
     before_each(function()
-        request_id, free_disk_bytes = 0, 1000 * MIB
+        request_id = 0
+        free_disk_bytes = 1000 * MIB
         local clock = peers_fixture.clock()
         local shared = assert(shared_counters.open({
             dict = peers_fixture.dict(clock), home = peers_fixture.dict(clock), now = clock.now,
             random = math.random,
         }))
-        assert.is_true(shared:claim(1, function() return true end))
+        assert.is_true(shared:claim(1, function() return true end)) -- register worker 1; all workers are alive
         space = bodies.new({
-            space = 100 * MIB, most = 0, counters = shared, free = function() return free_disk_bytes end,
-            place = function() return request_id end, ends = true, meta = peers_fixture.dict(clock),
+            space = 100 * MIB,
+            most = 0, -- no default size limit for a body
+            counters = shared,
+            free = function() return free_disk_bytes end,
+            place = function() return request_id end, -- identifies the current request
+            ends = true, -- leave() is called for every request
+            meta = peers_fixture.dict(clock),
             file_limit = function() return 1000 end,
         })
     end)
 
-    --- Start a new request with a body of size_mib, or of unknown length for -1. Report whether it is accepted.
+    local UNKNOWN_LENGTH = -1
+
+    --- Start a new request with a body of size_mib, or of UNKNOWN_LENGTH. Report whether it is accepted.
     local function start_upload(host, size_mib, max_body_bytes)
         request_id = request_id + 1
-        return space:enter(host, size_mib < 0 and size_mib or size_mib * MIB, max_body_bytes)
+        if size_mib == UNKNOWN_LENGTH then
+            return space:enter(host, UNKNOWN_LENGTH, max_body_bytes)
+        end
+        return space:enter(host, size_mib * MIB, max_body_bytes)
     end
 
     --- Start a new response, of unknown length if size_mib is nil. Return how many MiB of it may be buffered, at most 20.
@@ -40,13 +58,13 @@ describe("the disk space for bodies", function()
     it("divides the temporary files among the hosts, and frees them", function()
         local function fill(host)
             local admitted = 0
-            while admitted < 1000 and start_upload(host, 1 / 32) do
+            while admitted < 1000 and start_upload(host, 1 / 32) do -- 32 KiB need a file, but reserve no space
                 admitted = admitted + 1
             end
             return admitted
         end
-        assert.equal(400, fill("a"))
-        assert.equal(80, fill("b"))
+        assert.equal(400, fill("a")) -- 4/5 of 500 files
+        assert.equal(80, fill("b")) -- 4/5 of the remaining 100
         for request = 1, request_id do
             request_id = request
             space:leave()
@@ -57,7 +75,7 @@ describe("the disk space for bodies", function()
     it("leaves room for uploads and other namespaces beside buffered responses", function()
         assert.same({ 20, 5, 0 }, { start_response("a", 500), start_response("a", 500), start_response("a", 500) })
         assert.equal(10, start_response("b", 10))
-        assert.same({ ["responses of namespace a"] = 25 * MIB }, space:usage().users)
+        assert.same({ ["responses of namespace a"] = 25 * MIB }, space:usage().users) -- only the largest user is listed
         assert.is_true(start_upload("c.test", 50))
         assert.same({ ["uploads to c.test"] = 50 * MIB }, space:usage().users)
         for ended = 1, request_id do
@@ -65,7 +83,7 @@ describe("the disk space for bodies", function()
             space:leave()
         end
         assert.same({ used = 0, limit = 100 * MIB, users = {} }, space:usage())
-        assert.near(0.8, start_response("a", nil), 0.1)
+        assert.near(0.8, start_response("a", nil), 0.1) -- an unknown length gets 1/32 of the namespace's 25 MiB
     end)
 
     it("buffers no response on a full disk, and reports it once an upload fails", function()
@@ -85,11 +103,12 @@ describe("the disk space for bodies", function()
         space:leave()
         request_id = 1
         space:leave()
-        space:leave()
+        space:leave() -- a second call is harmless
         assert.is_true(start_upload("b", 60))
     end)
 
     it("gives streamable bodies at most half of the space, and keeps the rest for the others", function()
+        -- fits() reserves space for a body that could be streamed to the backend instead of being buffered.
         assert.is_false(space:fits("a", 51 * MIB))
         assert.is_true(space:fits("a", 50 * MIB))
         assert.is_true(space:enter("a", 50 * MIB))
@@ -105,7 +124,7 @@ describe("the disk space for bodies", function()
         while start_upload("a", 10) do
             accepted = accepted + 1
         end
-        assert.equal(8, accepted)
+        assert.equal(8, accepted) -- 4/5 of 100 MiB
         assert.is_true(start_upload("b", 10))
     end)
 
@@ -122,8 +141,8 @@ describe("the disk space for bodies", function()
             end
             return admitted
         end
-        assert.equal(90, fill("a"))
-        assert.equal(9, fill("b"))
+        assert.equal(90, fill("a")) -- 9/10 of 100 MiB
+        assert.equal(9, fill("b")) -- 9/10 of the remaining 10 MiB
         for request = 1, request_id do
             request_id = request
             space:leave()
@@ -132,13 +151,14 @@ describe("the disk space for bodies", function()
     end)
 
     it("initially reserves at most 1 MiB for a body of unknown length", function()
-        assert.is_true(start_upload("a", -1))
+        assert.is_true(start_upload("a", UNKNOWN_LENGTH))
         assert.equal(MIB, space:usage().used)
+        -- Three hosts each take 4/5 of the rest. That leaves 1 MiB, of which host c may use only 4/5.
         assert.is_true(start_upload("b", 79))
         assert.is_true(start_upload("d", 16))
         assert.is_true(start_upload("e", 3))
-        assert.is_false(start_upload("c", -1, 90 * MIB))
-        assert.is_true(start_upload("c", -1, 1024))
+        assert.is_false(start_upload("c", UNKNOWN_LENGTH, 90 * MIB))
+        assert.is_true(start_upload("c", UNKNOWN_LENGTH, 1024))
     end)
 
     it("passes a body that exceeds its route's size limit, so that nginx rejects it", function()
@@ -146,7 +166,7 @@ describe("the disk space for bodies", function()
         assert.is_true(start_upload("a", 101, 50 * MIB))
         space.most = MIB -- the default size limit
         assert.is_true(start_upload("a", 101))
-        assert.is_false(space:enter("a", 101 * MIB, nil, "large"))
+        assert.is_false(space:enter("a", 101 * MIB, nil, "large")) -- the default limit does not apply to another profile
     end)
 
     it("rejects a body that exceeds the free disk space", function()

@@ -22,7 +22,9 @@ local function new_recorder(host, upstreams)
     return recorder, function() return published[#published] end
 end
 
--- The exact path /e leads to route 1, and all other paths lead to route 2. A source is { kind, namespace, name, service, port }.
+-- The exact path /e leads to route 1, and all other paths lead to route 2. `lengths` lists the lengths of the prefixes.
+-- A source is { kind, namespace, name, service, port }. The values of maxBody, policy and profile are arbitrary, and are only copied.
+-- In the tests, the last argument of host() and get() is the configuration version, and HOST[1] is route 1.
 local HOST = router.build_whole_host({
     name = "h", exact = { ["/e"] = 1 }, prefix = { [""] = 2 }, lengths = { 0 },
     routes = {
@@ -96,6 +98,8 @@ describe("explain", function()
     end)
 
     it("takes addresses from the PROXY protocol", function()
+        -- `headgate explain` sends the addresses of its simulated connection in a PROXY protocol header. The scheme "forwarded" means
+        -- that the gateway is behind a trusted proxy. Whether the simulated client is trusted then replaces $headgate_trusted.
         local function run(scheme, address)
             local var = {
                 proxy_protocol_server_addr = address, headgate_trusted = "0",
@@ -118,7 +122,12 @@ describe("explain", function()
         local sent
         local ngx = { var = { request = "GET / HTTP/1.1", http_host = "h" }, header = {} }
         ngx.exit = function(status) ngx.exit_status = status end
-        explain.echo({ ngx = ngx, encode = function(v) sent = v return "json" end })()
+        local function encode(value)
+            sent = value
+            return "json"
+        end
+        local handler = explain.echo({ ngx = ngx, encode = encode })
+        handler()
         assert.same({ request = "GET / HTTP/1.1", host = "h" }, sent)
         assert.equal("json", ngx.header["X-Headgate-Sent"])
         assert.equal(200, ngx.exit_status)

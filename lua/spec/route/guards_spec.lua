@@ -15,21 +15,26 @@ describe("the checks of a route", function()
         local calls = {}
         local function fake_filter(name)
             local function check(conf)
-                calls[#calls + 1] = conf.list and conf.list[1].policy .. "." .. name or name
+                if conf.list then
+                    calls[#calls + 1] = conf.list[1].policy .. "." .. name
+                else
+                    calls[#calls + 1] = name
+                end
             end
             return { name = name, hooks = { access = check } }
         end
+        -- `steps` has the configuration of each filter. The filters a and b are each used by two policies.
         local route = { made_by = { kind_of_route }, steps = {
             auth = {},
             a = { list = { { policy = "gateway", owner = 2 }, { policy = "route" } } },
             b = { list = { { policy = "config", owner = 1 }, { policy = "gateway", owner = 2 } } },
         } }
         route.plan = plans.build({ fake_filter("auth"), fake_filter("a"), fake_filter("b") }, route)
-        access.run({ route = route }, access.ROUTE)
+        access.run({ route = route }, access.ROUTE) -- run all checks, up to the level of the route
         return table.concat(calls, " ")
     end
 
-    it("run from the host's configuration over the Gateway to the route", function()
+    it("run in the order: host configuration, Gateway, route", function()
         assert.equal("config.b gateway.a gateway.b auth route.a", check_order("Ingress"))
     end)
 
@@ -38,13 +43,16 @@ describe("the checks of a route", function()
     end)
 end)
 
--- route/exit.lua decides for which purposes a request may be sent to another server, for example to the backend or to a mirror ("copy").
+-- route/exit.lua decides for which purposes a request may be sent on: to the backend, to a mirror ("copy"), to the Service that makes
+-- error pages, through routing again ("restart"), or to an authentication server ("check").
 -- r.step is the access check that is running. It is nil before the first check, and PASSED after the last.
 describe("the permission to send a request on", function()
     local function permitted_purposes(step)
         local purposes = {}
         for _, purpose in ipairs({ "backend", "copy", "error_page", "restart", "check" }) do
-            purposes[#purposes + 1] = exit.permits({ step = step }, purpose, {}) and purpose or nil
+            if exit.permits({ step = step }, purpose, {}) then
+                purposes[#purposes + 1] = purpose
+            end
         end
         return table.concat(purposes, " ")
     end
@@ -76,7 +84,7 @@ describe("the hosts with a login", function()
     it("include every hostname that overlaps with one of them through a wildcard", function()
         local settings = { loginHosts = { "a.one.test", "*.two.test" } }
         for name, want in pairs({
-            ["a.one.test"] = true, ["*.one.test"] = true, ["*.test"] = true, [""] = true,
+            ["a.one.test"] = true, ["*.one.test"] = true, ["*.test"] = true, [""] = true, -- "" is the catch-all host
             ["a.b.two.test"] = true, ["*.b.two.test"] = true,
             ["b.one.test"] = false, ["*.a.one.test"] = false, ["two.test"] = false,
         }) do
@@ -90,11 +98,13 @@ end)
 describe("a stored check", function()
     local function route_with_stored_check(name)
         local dict = fixture.dict()
+        -- The name "large" points to a hash, under which the check is stored. The check allows only the user (claim "sub") ann.
         dict:safe_set("setting/large", "hash")
         dict:safe_set("body/hash", '{"list":[{"rules":[{"claims":[["sub","ann"]]}]}]}')
         local route = { steps = { stored = {}, allow = { list = { { stored = name } } } } }
+        -- a route with filters is nested in `stepped`
         stored_checks.resolve({ dict = dict, decode = fixture.decode }, { stepped = route })
-        claims.matcher(route.steps.allow.list[1].rules[1].claims, route)
+        claims.matcher(route.steps.allow.list[1].rules[1].claims, route) -- builds the sets that claims.named() returns
         return route
     end
 

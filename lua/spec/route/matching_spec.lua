@@ -15,7 +15,7 @@ end
 -- This builds a page with one rule that leads to a Service.
 local function page(kind, path, service)
     return {
-        rules = { { type = kind, path = path, regex = { path }, to = { 1 } } },
+        rules = { { type = kind, path = path, regex = { path }, to = { 1 } } }, -- `to` has indexes into `routes`
         routes = { { backends = { service }, source = source(service) } },
     }
 end
@@ -40,7 +40,10 @@ describe("the hosts of a Gateway's listener", function()
     end
 
     before_each(function()
-        dict, report, config_version, decode_count = fixture.dict(), fixture.report(), 0, 0
+        dict = fixture.dict()
+        report = fixture.report()
+        config_version = 0
+        decode_count = 0
         worker_state = state.new({
             dict = dict, meta = fixture.dict(), counters = fixture.counters(), report = report,
             decode = fixture.decode,
@@ -51,6 +54,7 @@ describe("the hosts of a Gateway's listener", function()
                 return fixture.decode(text)
             end,
         }))
+        -- Every regex match fails with PCRE's error "match limit".
         test_router = router.new({ hosts = hosts, re_find = function() return nil, nil, "match limit" end })
         store_object("old", page("prefix", "/a", "old"))
         store_object("new", page("prefix", "/a", "new"))
@@ -62,7 +66,7 @@ describe("the hosts of a Gateway's listener", function()
         assert.equal("old", backend_for("/a"))
         update_host("2", { "new", "root" })
         assert.same({ "new", "root" }, { backend_for("/a"), backend_for("/b") })
-        assert.equal(3, decode_count)
+        assert.equal(3, decode_count) -- "old", "root" and "new", each once
     end)
 
     it("keep the order of their pages when one changes", function()
@@ -103,8 +107,9 @@ describe("the hosts of a Gateway's listener", function()
         local id = "a.test/" .. LISTENER
         local host = hosts:get(id, config_version)
         dict:delete(HOST_KEY)
-        worker_state.meta:safe_set("deletes", 1)
-        assert.is_nil(hosts:get(id, config_version + 1) or hosts:get(id, config_version + 2))
+        worker_state.meta:safe_set("deletes", 1) -- tells the workers that an object was deleted
+        assert.is_nil(hosts:get(id, config_version + 1))
+        assert.is_nil(hosts:get(id, config_version + 2))
         assert.equal(host, hosts:last(id))
         worker_state:sweep()
         assert.is_nil(hosts:last(id))

@@ -12,7 +12,9 @@ local split = require "headgate.route.split"
 --   var, scheme: the nginx variables, and "http", "https" or "forwarded" (behind a trusted proxy)
 --   host, broken, route, captures, err, rest: the results of the fake router
 --   upstream, lists: the results of looking up an upstream, and the IP allow-lists by name
---   stamp, revision, pushed: the configuration version that the worker has seen, the committed one, and the one after a refresh
+--   stamp: the configuration version that the worker has seen
+--   revision: the latest committed version; 0 means that no configuration has arrived yet
+--   pushed: the version that the worker sees after it has refreshed
 --   before: the upstream that the request had before an internal redirect
 --   logged: true if the access log is enabled
 -- A route's "profile" names an nginx location, and the fake nginx.conf has only the profile "known". A "pool" is an nginx upstream block.
@@ -34,7 +36,7 @@ local function run(options)
     options.var.uri = options.var.uri or "/"
     options.var.request_uri = options.var.request_uri or options.var.uri
     options.var.headgate_host = options.var.headgate_host or options.var.http_host
-    local handover = fixture.handover()
+    local handover = fixture.handover() -- carries the chosen upstream from routing to the balancer
     if options.before then
         handover.give(options.before)
     end
@@ -47,7 +49,10 @@ local function run(options)
             committed = function() return options.revision or 1 end,
         },
         router = {
-            host = function(_, name) result.host = name return options.host, options.broken end,
+            host = function(_, name)
+                result.host = name
+                return options.host, options.broken
+            end,
             match = function() return options.route, options.captures, options.err end,
             rest = function() return options.rest end,
         },
@@ -57,12 +62,13 @@ local function run(options)
             body = function() return tonumber(options.var.content_length) or 0 end,
         },
         config = {
+            -- The profile "known" exists, streams request bodies, and has its own list of backend headers.
             profiles = { known = true }, streaming = { known = true },
             own_headers = { known = true }, access_log = options.logged,
         },
         headers = {
-            remove_forged = function(prefixes_only) result.distrusted = not prefixes_only end,
-            set_request_id = function() result.identified = true end, write = function() end,
+            remove_forged = function(prefixes_only) result.stripped_forwarding_headers = not prefixes_only end,
+            set_request_id = function() result.has_request_id = true end, write = function() end,
         },
         responses = responses.new({ ngx = ngx, get = get, settings = settings }),
         handover = handover, metrics = options.metrics,
@@ -73,16 +79,23 @@ local function run(options)
         rewrite_target = rewrite_target.new({ ngx = ngx, get = get }),
     })
     local clients = { get = function(_, name) return options.lists[name] end }
-    request.new(context, {
+    local handle_request = request.new(context, {
         backend = backend_selector, settings = settings, report = fixture.report(),
         guarded = guarded.new(context, { backend = backend_selector, clients = clients }),
-    })(options.scheme or "http")
-    result.upstream, result.label = handover.upstream(), handover.label()
+    })
+    handle_request(options.scheme or "http")
+    result.upstream = handover.upstream()
+    result.label = handover.label()
+    result.header = ngx.header
     result.location = ngx.header.Location
-    result.status, result.header = result.location and result.exited or ngx.status, ngx.header
+    result.status = ngx.status
+    if result.location and result.exited then -- a redirect passes its status to ngx.exit
+        result.status = result.exited
+    end
     return result
 end
 
+-- An upstream with one endpoint. In the tests, a route's `policy` is an opaque string of backend settings, which is only passed on.
 local UPSTREAM = { count = 1, pool = "07_http", runtime = {} }
 local HOST = { name = "h" }
 
@@ -104,7 +117,8 @@ describe("request", function()
     it("matches again when a push has just replaced the backend", function()
         local options = { var = { host = "h" }, host = HOST, route = { backend = "old" } }
         options.upstreams = { get = function(_, id)
-            options.pushed, options.route = 2, { backend = "new" }
+            options.pushed = 2
+            options.route = { backend = "new" }
             return id == "new" and UPSTREAM or nil
         end }
         assert.equal("new", run(options).upstream)
@@ -114,7 +128,7 @@ describe("request", function()
         local options = { var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u" } }
         local result = run(options)
-        assert.is_true(result.identified)
+        assert.is_true(result.has_request_id)
         assert.is_nil(result.var.headgate_upstream)
         options.logged = true
         assert.equal("u", run(options).var.headgate_upstream)
@@ -161,7 +175,7 @@ describe("request", function()
         local function pool(route_pool) return balancer.pool(UPSTREAM, route_pool) end
         assert.equal("07_http", pool(nil))
         assert.equal("07_grpc", pool("_grpc"))
-        assert.equal("07_grpc", pool("_grpc"))
+        assert.equal("07_grpc", pool("_grpc")) -- a repeated call gives the same result
         assert.equal("headgate_https_0123", pool("headgate_https_0123"))
         local function route_request(profile)
             return run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
@@ -174,13 +188,15 @@ describe("request", function()
     end)
 
     describe("with limits", function()
-        -- Run a request for an upstream with a concurrency limit. `full` means that the limit is reached, and `free` that there is none.
+        -- Run a request for an upstream with a concurrency limit. `full` means that the limit is reached, and `unlimited` that there
+        -- is none. A "+" in $headgate_peer marks a request that counts towards the limit.
         local function run_with_limit(options)
             local counted = {}
             local test_upstream = {
                 count = 1, pool = "07_http",
                 runtime = {
-                    bounded = not options.free,
+                    bounded = not options.unlimited,
+                    -- enter() returns whether the request is admitted, and otherwise the seconds for Retry-After.
                     admission = { enter = function() return not options.full, options.full and 7 end },
                 },
             }
@@ -204,7 +220,7 @@ describe("request", function()
             local result = run_with_limit({})
             assert.equal("+", result.var.headgate_peer)
             assert.equal("u", result.upstream)
-            assert.equal("", run_with_limit({ free = true }).var.headgate_peer)
+            assert.equal("", run_with_limit({ unlimited = true }).var.headgate_peer)
         end)
 
         it("answers 503 when there is no room", function()
@@ -223,18 +239,16 @@ describe("request", function()
 
     it("answers 404 and 503", function()
         local var = { host = "h", http_host = "h", uri = "/" }
-        assert.equal(404, run({ var = var }).status)
-        local rest = { unavailable = true, rest = true }
-        assert.equal(404, run({ var = var, host = HOST, rest = rest }).status)
-        assert.equal(503, run({ var = var, broken = true }).status)
-        assert.equal(404, run({ var = var, host = HOST }).status)
-        assert.equal(503, run({ var = var, host = HOST, err = "limit" }).status)
-        assert.equal(503, run({ var = var, host = HOST, route = { unavailable = true } }).status)
+        assert.equal(404, run({ var = var }).status, "unknown host")
+        local fallback = { unavailable = true, rest = true }
+        assert.equal(404, run({ var = var, host = HOST, rest = fallback }).status, "only the host's fallback route matches")
+        assert.equal(503, run({ var = var, broken = true }).status, "the host cannot be decoded")
+        assert.equal(404, run({ var = var, host = HOST }).status, "no path matches")
+        assert.equal(503, run({ var = var, host = HOST, err = "limit" }).status, "a regex fails")
+        assert.equal(503, run({ var = var, host = HOST, route = { unavailable = true } }).status, "the route is unavailable")
         local route = { backend = "u" }
-        assert.equal(503, run({ var = var, host = HOST, route = route }).status)
-        assert.equal(503, run({
-            var = var, host = HOST, route = route, upstream = { count = 0 },
-        }).status)
+        assert.equal(503, run({ var = var, host = HOST, route = route }).status, "unknown upstream")
+        assert.equal(503, run({ var = var, host = HOST, route = route, upstream = { count = 0 } }).status, "no endpoints")
     end)
 
     it("answers 413 by Content-Length", function()
@@ -262,9 +276,11 @@ describe("request", function()
         assert.equal(507, run(options).status)
         options.room = true
         assert.is_nil(run(options).status)
-        options.room, options.route.profile = false, "known"
+        options.room = false
+        options.route.profile = "known" -- streams the body
         assert.is_nil(run(options).status)
-        options.route.profile, options.var.content_length = nil, nil
+        options.route.profile = nil
+        options.var.content_length = nil
         assert.is_nil(run(options).status)
     end)
 
@@ -294,7 +310,7 @@ describe("request", function()
         local function strips_forwarding_headers(scheme, route)
             route.backend = "u"
             return run({ scheme = scheme, host = HOST, upstream = UPSTREAM, route = route,
-                var = { host = "h", http_host = "h", headgate_scheme = "https" } }).distrusted
+                var = { host = "h", http_host = "h", headgate_scheme = "https" } }).stripped_forwarding_headers
         end
         assert.is_false(strips_forwarding_headers("http", {}))
         assert.is_true(strips_forwarding_headers("forwarded", {}))
@@ -327,7 +343,7 @@ describe("request", function()
         local function location_with_forwarded_host(host)
             return redirect_location("forwarded", { headgate_scheme = "http", headgate_best_host = host })
         end
-        assert.equal("https://h", location_with_forwarded_host("first"))
+        assert.equal("https://h", location_with_forwarded_host("first")) -- the forwarded host is not used
     end)
 
     it("refuses a redirect for a host that is unsafe in a Location header", function()
@@ -352,28 +368,29 @@ describe("request", function()
     end)
 
     it("checks the IP allow-list before it proxies or redirects", function()
+        -- unavailable = "guarded" marks a route that is served only after its access checks. `clients` names its allow-list.
         local route = { backend = "u", unavailable = "guarded", clients = "l" }
-        local function status(address, lists)
+        local function request_from(address, lists)
             local var = { host = "h", http_host = "h", binary_remote_addr = address }
             return run({ var = var, host = HOST, upstream = UPSTREAM, route = route, lists = lists })
         end
-        local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } }
-        assert.equal("u", status("\10\0\0\1", lists).upstream)
-        assert.equal(403, status("\11\0\0\1", lists).status)
-        assert.equal(503, status("\10\0\0\1", {}).status)
-        route.origin, route.rewrite = "https://new", { "/x?y" }
-        assert.equal("https://new/x?y", status("\10\0\0\1", lists).location)
-        assert.is_nil(status("\11\0\0\1", lists).location)
+        local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } } -- 10.0.0.0/8; "\10\0\0\1" is 10.0.0.1
+        assert.equal("u", request_from("\10\0\0\1", lists).upstream)
+        assert.equal(403, request_from("\11\0\0\1", lists).status)
+        assert.equal(503, request_from("\10\0\0\1", {}).status) -- the list is missing
+        route.origin, route.rewrite = "https://new", { "/x?y" } -- a rewrite with an origin is a redirect
+        assert.equal("https://new/x?y", request_from("\10\0\0\1", lists).location)
+        assert.is_nil(request_from("\11\0\0\1", lists).location)
         route.clients = nil
-        assert.equal(302, status("\11\0\0\1", {}).status)
+        assert.equal(302, request_from("\11\0\0\1", {}).status)
         route.unavailable = true
-        assert.equal(503, status("\10\0\0\1", lists).status)
+        assert.equal(503, request_from("\10\0\0\1", lists).status)
     end)
 
     it("rewrites", function()
         local result = run({
             var = { host = "h", http_host = "h", args = "q=1" }, host = HOST, upstream = UPSTREAM,
-            captures = { "x" }, route = { backend = "u", rewrite = { "/new/", 1, "?a=b" } },
+            captures = { "x" }, route = { backend = "u", rewrite = { "/new/", 1, "?a=b" } }, -- 1 is the first capture
         })
         assert.equal("/new/x", result.uri)
         assert.equal("a=b&q=1", result.args)
