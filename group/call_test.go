@@ -18,7 +18,7 @@ type fakeChannel struct {
 	members   []string
 	listError error
 	handlers  map[string]http.Handler
-	// olderHost is the member that does not know the topic.
+	// olderHost is a member that runs an older release, and does not know this type of message (its topic).
 	olderHost string
 }
 
@@ -57,6 +57,7 @@ func TestCallAllReportsEachHostSeparately(t *testing.T) {
 		if err != nil || len(results) != 4 {
 			t.Fatalf("got %+v and error %v, want four results", results, err)
 		}
+		// The results are sorted by host name.
 		if hung := results[0]; !errors.Is(hung.Err, context.DeadlineExceeded) || hung.Unsupported() {
 			t.Errorf("got %+v, want a timeout", hung)
 		}

@@ -26,7 +26,8 @@ const (
 	interval = 5 * time.Second // between two rounds of comparison
 	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after both sides have been unchanged for
 	// settleTime (two rounds), or after one side has been unchanged for stuckTime.
-	settleTime, stuckTime = 8 * time.Second, time.Minute
+	settleTime = 8 * time.Second
+	stuckTime  = time.Minute
 	// maxNames is the maximum number of items that a Difference lists.
 	maxNames = 5
 	// olderRelease is reported as the version of a host that is too old to take part in the comparison.
@@ -150,7 +151,8 @@ func (c *Comparer) setFacts(f Facts) {
 	s := f.summarize()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.facts = f; reflect.DeepEqual(c.summary, &s) {
+	c.facts = f
+	if reflect.DeepEqual(c.summary, &s) {
 		return
 	}
 	c.summary = &s
@@ -188,7 +190,9 @@ func (c *Comparer) getOrAddMember(name string) *member {
 // updateMismatches stores a member's summary, and compares it with ours. For each mismatch, it tracks when each side last changed.
 func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 	before := m.mismatches
-	if m.summary, m.mismatches = theirs, map[bucketID]*mismatch{}; theirs == nil || c.summary == nil {
+	m.summary = theirs
+	m.mismatches = map[bucketID]*mismatch{}
+	if theirs == nil || c.summary == nil {
 		return
 	}
 	for id, values := range c.summary.mismatches(*theirs) {
@@ -230,7 +234,8 @@ func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member
 	reply, err := group.SendMessage[response](ctx, c.cfg.Channel, name, group.Message[request]{Head: q})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if m.hasOurSummary = err == nil; m.hasOurSummary {
+	m.hasOurSummary = err == nil
+	if err == nil {
 		m.backoff = 0
 	} else {
 		m.backoff = group.Backoff(m.backoff, err)
@@ -262,8 +267,12 @@ func (m *member) persistentBuckets(part Part) (ids []bucketID, more bool) {
 // bucketsWithoutNames returns the buckets that will be reported, and whose differing items have not been fetched yet.
 func (m *member) bucketsWithoutNames() (ids []bucketID) {
 	for _, part := range Parts() {
-		first, _ := m.persistentBuckets(part)
-		ids = append(ids, slices.DeleteFunc(first, func(id bucketID) bool { return m.mismatches[id].namesKnown })...)
+		reported, _ := m.persistentBuckets(part)
+		for _, id := range reported {
+			if !m.mismatches[id].namesKnown {
+				ids = append(ids, id)
+			}
+		}
 	}
 	return ids
 }
@@ -346,5 +355,6 @@ func (m *member) difference(part Part) (d Difference, differs bool) {
 		names = append(names, m.mismatches[id].names...)
 	}
 	slices.Sort(names)
-	return Difference{Part: part, Items: names[:min(len(names), maxNames)], More: more || len(names) > maxNames}, len(ids) > 0
+	d = Difference{Part: part, Items: names[:min(len(names), maxNames)], More: more || len(names) > maxNames}
+	return d, len(ids) > 0
 }

@@ -32,7 +32,7 @@ type requestRule struct {
 	timeouts *gatewayv1.HTTPRouteTimeouts
 	retry    *gatewayv1.HTTPRouteRetry
 	session  *gatewayv1.SessionPersistence
-	guards   string // a fingerprint of the rule's access checks
+	guards   string // identifies the rule's access checks
 }
 
 // filterReader translates a list of filters for one match. The match is needed because a rewrite can replace the matched prefix.
@@ -98,7 +98,9 @@ func atLeastOne[T any](list []T) []T {
 	return list
 }
 
-// paths returns one path for each match and backend. Without a usable backend, a match gets one path with an invalid backend.
+// paths returns one path for each match and backend. For example, two matches and three backends give six paths. Without a usable
+// backend, a match gets one path with an invalid backend.
+// A rule is "broken" if its own settings are invalid, and "closed" if it must reject requests because a check cannot be enforced.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
 	brokenReason := r.resolveBackends(ctx, settings)
@@ -106,7 +108,8 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		brokenReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	closedReason := ctx.faults.recordFailClosed(foreign.FirstFailClosed(ctx.foreign, r.name), ctx.claim)
+	unenforced := foreign.FirstFailClosed(ctx.foreign, r.name)
+	closedReason := ctx.faults.recordFailClosed(unenforced, ctx.claim)
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields(r.field))
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)} // the names by which headgate.yaml can select this rule
 	// headgate.yaml can attach policies to a rule by its name or index.
@@ -116,8 +119,8 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	}
 	var paths []claim.Path
 	for i, match := range r.matches {
-		// If closedReason is set, the filters reject all requests.
-		filters := failClosedFilters(mergeFilters(configured, r.filters(r.field+".filters", match)), closedReason)
+		filters := mergeFilters(configured, r.filters(r.field+".filters", match))
+		filters = failClosedFilters(filters, closedReason) // changes nothing if closedReason is ""
 		variants := r.variants(match, filters)
 		// The match must still exist, so that its requests get an error instead of reaching another rule.
 		if len(variants) == 0 || brokenReason != "" {
@@ -170,7 +173,8 @@ func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []clai
 	var number uint16
 	for _, b := range r.backends {
 		p := b.path
-		p.Filters = failClosedFilters(mergeFilters(filters, b.filters(b.field+".filters", match)), b.closedReason)
+		merged := mergeFilters(filters, b.filters(b.field+".filters", match))
+		p.Filters = failClosedFilters(merged, b.closedReason)
 		if p.Variant.Weight > 0 || r.session != nil {
 			number++
 			p.Variant.Number = number

@@ -68,8 +68,10 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	if reflect.DeepEqual(r.claims[key], c) {
 		return
 	}
-	if r.claims[key] = c; c == nil {
+	if c == nil {
 		delete(r.claims, key)
+	} else {
+		r.claims[key] = c
 	}
 	r.change(key, c)
 }

@@ -60,14 +60,15 @@ func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Conditi
 		return strings.HasPrefix(c.Message, "Fall Back")
 	})
 	for _, c := range conditions {
-		if c.ObservedGeneration != meta.Generation && (!fallsBack || c.Type != "Accepted") {
+		mayBeOld := fallsBack && c.Type == "Accepted"
+		if c.ObservedGeneration != meta.Generation && !mayBeOld {
 			s.t.Errorf("%s of %s has generation %d, want %d", c.Type, meta.Key, c.ObservedGeneration, meta.Generation)
 		}
 		switch {
-		case c.Reason == "NoConflicts":
+		case c.Reason == "NoConflicts": // healthy, although the condition is False
 		case c.Status == metav1.ConditionFalse:
 			words = append(words, "!"+c.Type+":"+c.Reason)
-		case c.Reason != c.Type || c.Type == "DefaultGateway":
+		case c.Reason != c.Type || c.Type == "DefaultGateway": // an ordinary healthy condition repeats its type as the reason
 			words = append(words, c.Type+":"+c.Reason)
 		}
 	}
@@ -88,7 +89,8 @@ func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Conditi
 //	upstreams = a/app/80         the Service ports that receive traffic
 func (s scene) expect(lines ...string) {
 	s.t.Helper()
-	r, got := s.Build(), map[string][]string{}
+	r := s.Build()
+	got := map[string][]string{}
 	add := func(subject string, verdict ...any) { got[subject] = append(got[subject], fmt.Sprint(verdict...)) }
 	statuses := gatewayapi.StatusesOf(r.Report)
 	for _, o := range statuses.Classes {

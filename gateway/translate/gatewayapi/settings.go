@@ -25,7 +25,7 @@ const (
 )
 
 var (
-	durationText  = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // GEP-2257
+	durationText  = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // such as 1m30s (GEP-2257)
 	sessionCookie = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
 	sessionHeader = regexp.MustCompile(`^[A-Za-z0-9-]{1,128}$`)
 	// framingHeader matches headers that HTTP itself needs, and that therefore cannot carry a session.
@@ -49,8 +49,8 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 	delivery := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
 	if timeouts != nil {
 		// Request is the timeout for all attempts together, and Try is the timeout for each attempt.
-		delivery.Request, delivery.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest",
-			timeouts.BackendRequest, 0)
+		delivery.Request = r.duration("timeouts.request", timeouts.Request, 0)
+		delivery.Try = r.duration("timeouts.backendRequest", timeouts.BackendRequest, 0)
 		// Explicit timeouts replace the proxy's default idle timeout.
 		settings.NoIdleTimeout = timeouts.Request != nil || timeouts.BackendRequest != nil
 		if delivery.Request > 0 && delivery.Try > delivery.Request {
@@ -118,7 +118,8 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	}
 	// Derive the session key from the route's UID, which all edge hosts know and clients do not. Without a UID, use the route's name.
 	// FormerUID is the UID before a move to another cluster, and lets sessions survive that move.
-	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route) + " " + out.Name))
+	seed := cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route)
+	key := sha256.Sum256([]byte("headgate session " + seed + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
 
 	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
@@ -135,8 +136,9 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	default:
 		r.reportInvalid(field+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
 	}
-	switch lifetime := valueOr(valueOr(in.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType,
-		gatewayv1.SessionCookieLifetimeType); lifetime {
+	cookieConfig := valueOr(in.CookieConfig, gatewayv1.CookieConfig{})
+	lifetime := valueOr(cookieConfig.LifetimeType, gatewayv1.SessionCookieLifetimeType)
+	switch lifetime {
 	case gatewayv1.SessionCookieLifetimeType:
 	case gatewayv1.PermanentCookieLifetimeType:
 		out.Permanent = true
@@ -180,7 +182,8 @@ func backendSettings(
 		return rule, ""
 	}
 	// Modify copies, because all backends of the rule share its settings.
-	settings, proxying := *rule, valueOr(rule.Proxying, claim.Proxying{})
+	settings := *rule
+	proxying := valueOr(rule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
 	proxying.Protocol = model.ProtocolGRPC // nginx uses its gRPC module for any HTTP/2 backend
 	if tls != nil {

@@ -91,14 +91,18 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 	next := make([]*Status[T], 0, len(l.list)+len(l.changes))
 	for _, key := range slices.SortedFunc(maps.Keys(l.changes), snapshot.Key.Compare) {
 		at, found := slices.BinarySearchFunc(rest, key, (*Status[T]).Compare)
-		if next, rest = append(next, rest[:at]...), rest[at:]; found {
+		next = append(next, rest[:at]...)
+		rest = rest[at:]
+		if found {
 			rest = rest[1:]
 		}
 		if status := l.changes[key]; status != nil {
 			next = append(next, status)
 		}
 	}
-	l.list, l.changes, *changed = append(next, rest...), nil, true
+	l.list = append(next, rest...)
+	l.changes = nil
+	*changed = true
 	if len(l.list) == 0 {
 		l.list = nil
 	}

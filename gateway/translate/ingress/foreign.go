@@ -21,10 +21,13 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 		// In Traefik, the prefix /admin also matches /admin.php. With the setting followOldGateway, the checks must cover such paths too.
 		in.StringPrefixes = mapper.Following && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
+	// Policies in headgate.yaml can replace the access rules that were found. Attach those policies, and all that target this Ingress.
 	findings, replacements := mapper.Replace(findings, foreign.Place{})
 	in.Policies = edgepolicy.Targeting(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
 	in.Policies = append(in.Policies, replacements...)
-	if in.IgnoresForeign = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations); in.IgnoresForeign {
+	// The administrator or the author may accept that the remaining annotations are not enforced.
+	in.IgnoresForeign = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations)
+	if in.IgnoresForeign {
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
@@ -42,12 +45,14 @@ func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *cla
 		return
 	}
 	var changed bool
-	if r.foreignObjects, changed = r.foreignObjects.Update(s); !changed {
+	r.foreignObjects, changed = r.foreignObjects.Update(s)
+	if !changed {
 		return
 	}
 	for _, src := range s.Ingresses {
+		key := claim.Key{Kind: Kind, Key: src.Key}
 		// A draft is a newer version with a mistake. It may have foreign annotations too.
-		if key := (claim.Key{Kind: Kind, Key: src.Key}); src.Draft != nil || len(r.foreign.Read(key, src.Annotations)) > 0 {
+		if src.Draft != nil || len(r.foreign.Read(key, src.Annotations)) > 0 {
 			change(key, r.parseWithDraft(src))
 		}
 	}

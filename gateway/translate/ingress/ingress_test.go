@@ -42,8 +42,12 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 	w.Put("IngressClass headgate", nil)
 	w.Spec("Ingress shop/later", rules("later.test", 1))
 	for _, when := range []string{"before a restart", "after it"} {
-		if r := w.Build(); len(r.Served["Ingress"]) != 2 || !hasProblem(r, problem.ClassNotFound) || !hasProblem(r, problem.ClassMissing) {
-			t.Errorf("%s, %v are served with the problems %v", when, r.Served["Ingress"], r.Problems)
+		result := w.Build()
+		if served := result.Served["Ingress"]; len(served) != 2 {
+			t.Errorf("%s, want the two earlier Ingresses served, got %v", when, served)
+		}
+		if !hasProblem(result, problem.ClassNotFound) || !hasProblem(result, problem.ClassMissing) {
+			t.Errorf("%s, want the problems ClassNotFound and ClassMissing, got %v", when, result.Problems)
 		}
 		w.Restart()
 	}
@@ -55,7 +59,7 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 
 // The limit for aliases times paths is 32,768, which is 256 × 128. Above it, only the main host is served.
 func TestAliasesTimesPathsAreLimited(t *testing.T) {
-	for paths, wantHosts := range map[int]int{128: 257, 129: 1, 3000: 1} {
+	for paths, wantHosts := range map[int]int{128: 1 + 256, 129: 1, 3000: 1} {
 		w := composetest.NewWorld()
 		w.Spec("Service shop/web", "ports: [{port: 80}]")
 		w.Apply("Ingress shop/large", fmt.Sprintf(`{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: %q}},
@@ -63,8 +67,12 @@ func TestAliasesTimesPathsAreLimited(t *testing.T) {
 		began := time.Now()
 		r := w.Build()
 		t.Logf("%d paths: %s", paths, time.Since(began))
-		if refused := hasProblem(r, problem.InvalidAnnotation); len(r.Model.Hosts) != wantHosts || refused != (wantHosts == 1) {
-			t.Errorf("%d paths: %d hosts, want %d; refused: %t", paths, len(r.Model.Hosts), wantHosts, refused)
+		if len(r.Model.Hosts) != wantHosts {
+			t.Errorf("%d paths: %d hosts, want %d", paths, len(r.Model.Hosts), wantHosts)
+		}
+		wantRefused := wantHosts == 1
+		if refused := hasProblem(r, problem.InvalidAnnotation); refused != wantRefused {
+			t.Errorf("%d paths: the aliases are refused: %t, want %t", paths, refused, wantRefused)
 		}
 	}
 }

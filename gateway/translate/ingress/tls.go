@@ -42,7 +42,9 @@ func (in *parser) readTLS() {
 
 // servesTLSHost reports whether a rule or an alias of the Ingress matches the TLS host name, which may be a wildcard.
 func (in *parser) servesTLSHost(name model.HostName) bool {
-	if in.Host(name.In(in.Class)) != nil || in.aliases[name] || slices.ContainsFunc(in.values.Aliases.Entries, name.Covers) {
+	hasRule := in.Host(name.In(in.Class)) != nil // hosts are looked up by name and Ingress class
+	matchesAlias := in.aliases[name] || slices.ContainsFunc(in.values.Aliases.Entries, name.Covers)
+	if hasRule || matchesAlias {
 		return true
 	}
 	return name.Wildcard() && slices.ContainsFunc(in.Hosts, func(r claim.Host) bool { return name.Covers(string(r.Name)) })

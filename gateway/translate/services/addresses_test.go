@@ -25,9 +25,13 @@ func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {
 	c := newLAN(t)
 	c.applyLoadBalancer("x", "", "")
 	r := c.build()
-	c.expectPrinted([]any{r.Leases[0].Assigned, r.Model.Streams, r.Model.ServiceAddresses}, "[[{192.0.2.1 lan }] [] []]")
+	// The address is assigned from the pool lan, but nothing is served yet. expectPrinted compares the output of fmt.Sprint.
+	c.expectPrinted(r.Leases[0].Assigned, "[{192.0.2.1 lan }]")
+	c.expectPrinted(r.Model.Streams, "[]")
+	c.expectPrinted(r.Model.ServiceAddresses, "[]")
 	c.applyLoadBalancer("late", "", "loadBalancerIP: 192.0.2.1") // asks for the address before the status of x is written
-	c.expectPrinted(c.expect("x .1:25", "late: 192.0.2.1 belongs to Service a/x").ServiceAddresses, "[{192.0.2.1 lan }]")
+	served := c.expect("x .1:25", "late: 192.0.2.1 belongs to Service a/x")
+	c.expectPrinted(served.ServiceAddresses, "[{192.0.2.1 lan }]")
 }
 
 // A Service keeps its address when it requests an impossible one, when its pool is removed, and when a new edge host starts.
@@ -57,8 +61,8 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 	c.expect(all, "in no pool any more", "in no pool any more", "in no pool any more")
 	c.applyLoadBalancer("p", "headgate.io/address-pool: new", "")
 	c.settle()
-	c.builder = compose.New(c.options) // a new edge host, without saved state
-	c.expect("r .1:25, q .3:25, p .64:25", "q: ", "r: ")
+	c.builder = compose.New(c.options)                   // a new edge host, without saved state
+	c.expect("r .1:25, q .3:25, p .64:25", "q: ", "r: ") // q and r are still in no pool
 }
 
 // headgate leaves a Service without a class alone if its status shows a host name, a node's address or an address outside the pools.
@@ -77,6 +81,7 @@ func TestOtherControllers(t *testing.T) {
 	}
 	c.applyLoadBalancer("ours", "", "loadBalancerClass: us")
 	c.expect("ours .3:25, adopted .7:25", "cloud: another controller", "k3s: another controller", "twin: another controller")
+	// From now on, headgate serves only Services that name its class.
 	c.options.Sources[0] = services.LoadBalancers{Class: "us"}
 	c.restart()
 	c.expect("ours .3:25")
@@ -114,7 +119,7 @@ func TestServicesWithTheSameKeyShareAnAddress(t *testing.T) {
 
 func TestPoolsOfMetalLB(t *testing.T) {
 	c := newCluster(t)
-	for _, p := range [][2]string{
+	for _, p := range []struct{ name, spec string }{
 		{"all", "addresses: [192.0.2.0/28], avoidBuggyIPs: true"},
 		{"manual", "addresses: [192.0.2.20/32], autoAssign: false"},
 		{"team", "addresses: [192.0.2.30 - 192.0.2.39], serviceAllocation: {namespaceSelectors: [{matchLabels: {team: x}}]}"},
@@ -124,8 +129,9 @@ func TestPoolsOfMetalLB(t *testing.T) {
 		},
 		{"twice", "addresses: [192.0.2.8/29]"},
 	} {
-		c.apply("IPAddressPool", "metallb/"+p[0], "labels: {mode: l2}", "spec: {"+p[1]+"}")
+		c.apply("IPAddressPool", "metallb/"+p.name, "labels: {mode: l2}", "spec: {"+p.spec+"}")
 	}
+	// These pools must not be used: bgp is not advertised, and tenant is outside MetalLB's namespace.
 	c.apply("IPAddressPool", "metallb/bgp", "", "spec: {addresses: [192.0.2.50/32]}")
 	c.apply("IPAddressPool", "a/tenant", "labels: {mode: l2}", "spec: {addresses: [192.0.2.60/32], serviceAllocation: {priority: 1}}")
 	c.apply("L2Advertisement", "a/tenant", "", "")
@@ -155,14 +161,16 @@ func TestDualStack(t *testing.T) {
 // The pool overlaps with the edge's own addresses. A Service may use free ports of a virtual IP, but never an edge host's own address.
 func TestAddressesOfTheEdge(t *testing.T) {
 	c := newLAN(t)
-	c.options.VIPs, c.options.OwnAddresses = addresses("192.0.2.1"), addresses("192.0.2.2")
+	c.options.VIPs = addresses("192.0.2.1")
+	c.options.OwnAddresses = addresses("192.0.2.2")
 	c.restart()
 	c.applyLoadBalancer("any", "", "ports: [{port: 80}]")
 	c.applyLoadBalancer("host", "", "loadBalancerIP: 192.0.2.2")
 	c.apply("ConfigMap", "n/tcp", "", "data: {'90': 'a/any:80'}")
 	c.applyLoadBalancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
 	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
-	c.expectPrinted(c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...).ServiceAddresses, "[{192.0.2.3 lan }]")
+	served := c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
+	c.expectPrinted(served.ServiceAddresses, "[{192.0.2.3 lan }]")
 
 	// A Service is recreated while its old address is still configured on this host. It must get that address again.
 	c.builder.RefuseAddresses(addresses("192.0.2.1", "192.0.2.2", "192.0.2.3"), nil, nil)
@@ -204,9 +212,11 @@ func TestHostsAgree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.3"))
 		pick := func(from ...string) string { return rapid.SampledFrom(from).Draw(t, "") }
-		requestedIPs, sharingKeys := map[string]string{}, map[string]string{"p": "k", "q": "k", "r": "r", "s": "s", "t": "t"}
+		requestedIPs := map[string]string{}
+		sharingKeys := map[string]string{"p": "k", "q": "k", "r": "r", "s": "s", "t": "t"} // only p and q may share
 		for range 25 {
-			switch name := pick("p", "q", "r", "s", "t"); pick("apply", "apply", "delete", "pods", "map") {
+			name := pick("p", "q", "r", "s", "t")
+			switch pick("apply", "apply", "delete", "pods", "map") {
 			case "apply":
 				requestedIPs[name] = pick("", "", "192.0.2.1", "192.0.2.2", "bad")
 				c.applyLoadBalancer(name, "metallb.io/allow-shared-ip: "+sharingKeys[name]+pick("", ", headgate.io/proxy-protocol: v2"),
@@ -219,14 +229,17 @@ func TestHostsAgree(t *testing.T) {
 				c.apply("ConfigMap", "n/tcp", "", "data: {'25': 'a/"+name+":25"+pick("", ":PROXY")+"'}")
 			}
 			r := c.build()
-			got, want := r.Model, compose.New(c.options).Build(new(c.objects), time.Time{}).Model
+			got := r.Model
+			newHost := compose.New(c.options)
+			want := newHost.Build(new(c.objects), time.Time{}).Model
 			if !reflect.DeepEqual([]any{got.Streams, got.ServiceAddresses, got.Upstreams},
 				[]any{want.Streams, want.ServiceAddresses, want.Upstreams}) {
 				t.Fatalf("one host serves %+v, another %+v", got, want)
 			}
 			holders := map[netip.Addr]string{}
 			for _, l := range r.Leases {
-				if len(l.Served) > 0 && !slices.Equal(l.Served, l.Assigned) && l.Assigned[0].Address.String() != requestedIPs[l.Owner.Name] {
+				addressChanges := len(l.Served) > 0 && !slices.Equal(l.Served, l.Assigned)
+				if addressChanges && l.Assigned[0].Address.String() != requestedIPs[l.Owner.Name] {
 					t.Fatalf("an address is taken away: %v", l)
 				}
 				for _, a := range slices.Concat(l.Assigned, l.Served) {
@@ -265,7 +278,12 @@ func TestNoMoreAddressesThanTheHostsCanShare(t *testing.T) {
 		c.applyLoadBalancer(fmt.Sprint("s", i), "", "ipFamilies: [IPv6]")
 	}
 	r := c.build()
-	c.expectPrinted([]any{len(r.Model.ServiceAddresses), len(r.Problems)}, fmt.Sprint([]int{ipam.MaxAddresses, 1}))
+	if got := len(r.Model.ServiceAddresses); got != ipam.MaxAddresses {
+		t.Errorf("%d addresses are served, want %d", got, ipam.MaxAddresses)
+	}
+	if len(r.Problems) != 1 {
+		t.Errorf("%d problems, want one for the Service above the limit", len(r.Problems))
+	}
 }
 
 func TestAnAddressThatIsPinnedForCilium(t *testing.T) {

@@ -71,7 +71,8 @@ func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 	for _, key := range r.keys() {
 		next := s.ConfigMap(key)
 		last, seen := r.last[key]
-		switch r.last[key] = next; {
+		r.last[key] = next
+		switch {
 		case seen && next == last: // unchanged
 		case next != nil:
 			change(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
@@ -110,12 +111,16 @@ func (r *portReader) emptyClaim(meta *snapshot.Meta) *claim.Claim {
 func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
 	data := in.Data
-	lastGoodData := cmp.Or(r.lastGood[in.Key], &snapshot.ConfigMap{}).Data
+	var lastGoodData map[string]string
+	if previous := r.lastGood[in.Key]; previous != nil {
+		lastGoodData = previous.Data
+	}
 	// If the ConfigMap as a whole could not be loaded, keep all previous entries. Unreadable holds the reason.
 	if in.TooLarge || in.Unreadable != "" {
 		data = lastGoodData
-		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
-			cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")).UntilThen(problem.LastGood, "its ports stay as they were"))
+		reason := cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")
+		p := c.Problem("", problem.InvalidConfigMap, reason).UntilThen(problem.LastGood, "its ports stay as they were")
+		c.Problems = append(c.Problems, p)
 	}
 	good := map[string]string{}
 	for _, port := range slices.Sorted(maps.Keys(data)) {
@@ -125,7 +130,8 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error()).WithEffect(problem.LeftOut)
 			// Try again with the entry's last valid value. If there is none, err stays set and the port is left out.
 			value = lastGoodData[port]
-			if stream, err = parseEntry(port, value); err == nil {
+			stream, err = parseEntry(port, value)
+			if err == nil {
 				p = p.UntilThen(problem.LastGood, "its last good value holds")
 			}
 			c.Problems = append(c.Problems, p)
@@ -156,6 +162,7 @@ func (r *portReader) addStream(c *claim.Claim, stream claim.Stream) {
 	}
 }
 
+// entryForm matches values such as "shop/db:5432" and "shop/db:sql::PROXY". It captures the namespace, Service, port and each PROXY.
 var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z0-9-]{1,63})(?i::(PROXY)?(?::(PROXY)?)?)?$`)
 
 // parseEntry parses a value of the form "namespace/service:port[:PROXY[:PROXY]]". The first PROXY accepts the PROXY protocol from clients,
@@ -172,14 +179,17 @@ func parseEntry(key, value string) (claim.Stream, error) {
 		return s, fmt.Errorf("%s is invalid; write namespace/service:port, followed by :PROXY to accept the PROXY protocol, ::PROXY to send it, "+
 			"or :PROXY:PROXY for both", problem.Quote(value))
 	}
-	s.Port, s.Namespace, s.Backend.Service = uint16(port), parts[1], parts[2]
-	if number, err := strconv.ParseUint(parts[3], 10, 16); err == nil {
+	namespace, service, servicePort, acceptProxy, sendProxy := parts[1], parts[2], parts[3], parts[4], parts[5]
+	s.Port = uint16(port)
+	s.Namespace = namespace
+	s.Backend.Service = service
+	if number, err := strconv.ParseUint(servicePort, 10, 16); err == nil {
 		s.Backend.PortNumber = uint16(number)
 	} else {
-		s.Backend.PortName = parts[3]
+		s.Backend.PortName = servicePort
 	}
-	s.Options.AcceptProxy = parts[4] != ""
-	if parts[5] != "" {
+	s.Options.AcceptProxy = acceptProxy != ""
+	if sendProxy != "" {
 		s.Options.SendProxy = 1 // the PROXY protocol version
 	}
 	return s, nil
