@@ -54,7 +54,8 @@ func (in *Input) addDocument(document gitops.Document) {
 		return
 	}
 	isController := slices.ContainsFunc(in.controllers, func(c *controller) bool { return c.Key == ref.Key })
-	if document.Unreliable != "" && (document.Kind == "Ingress" || isController) {
+	affectsRouting := document.Kind == "Ingress" || isController
+	if document.Unreliable != "" && affectsRouting {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.Unreliable})
 	}
 	for i := range in.faults[ref] {

@@ -73,13 +73,14 @@ func (m *migration) reviewFlags() {
 	names := map[controllerFlag][]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.controller.flags)) {
 		definition, isKnown := known[name]
+		differsButIsOff := definition.level != Alike && definition.isBool && !m.controller.flagEnabled(name)
 		switch {
 		case !isKnown:
 			definition = controllerFlag{
 				note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different,
 			}
-		case definition.note == "", definition.level != Alike && definition.isBool && !m.controller.flagEnabled(name):
-			continue // the flag is converted, or the feature that would differ is turned off
+		case definition.note == "" || differsButIsOff: // A flag without a note is converted.
+			continue
 		}
 		definition.isBool = false // group by note and level only
 		if names[definition] == nil {

@@ -134,7 +134,9 @@ func (m *migration) finish() (_ *Report, err error) {
 	m.report.Controller = m.describeController()
 	m.Accepted.Apply(m.report.Findings)
 	// Add a note for each accepted ID that matches no finding. The list is never nil, so that the JSON has an array.
-	m.report.Findings = report.Sorted(append(append([]Finding{}, m.report.Findings...), m.Accepted.Unmatched()...))
+	findings := append([]Finding{}, m.report.Findings...)
+	findings = append(findings, m.Accepted.Unmatched()...)
+	m.report.Findings = report.Sorted(findings)
 	return m.input.restoreVariables(&m.report)
 }
 

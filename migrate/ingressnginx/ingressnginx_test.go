@@ -62,7 +62,9 @@ func TestGoldens(t *testing.T) {
 
 func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 	t.Helper()
-	opts, in, namespace := testOptions(), NewInput(), "default"
+	opts := testOptions()
+	in := NewInput()
+	namespace := "default"
 	for line := range strings.Lines(string(archive.Comment)) {
 		switch name, value, _ := strings.Cut(strings.TrimSpace(line), " "); name {
 		case "--controller":
@@ -195,7 +197,11 @@ func TestConflictingManifestsNeedUserDecision(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if report.CountActionable(r.Findings) != min(len(want), 1) || !strings.Contains(string(r.Page().Text()), want) {
+		wantFindings := 1
+		if want == "" {
+			wantFindings = 0
+		}
+		if report.CountActionable(r.Findings) != wantFindings || !strings.Contains(string(r.Page().Text()), want) {
 			t.Errorf("want %q:\n%s", want, r.Page().Text())
 		}
 	}
@@ -224,14 +230,19 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(r.Page().Text()), "ignores the whole Ingress") != c.ignored || (r.Summary.Alike == 0) != c.ignored {
-			t.Errorf("%+v:\n%s", c, r.Page().Text())
+		text := string(r.Page().Text())
+		if reported := strings.Contains(text, "ignores the whole Ingress"); reported != c.ignored {
+			t.Errorf("%+v: the report says that ingress-nginx ignores the Ingress: %t\n%s", c, reported, text)
+		}
+		if differs := r.Summary.Alike == 0; differs != c.ignored {
+			t.Errorf("%+v: the summary counts the Ingress as different: %t\n%s", c, differs, text)
 		}
 	}
 }
 
 func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
-	opts, want := testOptions(), config.Default()
+	opts := testOptions()
+	want := config.Default()
 	for key, value := range map[string]string{
 		"manifests": "/srv/a, /srv/b", "ingressClass": "123", "listeners.http": "[::1]:8080", "trustedProxies": "10.0.0.0/8",
 		"reservedPorts": "22,9100",
@@ -246,7 +257,9 @@ func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want.TakeOverIngressNginx, want.Compat.IngressNginx.SameEndpoints = true, true
+	// The migration turns these two settings on by itself.
+	want.TakeOverIngressNginx = true
+	want.Compat.IngressNginx.SameEndpoints = true
 	if changed := want.Changes(loadGeneratedConfig(t, r)); len(changed) > 0 {
 		t.Errorf("these keys are not as set: %v\n%s", changed, r.Config)
 	}

@@ -116,7 +116,8 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	}
 	// Warnings are ignored. An object with errors is only recorded as faulty.
 	object, faults := raw.Read()
-	if faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning }); len(faults) > 0 {
+	faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning })
+	if len(faults) > 0 {
 		in.seen[ref] = true
 		in.faults[ref] = faults
 	} else if err := in.add(ref, object, raw.JSON); err != nil {
@@ -149,7 +150,8 @@ func isRelevantKind(raw manifests.Raw) bool {
 			return false
 		}
 		// "extensions" is the obsolete group of Ingresses and Deployments.
-		return k.Kind == raw.Kind && (!hasGroup || group == k.Group || group == "extensions")
+		groupMatches := !hasGroup || group == k.Group || group == "extensions"
+		return k.Kind == raw.Kind && groupMatches
 	})
 }
 

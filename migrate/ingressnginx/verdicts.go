@@ -284,13 +284,14 @@ func (m *migration) reportMissingConfigMap(ref Ref) {
 func (m *migration) reviewDefaultBackend(relevantIngresses []*snapshot.Ingress) {
 	const flag = "--default-backend-service"
 	key, named := config.ParseKey(m.controller.flag(strings.TrimPrefix(flag, "--")))
+	if !named {
+		return
+	}
+	isCatchAll := func(ing *snapshot.Ingress) bool { return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0 }
 	switch {
-	case !named: // the flag is not set
 	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
 		m.addFinding(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
-	case !slices.ContainsFunc(relevantIngresses, func(ing *snapshot.Ingress) bool {
-		return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0
-	}):
+	case !slices.ContainsFunc(relevantIngresses, isCatchAll):
 		// No catch-all Ingress exists, so suggest one.
 		port := "80"
 		if s := m.input.services[key]; s != nil && len(s.Spec.Ports) > 0 {

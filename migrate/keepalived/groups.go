@@ -29,6 +29,9 @@ func (g *group) primary() *instance {
 	})
 }
 
+// hasNoPreempt reports whether the instance has the keyword nopreempt.
+func hasNoPreempt(inst *instance) bool { return inst.nopreemptPlace.Line > 0 }
+
 // These limits match the validation of headgate.yaml.
 const (
 	maxGroups    = 64
@@ -41,8 +44,7 @@ func (t *translator) buildConfig() config.Config {
 	names := map[string]bool{}
 	for _, g := range groups {
 		inst := g.primary()
-		// nopreemptPlace is the line that has the keyword nopreempt. Line 0 means that the instance lacks it.
-		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: inst.nopreemptPlace.Line > 0}
+		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: hasNoPreempt(inst)}
 		if inst.preemptDelay != nil {
 			v.PreemptDelay = config.Duration(*inst.preemptDelay)
 		}
@@ -183,9 +185,10 @@ func sanitizeName(name string) string {
 		if len(out) == maxLength {
 			break
 		}
-		if c >= '0' && c <= '9' || c >= 'A' && c <= 'Z' || c >= 'a' && c <= 'z' {
+		switch {
+		case c >= '0' && c <= '9', c >= 'A' && c <= 'Z', c >= 'a' && c <= 'z':
 			out = append(out, c)
-		} else {
+		default:
 			out = append(out, '-')
 		}
 	}
@@ -222,7 +225,7 @@ func (t *translator) reportDifferences(g *group) {
 		if other.priority != inst.priority {
 			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, inst, inst.priority)
 		}
-		if (other.nopreemptPlace.Line > 0) != (inst.nopreemptPlace.Line > 0) {
+		if hasNoPreempt(other) != hasNoPreempt(inst) {
 			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, inst)
 		}
 	}
@@ -230,7 +233,7 @@ func (t *translator) reportDifferences(g *group) {
 		t.findings.add(Differs, g.addresses[0].place,
 			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
 	}
-	if inst.nopreemptPlace.Line > 0 {
+	if hasNoPreempt(inst) {
 		t.findings.add(Differs, inst.nopreemptPlace,
 			"nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
 	}
@@ -243,10 +246,13 @@ func (t *translator) reportDifferences(g *group) {
 // applyPreemptDelays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and
 // groups without a delay get the default explicitly.
 func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
-	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().preemptDelay; return d != nil && *d == 0 })
+	anyZero := slices.ContainsFunc(groups, func(g *group) bool {
+		delay := g.primary().preemptDelay
+		return delay != nil && *delay == 0
+	})
 	// some group preempts, but has no delay of its own
 	anyUnset := slices.ContainsFunc(groups, func(g *group) bool {
-		return g.primary().preemptDelay == nil && g.primary().nopreemptPlace.Line == 0
+		return g.primary().preemptDelay == nil && !hasNoPreempt(g.primary())
 	})
 	defaultDelay := v.PreemptDelay
 	if anyUnset {
@@ -320,10 +326,10 @@ func (t *translator) configureMembers(c *config.Config) {
 		c.Gossip.Peers = append(c.Gossip.Peers, h.String())
 	}
 	// Report the instances that use multicast, unless the user has listed the hosts with --member.
+	if t.peersGiven {
+		return
+	}
 	for _, p := range t.multicast {
-		if t.peersGiven {
-			break
-		}
 		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: "+
 			"give --member for each host, or write gossip.members; a host without other members is alone")
 	}

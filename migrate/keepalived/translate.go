@@ -28,7 +28,9 @@ func newTranslator(f *findings, peers []netip.Addr) *translator {
 	t := &translator{
 		findings: f, scripts: map[string]*checkScript{}, defaultInterface: "eth0", hosts: slices.Clone(peers), peersGiven: len(peers) > 0,
 	}
-	t.keywords.top, t.keywords.global, t.keywords.instance = topKeywords(), globalKeywords(), instanceKeywords()
+	t.keywords.top = topKeywords()
+	t.keywords.global = globalKeywords()
+	t.keywords.instance = instanceKeywords()
 	t.options = addressOptions()
 	return t
 }
@@ -134,7 +136,8 @@ func (t *translator) reportTrackedScripts(s *statement, owner string) {
 		}
 		c.used = true
 		// The weight may be in the script's definition, or in this line, as in "check_nginx weight 10".
-		hasWeight := c.hasWeight || inner.word(1) == "weight" && inner.word(2) != "0"
+		hasInlineWeight := inner.word(1) == "weight" && inner.word(2) != "0"
+		hasWeight := c.hasWeight || hasInlineWeight
 		switch {
 		case !c.checksProxy:
 			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, "+
