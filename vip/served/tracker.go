@@ -219,7 +219,11 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.Group.Home {
 		t.confirmCluster()
 	}
-	if old.Sums == next.Sums || old.Sums != nil && *old.Sums == *next.Sums {
+	unchanged := old.Sums == next.Sums // Comparing the pointers is usually enough.
+	if !unchanged && old.Sums != nil {
+		unchanged = *old.Sums == *next.Sums
+	}
+	if unchanged {
 		return false
 	}
 	t.digest = next.Sums.fold()
@@ -242,7 +246,11 @@ func (t *Tracker) updateListingTime() {
 	}
 	var oldest *Source
 	for i := range t.observed.Sources {
-		if s := &t.observed.Sources[i]; s.Bit&unreadByAll == 0 && (oldest == nil || s.Listed.Before(oldest.Listed)) {
+		s := &t.observed.Sources[i]
+		if s.Bit&unreadByAll != 0 {
+			continue
+		}
+		if oldest == nil || s.Listed.Before(oldest.Listed) {
 			oldest = s
 		}
 	}
@@ -341,9 +349,12 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	for _, s := range t.observed.Sources {
 		readable = readable || !s.Failing
 	}
-	// List only if it can help: a source is readable, the first sync is done, and the loss guard would not hold the result back. Also,
-	// the pause must be over, and a difference from a partner must have lasted for listAfter.
-	if !readable || !t.live() || t.observed.Holding || now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
+	// List only if it can help: a source is readable, the first sync is done, and the loss guard would not hold the result back.
+	if !readable || !t.live() || t.observed.Holding {
+		return false
+	}
+	// The pause must be over, and a difference from a partner must have lasted for listAfter.
+	if now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
 	// Reset the backoff after a quiet period.

@@ -20,7 +20,8 @@ func (m *machine) reconcile(now time.Time) {
 	}
 	const passes = 2 // if the kernel refuses part of a VIP, the second pass removes the rest of that VIP
 	for range passes {
-		if !m.applyIfNeeded(now) {
+		applied := m.applyIfNeeded(now)
+		if !applied {
 			return
 		}
 	}
@@ -32,14 +33,18 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	lifetime := m.wantedLifetime()
 	// triedAddresses and triedLifetime are the arguments of the last attempt, whether or not it succeeded.
 	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// The addresses must be applied again after a failure, and well before they expire. Dividing by one more makes this refresh due
-	// slightly early, so that it can happen while another event is handled, which saves a wake-up.
-	due := m.applyFailed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshesPerLifetime+1)))
+	// The addresses must be refreshed well before they expire. Dividing by one more makes the refresh due slightly early, so that it can
+	// happen while another event is handled, which saves a wake-up.
+	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
+	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
 	// The flag says that another program may have changed the addresses. Keep it only if one is really missing.
 	m.addressesMayHaveChanged = m.addressesMayHaveChanged && m.isAnyAddressMissing(desired)
 	// Apply a change at once. A refresh, retry or repair waits for retryAt, which limits their rate.
-	if !changed && (!due && !m.addressesMayHaveChanged || now.Before(m.retryAt)) {
-		return false
+	if !changed {
+		mustReapply := refreshDue || m.applyFailed || m.addressesMayHaveChanged
+		if !mustReapply || now.Before(m.retryAt) {
+			return false
+		}
 	}
 	removedExternally := m.addressesMayHaveChanged && !changed
 	m.applyAddresses(now, desired, lifetime)
@@ -69,15 +74,21 @@ func (m *machine) desiredAddresses() []Address {
 
 // sameAddresses skips the comparison of elements if both are the same slice.
 func sameAddresses(a, b []Address) bool {
-	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
+	if len(a) != len(b) {
+		return false
+	}
+	return len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b)
 }
 
 // wantedLifetime returns the lifetime for the addresses. It is short if a member could take over. Otherwise it is long, so that the
 // addresses survive a restart of this process.
 func (m *machine) wantedLifetime() time.Duration {
 	for _, peer := range m.members {
+		if !peer.alive || peer.lastMessage == nil {
+			continue
+		}
 		// A member could take over if its proxy is ready, it is not shutting down (Leaving), and it is on the same link.
-		if peer.alive && peer.lastMessage != nil && peer.lastMessage.Ready && !peer.lastMessage.Leaving && m.sharesLink(peer) {
+		if peer.lastMessage.Ready && !peer.lastMessage.Leaving && m.sharesLink(peer) {
 			return m.Timing.Lifetime
 		}
 	}
@@ -88,8 +99,10 @@ func (m *machine) wantedLifetime() time.Duration {
 // is also true if this host has no ARP VIPs.
 func (m *machine) sharesLink(peer *member) bool {
 	byARP := func(vip *vipState) bool { return !vip.Mode.BGP() }
-	return !slices.ContainsFunc(m.vipStates, byARP) ||
-		slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.lastMessage.find(vip.id) != nil })
+	if !slices.ContainsFunc(m.vipStates, byARP) {
+		return true
+	}
+	return slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.lastMessage.find(vip.id) != nil })
 }
 
 // isAnyAddressMissing reports whether the kernel lacks one of the desired addresses.
@@ -177,10 +190,15 @@ func (m *machine) finishStop(now time.Time) {
 	if m.stoppingSince.IsZero() || m.stopped {
 		return
 	}
-	// A VIP is still moving if it is offered to a successor, if all hosts announce it by BGP (ByAll) and this host has yet to leave it to
-	// the others, or if routers may not have processed its withdrawal yet (converging).
 	moving := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool {
-		return vip.state == Active && (vip.offer.to != "" || vip.Mode == ByAll && m.anotherHostCanServe(vip)) || vip.converging(now)
+		if vip.state != Active {
+			return vip.converging(now) // BGP routers may not have processed its withdrawal yet.
+		}
+		if vip.offer.to != "" { // It is offered to a successor.
+			return true
+		}
+		// If all hosts announce it by BGP, this host has yet to leave it to the others.
+		return vip.Mode == ByAll && m.anotherHostCanServe(vip)
 	})
 	if moving && now.Sub(m.stoppingSince) < m.Timing.StopTimeout {
 		return
@@ -247,7 +265,10 @@ func (m *machine) buildMessage(now time.Time) *message {
 	msg.MACAddresses = msg.MACAddresses[:min(len(msg.MACAddresses), maxHardware)]
 	for _, vip := range m.vipStates {
 		// A host whose configuration does not match the group's, for example because it reads another cluster, also counts as impeded.
-		msg.Impeded = msg.Impeded || vip.impeded || vip.priorityLowered && m.mismatchesGroup()
+		isMismatched := vip.priorityLowered && m.mismatchesGroup()
+		if vip.impeded || isMismatched {
+			msg.Impeded = true
+		}
 		// The term rises with each change of owner. The owner sends its own term, and other hosts send the highest that they have seen.
 		e := entry{
 			ID: vip.id, Claim: m.claimOf(vip), Able: m.canOwn(vip, m.obstacle(vip, now)), Priority: vip.priority(), Term: vip.highestTerm(),

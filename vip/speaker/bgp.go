@@ -110,13 +110,16 @@ func (m *machine) updateImpeded(vip *vipState) {
 // alone, or if it has the VIP and no other host could take it. A router that restarts gracefully then gets the routes back as soon as
 // the session returns.
 func (m *machine) pathObstacle(vip *vipState) string {
-	switch p := vip.bgp.path; {
+	p := vip.bgp.path
+	runsAlone := m.ExpectedMembers == 0 && len(m.members) == 0
+	switch {
 	case p.Excluded:
 		return "its advertisements name other hosts"
 	case p.Refusal != "":
 		return p.Refusal
-	// there is a session, or one of the two exceptions above applies
-	case p.Connected, m.ExpectedMembers == 0 && len(m.members) == 0, vip.state == Active && !m.anotherHostCanServe(vip):
+	case p.Connected || runsAlone:
+		return ""
+	case vip.state == Active && !m.anotherHostCanServe(vip):
 		return ""
 	}
 	return "no BGP session carries it: see 'headgate bgp status'"
@@ -140,11 +143,15 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	case vip.isActiveOnLink() && len(vip.bgp.withARP) > 0:
 		// This host owns the VIP by ARP, and is configured to announce it by BGP as well.
 		return announceAll
-	case !vip.Mode.BGP(), vip.state != Active && !now.Before(vip.bgp.lingerUntil):
-		// The VIP uses only ARP, or this host neither serves it (the state Active) nor has just handed it over.
+	case !vip.Mode.BGP():
 		return announceNone
-	case m.healthFor(vip).Ready, m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
-		// The proxy is ready, or it is unresponsive and no host with a ready proxy announces the VIP.
+	case vip.state != Active && !now.Before(vip.bgp.lingerUntil):
+		// This host neither serves the VIP (the state Active) nor has just handed it over.
+		return announceNone
+	case m.healthFor(vip).Ready:
+		return announceAll
+	case m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
+		// No host with a ready proxy announces the VIP.
 		return announceAll
 	case m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly:
 		return announceKernelOnly
@@ -154,7 +161,10 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 
 // advertise passes the announced addresses to Routers if they may have changed. m.advertised is the last list, or nil before the first.
 func (m *machine) advertise(now time.Time) {
-	if m.Routers == nil || !m.startupWaitOver && m.advertised == nil {
+	if m.Routers == nil {
+		return
+	}
+	if !m.startupWaitOver && m.advertised == nil {
 		return // still starting: an empty announcement would make routers drop the routes of the previous process
 	}
 	for _, vip := range m.vipStates {
@@ -196,7 +206,11 @@ func (m *machine) announcedAddresses() []netip.Addr {
 
 // converging reports that routers may still send packets of a VIP that this host has given up.
 func (u *vipState) converging(now time.Time) bool {
-	return u.state != Active && (u.bgp.scope != announceNone || now.Before(u.bgp.withdrawnAt.Add(convergenceTime)))
+	if u.state == Active {
+		return false
+	}
+	stillAnnounced := u.bgp.scope != announceNone
+	return stillAnnounced || now.Before(u.bgp.withdrawnAt.Add(convergenceTime))
 }
 
 // deadlines returns the times at which the state machine must check this VIP again. The caller ignores times in the past.

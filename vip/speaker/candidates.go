@@ -37,7 +37,8 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.ownCandidate(vip, now)}
 	// hosts runs parallel to list, and has each candidate's health and loaded configuration.
-	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(vip))
+	hosts := make([]served.Host, 0, MaxHosts)
+	hosts = append(hosts, m.ownHost(vip))
 	for _, peer := range m.members {
 		peerEntry := peer.lastMessage.find(vip.id)
 		if !peer.alive || peerEntry == nil {
@@ -75,9 +76,12 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 
 // ownCandidate returns this host as a candidate. If it already owns the VIP (the state Active), obstacles are handled elsewhere.
 func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate {
+	ready := m.healthFor(vip).Ready
+	if ready && vip.state != Active {
+		ready = m.obstacle(vip, now) == ""
+	}
 	return election.Candidate{
-		Host: m.Host, Priority: vip.priority(), Draining: m.draining, Settled: true,
-		Ready: m.healthFor(vip).Ready && (vip.state == Active || m.obstacle(vip, now) == ""),
+		Host: m.Host, Priority: vip.priority(), Draining: m.draining, Settled: true, Ready: ready,
 	}
 }
 
@@ -97,8 +101,11 @@ func (m *machine) strongestOwner(vip *vipState, include func(*member) bool) (*me
 		if peerEntry == nil || peerEntry.Claim != claimActive || !include(peer) {
 			continue
 		}
-		if best == nil || peerEntry.Term > bestEntry.Term ||
-			peerEntry.Term == bestEntry.Term && ranksBefore(vip, peer, peerEntry, best.host, bestEntry.Priority) {
+		isStronger := best == nil || peerEntry.Term > bestEntry.Term
+		if !isStronger && peerEntry.Term == bestEntry.Term {
+			isStronger = ranksBefore(vip, peer, peerEntry, best.host, bestEntry.Priority)
+		}
+		if isStronger {
 			best = peer
 			bestEntry = peerEntry
 		}

@@ -25,8 +25,10 @@ func (m *machine) startProbe(vip *vipState) runningProbe {
 // handleProbeResult passes a result to the code that started the probe. It ignores results whose token is no longer expected.
 func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 	for _, vip := range m.vipStates {
+		if vip.id != result.vip {
+			continue
+		}
 		switch {
-		case vip.id != result.vip:
 		case vip.group != nil && vip.group.probe.token == result.token: // a probe of addresses that were added to the VIP at run time
 			m.handlePendingProbe(vip, now, result)
 		case vip.takeoverProbe.token == result.token: // a probe before taking the VIP
@@ -49,11 +51,13 @@ func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	if !owner.quietSince.After(vip.earlyProbe.began) || now.Sub(owner.quietSince) >= earlyProbeValidity {
 		return
 	}
-	next := election.Rank(vip.Name, slices.DeleteFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host == owner.host }))
+	successors := slices.DeleteFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host == owner.host })
+	next := election.Rank(vip.Name, successors)
 	if len(next) == 0 || next[0].Host != m.Host {
 		return
 	}
-	vip.earlyProbe = earlyProbe{owner: owner.host, began: now, token: m.startProbe(vip).token}
+	started := m.startProbe(vip)
+	vip.earlyProbe = earlyProbe{owner: owner.host, began: now, token: started.token}
 }
 
 // useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early
@@ -62,7 +66,10 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	early := vip.earlyProbe
 	owner, _ := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
 	// The probe counts only if it was made for this owner, during its current gap in heartbeats, and recently.
-	if owner == nil || owner.host != early.owner || early.began.Before(owner.quietSince) || now.Sub(early.began) >= earlyProbeValidity {
+	if owner == nil || owner.host != early.owner {
+		return false
+	}
+	if early.began.Before(owner.quietSince) || now.Sub(early.began) >= earlyProbeValidity {
 		return false
 	}
 	vip.earlyProbe.owner = "" // an early probe is used only once
@@ -123,7 +130,10 @@ func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	vip.takeoverProbe.token = m.probeToken
 	hasPrecedence := !m.claimedByOther(vip, now)
 	vip.takeoverProbe.token = 0
-	return liveOwner == nil && isCandidate && hasPrecedence && m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
+	if liveOwner != nil || !isCandidate || !hasPrecedence {
+		return false
+	}
+	return m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 }
 
 // postponeTakeover leaves a VIP to the machine that responds for it, and schedules another probe with backoff.
@@ -165,21 +175,26 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 			continue
 		}
 		peer := m.memberWithMAC(c.HardwareAddr)
-		if peer != nil && peer.alive && (peer.host == vip.offer.to || m.hasNewerClaim(vip, peer)) {
-			continue // a normal handover: the new owner's announcement may arrive before its heartbeat
+		fromLiveMember := peer != nil && peer.alive
+		if fromLiveMember {
+			if peer.host == vip.offer.to || m.hasNewerClaim(vip, peer) {
+				continue // a normal handover: the new owner's announcement may arrive before its heartbeat
+			}
 		}
 		vip.conflicts++
 		vip.rivalMAC = bytes.Clone(c.HardwareAddr)
 		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires, at contestedUntil.
-		if peer == nil || !peer.crashed || !now.Before(vip.contestedUntil) {
+		fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
+		if !fromCrashedOwner {
 			m.logConflict(vip, now, peer)
 		}
 		// Schedule this host's own announcement in response, at least defenceGap after the previous one.
 		vip.defendAt = later(now, vip.lastAnnounced.Add(defenceGap))
-		// That is enough if the sender is an unknown machine and this host can serve, or if the sender is a live member, with which the
-		// heartbeats resolve the conflict.
-		if peer == nil && m.healthFor(vip).Ready || peer != nil && peer.alive {
-			continue
+		if fromLiveMember {
+			continue // The heartbeats resolve the conflict.
+		}
+		if peer == nil && m.healthFor(vip).Ready {
+			continue // A host that can serve never gives way to an unknown machine.
 		}
 		vip.markContested(now, conflictAnnounceFor)                 // repeat the announcements until one host gives way, in case frames are lost
 		if vip.rivalProbeAt.IsZero() && vip.rivalProbe.token == 0 { // no probe is scheduled or running
@@ -217,7 +232,8 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	peer := m.memberWithMAC(hardware)
 	expected := peer != nil && peer.crashed && now.Before(vip.contestedUntil) // the kernel of the crashed previous owner still responds
 	// A conflict with a live member is resolved through the heartbeats instead.
-	if expected || peer != nil && peer.alive {
+	fromLiveMember := peer != nil && peer.alive
+	if expected || fromLiveMember {
 		return
 	}
 	vip.rivalMAC = hardware
@@ -244,7 +260,10 @@ func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 		return m.healthFor(vip).Ready
 	}
 	e := peer.lastMessage.find(vip.id)
-	return e == nil || m.healthFor(vip).Ready && !ranksBefore(vip, peer, e, m.Host, vip.priority())
+	if e == nil { // The member is not configured for this VIP.
+		return true
+	}
+	return m.healthFor(vip).Ready && !ranksBefore(vip, peer, e, m.Host, vip.priority())
 }
 
 func later(a, b time.Time) time.Time {

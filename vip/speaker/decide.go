@@ -18,6 +18,9 @@ import (
 //     other than 0.
 //   - A VIP is contested while another machine may respond for it too. The owner then repeats its ARP or NDP announcements.
 //   - A member's entry is its published state for one VIP.
+//
+// For example, host A owns a VIP with term 4, and is drained. A offers the VIP to B. B takes it with term 5, and A gives it up when it
+// sees that term. If A had become silent instead, B would probe, and take the VIP only if no machine responded.
 
 // decide updates this host's state for a VIP. reconcile then applies the result to the kernel.
 func (m *machine) decide(vip *vipState, now time.Time) {
@@ -151,11 +154,12 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 func (m *machine) keepUnserved(vip *vipState, now time.Time) {
 	vip.offer = offer{}
 	vip.evacuation = evacuation{hadNoSuccessor: true}
+	deadForLong := m.proxyHealth.Why == ProxyDead && now.Sub(vip.unreadySince) >= evacuationTimeout
+	leaveToSilentMember := deadForLong && m.hasSilentMember()
 	switch {
 	case vip.releasedByAdmin:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
-	case m.proxyHealth.Why == MustNotServe, m.proxyHealth.Why == ProxyDead && m.hasSilentMember() &&
-		now.Sub(vip.unreadySince) >= evacuationTimeout:
+	case m.proxyHealth.Why == MustNotServe || leaveToSilentMember:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
 }
@@ -226,7 +230,7 @@ func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
 	// If no member has taken the VIP, record that it is free, so that it can be taken again without a probe. A host that was stalled or
 	// whose link was down cannot know that it is free.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
-		vip.lastRelease = releaseNotice{vip.term, now, m.Host}
+		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
 	vip.reset()
 	m.changeState(vip, now, c)
@@ -242,8 +246,11 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 		vip.takeoverProbe = runningProbe{}
 		vip.nextProbe = time.Time{}
 		vip.occupantMAC = nil
+		if !canServe {
+			return
+		}
 		// Accept an offer to this host, or take the VIP from an owner that cannot serve it and makes no offer.
-		if canServe && ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
+		if ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
 			c := stateChange{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.readyFor(ownerEntry) {
 				c.reason = OwnerUnready
@@ -252,9 +259,9 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 			if ownerEntry.Manual { // the administrator has ordered the move
 				m.pin(vip)
 			}
-		} else if canServe && m.isOfferOverdue(vip, owner, now) {
+		} else if m.isOfferOverdue(vip, owner, now) {
 			m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-		} else if canServe && !vip.Mode.BGP() && !now.Before(m.stallGraceUntil) {
+		} else if !vip.Mode.BGP() && !now.Before(m.stallGraceUntil) {
 			m.probeEarly(vip, owner, now) // prepares a fast failover if the owner's heartbeats are overdue
 		}
 		return
@@ -273,12 +280,16 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 		return
 	}
 	free := m.assessVacancy(vip, now)
-	switch {
-	case !free.needsProbe, vip.Mode.BGP(): // a BGP VIP cannot be probed, and two owners do no harm to it
+	if !free.needsProbe || vip.Mode.BGP() { // a BGP VIP cannot be probed, and two owners do no harm to it
 		if !m.isMemberAdopting(vip, now) {
 			m.takeOwnership(vip, now, free.stateChange)
 		}
-	case m.useEarlyProbe(vip, now): // a probe that started when the owner's heartbeats stopped has found the VIP free
+		return
+	}
+	// A probe may already have started when the owner's heartbeats stopped.
+	foundFree := m.useEarlyProbe(vip, now)
+	switch {
+	case foundFree:
 		m.takeOwnership(vip, now, free.stateChange)
 	case m.claimedByOther(vip, now):
 		vip.takeoverProbe = runningProbe{}
@@ -358,7 +369,8 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 	for _, peer := range m.members {
 		e := peer.lastMessage.find(vip.id)
 		// Consider only live members that report probing, and ignore a member that has been doing so for too long.
-		if !peer.alive || e == nil || e.Claim != claimProbing || now.Sub(peer.claimingSince[vip.id]) > claimTimeout {
+		isProbing := peer.alive && e != nil && e.Claim == claimProbing
+		if !isProbing || now.Sub(peer.claimingSince[vip.id]) > claimTimeout {
 			continue
 		}
 		if vip.takeoverProbe.token == 0 || ranksBefore(vip, peer, e, m.Host, vip.priority()) {
@@ -372,7 +384,8 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
 	for _, peer := range m.members {
 		e := peer.lastMessage.find(vip.id)
-		if peer.alive && e != nil && e.Claim == claimAdopting && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout {
+		isAdopting := peer.alive && e != nil && e.Claim == claimAdopting
+		if isAdopting && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout {
 			return true
 		}
 	}
@@ -392,8 +405,9 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	vip.takeovers++
 	vip.lastAnnounced = now
 	vip.scheduleAnnounces(now, free.contestFor)
-	if (c.reason == OwnerCrashed || c.reason == Adopted) && !vip.Mode.BGP() {
-		vip.rivalProbeAt = now // the VIP was taken without a probe, so check now that no silent host responds for it
+	takenWithoutProbe := c.reason == OwnerCrashed || c.reason == Adopted
+	if takenWithoutProbe && !vip.Mode.BGP() {
+		vip.rivalProbeAt = now // check now that no silent host responds for the VIP
 	}
 	m.changeState(vip, now, c)
 }

@@ -45,7 +45,8 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 	for _, peer := range m.members {
 		// The entry is the other host's published state for this VIP. claimActive means that it announces the VIP.
 		peerEntry := peer.lastMessage.find(vip.id)
-		if peer.alive && peerEntry != nil && peerEntry.Claim == claimActive && peer.readyFor(peerEntry) && tierOf(peer.lastMessage) > tier {
+		announces := peer.alive && peerEntry != nil && peerEntry.Claim == claimActive
+		if announces && peer.readyFor(peerEntry) && tierOf(peer.lastMessage) > tier {
 			return true
 		}
 	}
@@ -60,19 +61,24 @@ func (m *machine) decideECMP(vip *vipState, now time.Time) {
 		m.updateHandoverTimers(vip, m.buildECMPView(vip).best, now)
 	}
 	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
-	// leavingSince measures leaveDelay. It is set only while this host announces the VIP but should leave it to better hosts.
-	if shouldAnnounce || withdrawal.reason != HandedOver || vip.state != Active {
+	wantsToWithdraw := vip.state == Active && !shouldAnnounce
+	wantsToJoin := vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero()
+	leavesToBetterHosts := wantsToWithdraw && withdrawal.reason == HandedOver
+	// leavingSince measures leaveDelay.
+	if !leavesToBetterHosts {
 		vip.bgp.leavingSince = time.Time{}
 	} else if vip.bgp.leavingSince.IsZero() {
 		vip.bgp.leavingSince = now
 	}
+	waitsToLeave := leavesToBetterHosts && now.Sub(vip.bgp.leavingSince) < leaveDelay
+	// Even without a ready proxy, the kernel may serve some addresses by itself.
+	hasSomethingToServe := m.healthFor(vip).Ready || vip.bgp.path.KernelOnly
 	switch {
-	case vip.state == Active && !shouldAnnounce && (withdrawal.reason != HandedOver || now.Sub(vip.bgp.leavingSince) >= leaveDelay):
+	case wantsToWithdraw && !waitsToLeave:
 		// Withdraw. Remember if poor health is the cause, because the conditions for joining again are then stricter.
 		vip.bgp.withdrawnForHealth = m.yieldsToHealthier(vip, now)
 		m.giveUp(vip, now, withdrawal)
-	case vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero() && (m.healthFor(vip).Ready || vip.bgp.path.KernelOnly):
-		// This host is not shutting down, and has something to serve: its proxy is ready, or the kernel serves some addresses by itself.
+	case wantsToJoin && hasSomethingToServe:
 		m.join(vip, now)
 	default:
 		vip.bgp.joiningSince = time.Time{} // cancel a join that is waiting for joinDelay
@@ -106,8 +112,10 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 // servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
 // addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
 func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
-	return m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly ||
-		m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
+	if m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly {
+		return true
+	}
+	return m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
 }
 
 // join announces the VIP after joinDelay, or at once if no other host serves it.
