@@ -111,7 +111,8 @@ func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) 
 func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
 	r, _ := srv.syncer.latestResult()
 	// List the served certificates, including the generated default certificate, and the certificates that ACME manages.
-	all := certificates.WithManaged(certificates.List(r.Model, srv.env.machine.Certificate.NotAfter), srv.components.managedCertificates())
+	served := certificates.List(r.Model, srv.env.machine.Certificate.NotAfter)
+	all := certificates.WithManaged(served, srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
 	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
 }

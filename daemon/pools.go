@@ -23,8 +23,9 @@ func (sy *syncer) leases() []ipam.Lease {
 // addRestartForPools notes in a reload's report that the daemon must be restarted if an address pool now selects namespaces by label.
 // The daemon only starts watching Namespaces at startup.
 func (rl *reloader) addRestartForPools(next config.Config, report *admin.Reconfiguration) {
-	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) &&
-		!slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels) {
+	needsNamespaces := next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels)
+	watchesNamespaces := slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels)
+	if needsNamespaces && !watchesNamespaces {
 		report.Restart = append(report.Restart, acceptedconfig.PoolsKey)
 	}
 }

@@ -42,7 +42,9 @@ func (dp *dataPlane) streamLogPath() string {
 		return ""
 	}
 	log := filepath.Join(filepath.Dir(path), "stream.log")
-	if _, err := os.Lstat(log); err != nil && filepath.Dir(log) == assemble.LogDir && dp.env.config.Proxy.Mode == config.External {
+	_, err := os.Lstat(log)
+	startedBySystemd := dp.env.config.Proxy.Mode == config.External
+	if err != nil && filepath.Dir(log) == assemble.LogDir && startedBySystemd {
 		// The stream process has no permission to create files in this folder. If this write fails, that process reports the missing file.
 		_ = statefile.WriteExact(log, nil, 0o660)
 	}

@@ -72,16 +72,23 @@ func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daem
 	if acceptedErr != nil || len(accepted.Changes(c)) == 0 {
 		return d, nil, err
 	}
+	configErr = err
 	// If the daemon has opened, fall back only if nginx rejects c but accepts the earlier configuration.
-	if configErr = err; err == nil {
-		if configErr = d.translator.testWithNginx(ctx, c); configErr == nil || d.translator.testWithNginx(ctx, accepted) != nil {
+	if err == nil {
+		configErr = d.translator.testWithNginx(ctx, c)
+		if configErr == nil {
+			return d, nil, nil
+		}
+		fallbackErr := d.translator.testWithNginx(ctx, accepted)
+		if fallbackErr != nil {
 			return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
 		}
 		if err := d.close(); err != nil {
 			return nil, nil, err
 		}
 	}
-	if d, err = openWith(ctx, accepted, opts); err != nil {
+	d, err = openWith(ctx, accepted, opts)
+	if err != nil {
 		return nil, nil, configErr // The fallback fails too, so report the original error.
 	}
 	return d, configErr, nil
@@ -124,7 +131,8 @@ func (d *daemon) run(ctx context.Context) error {
 	shutdown.StartStage(fourth, g, endFifth, d.plane.proxy.Run, d.plane.runRelay)
 	shutdown.StartStage(fifth, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
 	err := g.Wait()
-	if closeErr := d.close(); err == nil {
+	closeErr := d.close()
+	if err == nil {
 		err = closeErr
 	}
 	if err != nil {

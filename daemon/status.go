@@ -139,7 +139,9 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
 	// The process is needed for VIPs, forwarded ports and IP routes. An unreachable node counts too, because it may just lack its route.
-	if c.SharesAddresses() || dp.kernel.Needed() || reachability.Routes+reachability.MissingRoutes+reachability.Ways[reach.WayNone] > 0 {
+	unreachableNodes := reachability.Ways[reach.WayNone]
+	needsIPRoutes := reachability.Routes > 0 || reachability.MissingRoutes > 0 || unreachableNodes > 0
+	if c.SharesAddresses() || dp.kernel.Needed() || needsIPRoutes {
 		return &admin.Process{Error: describeNoResponse(err)}, grade.Assessment{}, nil
 	}
 	return nil, grade.Assessment{}, nil
@@ -179,14 +181,17 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 			pending = append(pending, why)
 		}
 	}
-	addPendingIf(rp.inputs.source.rescan != nil && rp.inputs.source.rescan(ctx) != nil,
-		"the folders of manifests are being read, or a file in them is still being written")
+	if rp.inputs.source.rescan != nil {
+		rescanErr := rp.inputs.source.rescan(ctx)
+		addPendingIf(rescanErr != nil, "the folders of manifests are being read, or a file in them is still being written")
+	}
 	pending = append(pending, rp.components.all.CatchUp(ctx)...)
 	loop, unfinished, err := rp.syncer.loop.CatchUp(ctx)
 	addPendingIf(err != nil, "a sync run is under way")
 	addPendingIf(unfinished != "", unfinished)
 	if len(pending) == 0 && loop.Ready {
-		addPendingIf(!rp.plane.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
+		workersCaughtUp := rp.plane.awaitWorkers(ctx, &loop)
+		addPendingIf(!workersCaughtUp, fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
 	}
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")

@@ -51,7 +51,8 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 		}
 		s := status()
 		// Serving the routes from disk counts as ready, so that a host can finish booting while its cluster is down.
-		if (s.Ready || s.LastKnownGood) && !ready {
+		serving := s.Ready || s.LastKnownGood
+		if serving && !ready {
 			ready = true
 			pollInterval = interval
 			if err := send(daemon.SdNotifyReady); err != nil {

@@ -84,7 +84,11 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 	if err := p.speaker.Release(ctx, args.VIP); err != nil {
 		return "", err
 	}
-	if !p.awaitStatus(ctx, func(s vipclient.Status) bool { v := findVIP(s, args.VIP); return v != nil && hasLeft(s, *v) }) {
+	released := func(s vipclient.Status) bool {
+		v := findVIP(s, args.VIP)
+		return v != nil && hasLeft(s, *v)
+	}
+	if !p.awaitStatus(ctx, released) {
 		return "", fmt.Errorf("%s is still here after %s", args.VIP, vipclient.MoveTimeout)
 	}
 	v := findVIP(p.status(), args.VIP)
@@ -128,21 +132,28 @@ func hasLeft(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s
 
 // isDrained reports whether this host has given up every VIP that another host can serve.
 func isDrained(s vipclient.Status) bool {
-	return !slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool {
-		// With ARP, Lasting says that no other host could take over. With BGP, Needed says the same for each VIP.
+	for _, v := range s.VIPs {
+		if hasLeft(s, v) {
+			continue
+		}
+		// With ARP, HasLongLifetime says that no other host could take over. With BGP, IsLastServer says the same for each VIP.
 		hasNoSuccessor := s.HasLongLifetime
 		if v.Mode.BGP() {
 			hasNoSuccessor = v.Owner == s.Host && v.IsLastServer
 		}
 		// A VIP that is still here delays the drain, unless the drain has taken effect and no host can take the VIP.
-		return !hasLeft(s, v) && (!s.Draining || !hasNoSuccessor)
-	})
+		mayStay := s.Draining && hasNoSuccessor
+		if !mayStay {
+			return false
+		}
+	}
+	return true
 }
 
 // ownedVIPs names the VIPs that this host owns.
 func ownedVIPs(s vipclient.Status) []string {
 	var names []string
-	for _, v := range s.VIPs {
+	for v := range slices.Values(s.VIPs) {
 		if v.Owner == s.Host {
 			names = append(names, v.Name)
 		}

@@ -35,7 +35,8 @@ func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	}
 	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
 	var response vipclient.RelayResponse
-	if response.Answer, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text); err != nil {
+	response.Answer, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text)
+	if err != nil {
 		response.Error = err.Error()
 	}
 	socket.WriteJSON(w, http.StatusOK, response)

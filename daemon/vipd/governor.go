@@ -49,8 +49,10 @@ func runGovernor(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	for id := <-thread; len(ended) == 0; time.Sleep(time.Millisecond) { //nolint:forbidigo // retry if it was not asleep yet
-		_ = unix.Tgkill(os.Getpid(), id, unix.SIGWINCH) // Interrupt the governor's sleep. Go ignores this signal.
+	governorThread := <-thread
+	for len(ended) == 0 {
+		_ = unix.Tgkill(os.Getpid(), governorThread, unix.SIGWINCH) // Interrupt the governor's sleep. Go ignores this signal.
+		time.Sleep(time.Millisecond)                                //nolint:forbidigo // retry if it was not asleep yet
 	}
 	return <-ended
 }
@@ -88,7 +90,8 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 func awaitBurst() bool {
 	begin, usedBefore := processClock() // the elapsed time, and the CPU time of the process
 	t := unix.NsecToTimespec(int64(cpuBurst))
-	if unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil) != nil {
+	err := unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil)
+	if err != nil {
 		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
 	}
 	end, used := processClock()

@@ -54,7 +54,8 @@ func runPhases(t *testing.T, phases []daemonPhase) {
 	g.set = func(_ context.Context, r admin.GradeReport) { got.Store(r.Assessment) }
 	// Imitate the daemon's long poll, which returns when the report changes or GradeWait has passed.
 	g.await = func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
-		for deadline := time.Now().Add(admin.GradeWait); ; time.Sleep(100 * time.Millisecond) { // fake time
+		deadline := time.Now().Add(admin.GradeWait)
+		for {
 			current := phase.Load()
 			if current.absent {
 				return admin.GradeReport{}, errors.New("connection refused")
@@ -66,6 +67,7 @@ func runPhases(t *testing.T, phases []daemonPhase) {
 			if !r.Equal(known) || time.Now().After(deadline) || ctx.Err() != nil {
 				return r, ctx.Err()
 			}
+			time.Sleep(100 * time.Millisecond) // fake time
 		}
 	}
 	ctx, stop := context.WithCancel(t.Context())

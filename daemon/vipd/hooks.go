@@ -54,12 +54,13 @@ func (h *hooks) enqueue(t speaker.Transition) {
 
 // hookState returns keepalived's name for the new state (see notify in keepalived.conf(5)), or "" if the change is not reported.
 func hookState(t speaker.Transition) string {
+	faultReasons := [...]speaker.Reason{speaker.ProxyNotReady, speaker.LinkDown, speaker.KernelRefused, speaker.Stalled}
 	switch {
 	case t.To == speaker.Active:
 		return "MASTER"
 	case t.Reason == speaker.Stopped:
 		return "STOP"
-	case t.Reason == speaker.ProxyNotReady || t.Reason == speaker.LinkDown || t.Reason == speaker.KernelRefused || t.Reason == speaker.Stalled:
+	case slices.Contains(faultReasons[:], t.Reason):
 		return "FAULT"
 	case t.To == speaker.Backup:
 		return "BACKUP"

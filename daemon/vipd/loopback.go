@@ -78,7 +78,8 @@ func (l *loopback) applyLocked() {
 			delete(failures, a.IP)
 		}
 	}
-	if maps.Equal(failures, *l.failures.Swap(&failures)) {
+	previous := l.failures.Swap(&failures)
+	if maps.Equal(failures, *previous) {
 		return
 	}
 	// All failures have the same message, so log only one.
@@ -93,7 +94,8 @@ func (l *loopback) applyLocked() {
 // It skips IPv4 addresses if the host would answer ARP for them.
 func (l *loopback) addToKernel() (held []addr.Address, err error) {
 	if l.set == nil {
-		if l.set, err = addr.New(l.config); err != nil {
+		l.set, err = addr.New(l.config)
+		if err != nil {
 			return nil, err
 		}
 		close(l.opened)
@@ -108,7 +110,9 @@ func (l *loopback) addToKernel() (held []addr.Address, err error) {
 			list = append(list, addr.Address{IP: a, Interface: "lo", Lifetime: l.lifetime})
 		}
 	}
-	if err = errors.Join(arpErr, l.set.Apply(list)); err != nil {
+	applyErr := l.set.Apply(list)
+	err = errors.Join(arpErr, applyErr)
+	if err != nil {
 		held, _ = l.set.Held() // If this fails too, all addresses count as missing.
 	}
 	return held, err

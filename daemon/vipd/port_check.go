@@ -103,7 +103,8 @@ func connectInBatches(
 			outcomes := slices.Repeat([]vipclient.Outcome{"there was no time left"}, len(batch))
 			if time.Since(began) < portCheckTimeLimit {
 				var err error
-				if outcomes, err = connect(addresses); err != nil {
+				outcomes, err = connect(addresses)
+				if err != nil {
 					return err
 				}
 			}
@@ -128,7 +129,8 @@ func (p *Process) askToConnect(ctx context.Context, host string, addresses []net
 		return nil, err
 	}
 	var outcomes []vipclient.Outcome
-	if json.Unmarshal(response, &outcomes) != nil || len(outcomes) != len(addresses) {
+	err = json.Unmarshal(response, &outcomes)
+	if err != nil || len(outcomes) != len(addresses) {
 		return nil, errors.New("its answer is not understood")
 	}
 	return outcomes, nil

@@ -126,10 +126,12 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 	defer cancel()
 	results := make(chan pollResult, 1) // buffered, so that the goroutine never blocks
 	go func() { results <- p.poll(ctx) }()
-	for timeouts, shortened := 0, echoOverdue(); timeouts < starvedTimeouts; shortened = false {
+	timeouts := 0
+	shortened := echoOverdue()
+	for timeouts < starvedTimeouts {
 		limit := p.timeout
 		if shortened {
-			limit -= echoLead
+			limit -= echoLead // the part that has passed while waiting for the echo
 		}
 		result, timerOnTime, responded := awaitResult(ctx, results, limit)
 		switch {
@@ -140,10 +142,13 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 		case timerOnTime:
 			timeouts++
 			// Give up at once if the workers hang. A shortened timeout only counts for that if the echo is still unanswered too.
-			if p.diagnose(p.pids) == hung && (!shortened || echoOverdue()) {
-				timeouts = starvedTimeouts
+			if p.diagnose(p.pids) == hung {
+				if !shortened || echoOverdue() {
+					timeouts = starvedTimeouts
+				}
 			}
 		}
+		shortened = false // Only the first timeout can be shortened.
 	}
 	return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
 }
@@ -176,8 +181,8 @@ func awaitResult(ctx context.Context, results <-chan pollResult, limit time.Dura
 	}
 }
 
-// evaluate derives nginx's health from a poll, and remembers the workers. Dead means that nginx certainly cannot serve,
-// and Silent that it may only be busy.
+// evaluate derives nginx's health from a poll, and remembers the workers. ProxyDead means that nginx certainly cannot serve, and
+// ProxyUnresponsive that it may only be busy.
 func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	switch {
 	case errors.Is(result.err, luapush.ErrFull):
@@ -225,7 +230,7 @@ func diagnose(pids []int) stallCause {
 		switch state := process.ByPID(pid).State(); {
 		case process.IsBusyState(state):
 			return starved
-		case state == 'S' || state == 'I':
+		case state == 'S' || state == 'I': // sleeping or idle
 			asleep = true
 		}
 	}
