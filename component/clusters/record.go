@@ -94,7 +94,8 @@ func (r *Record) applyConfigChange(before, next []config.Cluster) {
 		return
 	}
 	for _, old := range before {
-		if stillTheHome := len(next) == 0 && old.Name == r.Home; !stillTheHome && !isListed(next, old.Name) {
+		stillTheHome := len(next) == 0 && old.Name == r.Home
+		if !stillTheHome && !isListed(next, old.Name) {
 			r.forget(old.Name)
 		}
 	}
@@ -121,12 +122,18 @@ func (r *Record) forget(name string) {
 
 // addNewClusters appends unknown clusters to Order. If several are new, the home comes first.
 func (r *Record) addNewClusters(clusters []config.Cluster) {
-	for _, home := range []bool{true, false} {
-		for _, c := range clusters {
-			if c.Home == home && !slices.Contains(r.Order, c.Name) {
-				r.Order = append(r.Order, c.Name)
-			}
+	addIfNew := func(name string) {
+		if !slices.Contains(r.Order, name) {
+			r.Order = append(r.Order, name)
 		}
+	}
+	for _, c := range clusters {
+		if c.Home {
+			addIfNew(c.Name)
+		}
+	}
+	for _, c := range clusters {
+		addIfNew(c.Name)
 	}
 }
 
@@ -155,7 +162,9 @@ func (r Record) missingFrom(clusters []config.Cluster) []string {
 // clustersWithShare returns the sorted names of the clusters to which a shift has given a share, in any namespace.
 func (r Record) clustersWithShare() []string {
 	var names []string
-	for _, shares := range append(slices.Collect(maps.Values(r.NamespaceShares)), r.Shares) {
+	allShares := slices.Collect(maps.Values(r.NamespaceShares))
+	allShares = append(allShares, r.Shares)
+	for _, shares := range allShares {
 		for name, share := range shares {
 			if share.InUse() {
 				names = append(names, name)

@@ -47,7 +47,7 @@ type Division struct {
 	ChangingHome bool
 }
 
-// Division describes the traffic shares in a configuration that the proxy has accepted. run may be nil.
+// Division describes the traffic shares in a configuration that the proxy has accepted. applied may be nil.
 func (m *Manager) Division(run *component.Sync) (d Division) {
 	if run == nil {
 		return d
@@ -64,7 +64,8 @@ func (m *Manager) Division(run *component.Sync) (d Division) {
 		d.Shift = s.record.Number
 	}
 	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows
-		if d.ChangingHome = s.homeOf(run.Objects) != s.record.Home; !d.ChangingHome {
+		d.ChangingHome = s.homeOf(run.Objects) != s.record.Home
+		if !d.ChangingHome {
 			d.ChosenHome = s.record.Home
 		}
 	}

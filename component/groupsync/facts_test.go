@@ -53,7 +53,7 @@ func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string
 	w.Apply("Ingress shop/web", `{metadata: {annotations: {headgate.io/policies: tokens}}, spec: {ingressClassName: headgate, rules: [
 		{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`)
 	w.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: http, protocol: HTTP, port: 80}]")
-	for i := range 70 {
+	for i := range 70 { // a host with more than 64 routes is split into pages
 		w.Spec(fmt.Sprint("HTTPRoute shop/r", i), "parentRefs: [{name: edge}]", "hostnames: [large.test]", fmt.Sprintf(
 			`rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: web, port: 80}],
 			filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: tokens}}]}]`, i))
@@ -62,6 +62,7 @@ func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string
 	if len(first.Providers) != 1 || len(first.ExternalNames) != 1 {
 		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.Providers, first.ExternalNames, first.Problems)
 	}
+	// The first build has requested the provider's keys and address. Add this host's own results to a copy of the snapshot, and build again.
 	w.Snapshot = new(*w.Snapshot)
 	address := netip.AddrFrom4([4]byte{10, 0, 0, hostNumber})
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
@@ -108,15 +109,17 @@ func TestLocallyFetchedKeysAndAddressesAreNotDrift(t *testing.T) {
 }
 
 func TestAHostThatHasBuiltNothingIsComparedOnlyByWhatItKnows(t *testing.T) {
-	parts := slices.Sorted(maps.Keys(facts(hostWith(t, reconcile.Status{LastKnownGood: true})).Items))
+	h := hostWith(t, reconcile.Status{LastKnownGood: true}) // serves a saved state, and has not read the cluster yet
+	parts := slices.Sorted(maps.Keys(facts(h).Items))
 	if !slices.Equal(parts, []drift.Part{drift.Configuration, drift.Manifests}) {
-		t.Errorf("it is compared by %q", parts)
+		t.Errorf("it is compared by %q, want only its configuration and its manifests", parts)
 	}
 }
 
 func TestInstalledFilesAreNamed(t *testing.T) {
 	h := hostWith(t, reconcile.Status{Objects: &snapshot.Snapshot{Plugins: []*snapshot.Plugin{{Name: "tenant"}}}})
-	names := slices.Sorted(maps.Keys(maps.Collect(facts(h).Items[drift.Files])))
+	files := maps.Collect(facts(h).Items[drift.Files])
+	names := slices.Sorted(maps.Keys(files))
 	if want := []string{"country database", "nginx file http/site.conf", "plugin tenant.lua"}; !slices.Equal(names, want) {
 		t.Errorf("the files are %q, want %q", names, want)
 	}

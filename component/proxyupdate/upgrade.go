@@ -66,7 +66,8 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 	if err != nil {
 		err = rejection(err, result.IgnoredTrialError)
 		if ctx.Err() == nil {
-			err = errors.Join(err, failureFileOf(paths).write(failure{MasterPID: runningState.MasterPID, Error: err.Error()}))
+			writeErr := failureFileOf(paths).write(failure{MasterPID: runningState.MasterPID, Error: err.Error()})
+			err = errors.Join(err, writeErr)
 		}
 		return Result{}, err
 	}
@@ -121,7 +122,9 @@ func lostFeatures(before, after MissingFeatures, conf []byte) []string {
 	var lost []string
 	for _, feature := range slices.Sorted(maps.Keys(after)) {
 		marker, optional := markers[feature]
-		if before[feature] == "" && (!optional || bytes.Contains(conf, []byte(marker))) {
+		inUse := !optional || bytes.Contains(conf, []byte(marker))
+		workedBefore := before[feature] == ""
+		if workedBefore && inUse {
 			lost = append(lost, feature+" ("+after[feature]+")")
 		}
 	}

@@ -76,17 +76,25 @@ func newFakeHost(t *testing.T, group *fakeGroup) *fakeHost {
 }
 
 func (h *fakeHost) runFor(t *testing.T, duration time.Duration) {
-	for end := time.Now().Add(duration); time.Now().Before(end); <-time.After(checkInterval) {
+	end := time.Now().Add(duration)
+	for time.Now().Before(end) {
 		h.check(t.Context())
+		<-time.After(checkInterval)
 	}
 }
 
 // expect checks the number of attempted switches, and the code and message of the health condition. An empty code means no condition.
 func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, words string) {
 	t.Helper()
-	got := append(h.status.conditions(), health.Condition{})[0]
-	if h.attempts != attempts || got.Code != code || !strings.Contains(got.Message, words) {
-		t.Errorf("got %d attempts and %+v, want %d and %q with %q", h.attempts, got, attempts, code, words)
+	if h.attempts != attempts {
+		t.Errorf("got %d attempts, want %d", h.attempts, attempts)
+	}
+	var got health.Condition
+	if conditions := h.status.conditions(); len(conditions) > 0 {
+		got = conditions[0]
+	}
+	if got.Code != code || !strings.Contains(got.Message, words) {
+		t.Errorf("got the condition %+v, want %q with %q", got, code, words)
 	}
 }
 
@@ -164,7 +172,7 @@ func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				stuck := &turns{channel: &fakeGroup{}}
-				stuck.take(t.Context())
+				stuck.take(t.Context()) // takes its turn, and never ends it
 				c.group.handlers = map[string]http.Handler{"stuck": stuck.handler()}
 				h := newFakeHost(t, &c.group)
 				h.runFor(t, time.Minute)

@@ -20,7 +20,8 @@ func worthNamingUsers(usage luapush.Usage) bool {
 // largest returns the entry with the highest amount. Among equals, it takes the first name in the alphabet.
 func largest(amounts map[string]int64) (name string, amount int64) {
 	for candidate, n := range amounts {
-		if n > amount || n == amount && candidate < name {
+		winsTie := n == amount && candidate < name
+		if n > amount || winsTie {
 			name = candidate
 			amount = n
 		}
@@ -46,7 +47,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	}
 	services := map[string]int64{}
 	clients := map[string]int64{}
-	portRange := readSysctl(proc, portRangeSysctl)
+	portRange := readSysctl(proc, portRangeSysctl) // the first and the last ephemeral port
 	count := func(local, remote netip.AddrPort, _ string) {
 		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1]
 		if service, found := serviceAt[remote]; found {
@@ -59,7 +60,8 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
 	for _, stream := range m.Streams {
 		if stream.InKernel() {
-			services[stream.Kind+" "+stream.Namespace+"/"+stream.Name] += int64(forwarded[forward.KeyOf(stream)].Active)
+			name := stream.Kind + " " + stream.Namespace + "/" + stream.Name
+			services[name] += int64(forwarded[forward.KeyOf(stream)].Active)
 		}
 	}
 

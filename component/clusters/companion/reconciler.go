@@ -61,7 +61,7 @@ type Reconciler struct {
 
 // entry is the state of the work on one Service.
 type entry struct {
-	Demand
+	Demand               // the ports that this host needs for the Service
 	due        time.Time // zero while there is nothing to do
 	retryDelay time.Duration
 	refusal    string            // why the last write was refused, for the user
@@ -137,7 +137,10 @@ func (k *Reconciler) Run(ctx context.Context) {
 // next returns the entry that is due first, or nil.
 func (k *Reconciler) next() (key snapshot.Key, first *entry) {
 	for candidate, e := range k.entries {
-		if !e.due.IsZero() && (first == nil || e.due.Before(first.due)) {
+		if e.due.IsZero() {
+			continue
+		}
+		if first == nil || e.due.Before(first.due) {
 			key, first = candidate, e
 		}
 	}
@@ -183,14 +186,13 @@ func (k *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	}
 	e.retryDelay = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retryDelay)
 	e.due = time.Now().Add(e.retryDelay)
-	switch text := explainRefusal(err); text {
-	// Warn only about a new refusal. An error that is no refusal, or that repeats, is only logged for debugging.
-	case "", e.refusal:
+	refusal := explainRefusal(err) // "" if the error is no refusal
+	if refusal == "" || refusal == e.refusal {
 		k.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
-	default:
-		e.refusal = text
-		k.config.Logger.Warn("companion Service not written", "service", key.String(), "err", err)
+		return
 	}
+	e.refusal = refusal
+	k.config.Logger.Warn("companion Service not written", "service", key.String(), "err", err)
 }
 
 func (k *Reconciler) publishRefusals() {

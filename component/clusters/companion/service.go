@@ -45,8 +45,8 @@ func selectsPods(original *corev1.Service) bool {
 	return original != nil && len(original.Spec.Selector) > 0 && original.Spec.Type != corev1.ServiceTypeExternalName
 }
 
-// desiredCompanion returns the companion as it should be, or nil if there should be none. existing may be nil. ports has the ports to
-// publish, and the value true marks a port as unused.
+// desiredCompanion returns the companion as it should be, or nil if there should be none. existing may be nil. unusedByPort has a key
+// for each port to publish, and its value says whether to mark the port as unused.
 //
 // The companion gets none of the original's labels, because Argo CD and ServiceMonitors select by them. It has no sessionAffinity either:
 // kube-proxy would send everything from one edge host to one pod.

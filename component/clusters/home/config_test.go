@@ -37,7 +37,8 @@ func TestReloadKeepsTheHome(t *testing.T) {
 	} {
 		isHome := func(kubeconfig string) bool { return kubeconfig == homeKubeconfig(before, c.chosen) }
 		_, got := reloadError(before, c.next, clusters.Record{Home: c.chosen}, isHome)
-		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		unexpectedRefusal := c.want == "" && got != ""
+		if unexpectedRefusal || !strings.Contains(got, c.want) {
 			t.Errorf("%s: the refusal is %q, want %q", c.name, got, c.want)
 		}
 	}

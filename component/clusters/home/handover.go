@@ -112,9 +112,10 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	if status == nil || len(addresses) == 0 || slices.Equal(status.Addresses, addresses) {
 		return
 	}
-	// The status is ours to set if headgate wrote it, or if it is empty: it has neither an address nor a hostname (Named).
-	if status.WrittenByHeadgate || len(status.Addresses) == 0 && !status.HasHostname {
-		h.Addresses = append(h.Addresses, carriedAddresses{objectRef{lease.Owner, successor.Metadata().UID}, addresses, status.Addresses})
+	isEmpty := len(status.Addresses) == 0 && !status.HasHostname
+	if status.WrittenByHeadgate || isEmpty {
+		ref := objectRef{Object: lease.Owner, UID: successor.Metadata().UID}
+		h.Addresses = append(h.Addresses, carriedAddresses{objectRef: ref, Addresses: addresses, Replaces: status.Addresses})
 	}
 }
 

@@ -69,13 +69,16 @@ func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error
 }
 
 func union(lists ...[]snapshot.Key) []snapshot.Key {
-	return slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(lists...)), snapshot.Key.Compare))
+	all := slices.Concat(lists...)
+	slices.SortFunc(all, snapshot.Key.Compare)
+	return slices.Compact(all)
 }
 
 // awaitObjects waits until the watch has read the whole cluster, including the given Secrets and ConfigMaps. Want requests such
 // objects, and reports whether they have been read.
 func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configMaps []snapshot.Key) (*snapshot.Snapshot, error) {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		hasSecrets := watch.Want(secrets)                    //nolint:contextcheck // the watches end with watch.Run
 		hasConfigMaps := watch.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with watch.Run
 		if objects, complete := watch.Snapshot(); complete && hasSecrets && hasConfigMaps {
@@ -118,10 +121,12 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	webhook, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
 	p.handover = k.layer.current.Load().next(current, objects, webhook)
 	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
-	objects = k.daemon.PreviewAbove(k.layer, withObjects(objects, p.handover.changesTo(objects)))
-
-	reachability := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig), name)
-	if p.report, p.result, err = baseline.Compare(ctx, objects, reachability); err != nil {
+	objects = withObjects(objects, p.handover.changesTo(objects))
+	objects = k.daemon.PreviewAbove(k.layer, objects)
+	oldHome := nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig)
+	reachability := withHome(baseline.Ways, oldHome, name)
+	p.report, p.result, err = baseline.Compare(ctx, objects, reachability)
+	if err != nil {
 		return nil, err
 	}
 	p.losses = append(p.losses, findLosses(current, gatewayState{objects, p.result}, time.Now())...)
