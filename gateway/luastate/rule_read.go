@@ -79,21 +79,23 @@ func describeRuleHost(host fields, refs References) []Part {
 		if r.variant.Follows() { // the second or a later backend of its rule
 			name += fmt.Sprintf(", backend %d", r.variant.Number)
 		}
-		if seen[name]++; seen[name] > 1 {
+		seen[name]++
+		if seen[name] > 1 {
 			name += fmt.Sprintf(" (duplicate %d, never reached)", seen[name]-1)
 		}
 		weight := ""
 		if r.variant.Number > 0 { // the rule has several backends
 			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
 		}
-		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "").Add("stands in for a broken match",
-			filter.OnOff(r.match.Vague), "off")
+		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "") // name, value, default
+		settings = settings.Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
 		settings = settings.Add("delegated to other namespaces", strings.Join(r.delegatedPrefixes, ", "), "")
 		// describeRoute names the body size limit after an Ingress annotation. For Gateway API it is a global setting, so rename it and mark
 		// it as a default.
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {
-				s.Name, s.Default = "httpRouteMaxBodySize", true
+				s.Name = "httpRouteMaxBodySize"
+				s.Default = true
 			}
 		}
 		// The position of a rule matters only if it has conditions or a regex.
@@ -107,7 +109,9 @@ func outlineRules(host fields, load func(pointer string) fields) []*model.Route 
 	var routes []*model.Route
 	for _, r := range readRules(host, load) {
 		route := outlineRoute(r.match.Path, r.route)
-		route.Match, route.Variant, route.Invalid = r.match, r.variant, read[bool](r.route, fieldInvalid)
+		route.Match = r.match
+		route.Variant = r.variant
+		route.Invalid = read[bool](r.route, fieldInvalid)
 		routes = append(routes, route)
 	}
 	return routes

@@ -29,6 +29,7 @@ func TestStoredUpstreamWithFewerPeers(t *testing.T) {
 			First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
 		},
 	}
+	// The stored state maps each object's key to the hash of its JSON. ReadUpstreams must skip the host.
 	pointers := map[string]string{"upstream/shop/web/80": "hash", "host/shop.test": "other"}
 	stored, err := ReadUpstreams(pointers, func(string) ([]byte, error) { return encodeUpstream(&original), nil })
 	if err != nil || len(stored) != 1 || !slices.Equal(stored[0].Peers, original.Peers) {
@@ -38,9 +39,14 @@ func TestStoredUpstreamWithFewerPeers(t *testing.T) {
 		built := original
 		built.Peers = peers
 		var got, want any
-		err := errors.Join(json.Unmarshal(stored[0].WithPeers(peers).Body, &got), json.Unmarshal(encodeUpstream(&built), &want))
-		if diff := cmp.Diff(want, got); diff != "" || err != nil {
-			t.Errorf("with %v: %v (-want +got):\n%s", peers, err, diff)
+		if err := json.Unmarshal(stored[0].WithPeers(peers).Body, &got); err != nil {
+			t.Fatal(err)
+		}
+		if err := json.Unmarshal(encodeUpstream(&built), &want); err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("with %v (-want +got):\n%s", peers, diff)
 		}
 	}
 }

@@ -24,9 +24,11 @@ func TestSummarize(t *testing.T) {
 		},
 		Upstreams: sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), draining}}),
 	})
-	pointers, bodies := map[string]string{}, map[string][]byte{}
+	pointers := map[string]string{} // maps a key such as "host/a.test" to a hash
+	bodies := map[string][]byte{}   // maps a hash to JSON
 	for _, o := range state.Objects() {
-		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+		pointers[o.Pointer] = o.Hash
+		bodies[o.Hash] = o.Body
 	}
 	loadBody := func(hash string) ([]byte, error) {
 		if body, known := bodies[hash]; known {

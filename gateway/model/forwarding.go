@@ -78,8 +78,10 @@ var forwardingPrefix = regexp.MustCompile(
 // IsForwardingHeader reports whether a request header is removed unless a trusted proxy sent it.
 func IsForwardingHeader(name string) bool {
 	// A header with a HeaderVariable, such as X-Forwarded-For, is set by headgate instead of removed.
-	return forwardingPrefix.MatchString(name) && HeaderVariable(name) == "" ||
-		slices.ContainsFunc(ForwardingHeaders(), func(listed string) bool { return strings.EqualFold(listed, name) })
+	if forwardingPrefix.MatchString(name) && HeaderVariable(name) == "" {
+		return true
+	}
+	return slices.ContainsFunc(ForwardingHeaders(), func(listed string) bool { return strings.EqualFold(listed, name) })
 }
 
 // IsIdentityHeader reports whether backends commonly take a request header for the name of a user, or for a client certificate.

@@ -105,7 +105,8 @@ type Settings struct {
 // LogPhase reports whether Lua must run at the end of each request, for metrics, tracing, load balancing or health checks.
 // A change reloads nginx. So the result is always true if there is a Gateway, and never depends on a Gateway's routes.
 func (m *Model) LogPhase() bool {
-	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).NeedsLogPhase)
+	observesRequests := m.Settings.RequestMetrics || m.Settings.Tracing.Enabled
+	return observesRequests || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).NeedsLogPhase)
 }
 
 // HSTS configures the Strict-Transport-Security header (RFC 6797) in the HTTPS responses of hosts that have Host.HSTS set.
@@ -319,10 +320,11 @@ type RewritePart struct {
 
 // RespondsItself reports whether the route needs no backend, because it sends a redirect or another response to every allowed client.
 func (r *Route) RespondsItself() bool {
-	return slices.ContainsFunc(r.Filters, answersAll) || slices.ContainsFunc(r.Inline, func(f Inline) bool {
+	redirectsToOrigin := func(f Inline) bool {
 		rewrite, ok := f.(RewritePath)
 		return ok && rewrite.Origin != ""
-	})
+	}
+	return slices.ContainsFunc(r.Filters, answersAll) || slices.ContainsFunc(r.Inline, redirectsToOrigin)
 }
 
 func (RedirectHTTPS) inline() {}

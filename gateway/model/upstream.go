@@ -56,8 +56,8 @@ type Upstream struct {
 
 // NeedsLogPhase reports whether Lua must run at the end of each request to balance this upstream.
 func (u *Upstream) NeedsLogPhase() bool {
-	return u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA ||
-		u.Limits != (Limits{}) || !u.Ejection.Off
+	measuresLoad := u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA
+	return measuresLoad || u.Limits != (Limits{}) || !u.Ejection.Off
 }
 
 // Algorithm is how a peer is picked.

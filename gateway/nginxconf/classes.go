@@ -37,6 +37,7 @@ func (c conf) writeClassSessionCache(w *writer, l model.Listener) {
 	if classIndex < 0 || size == 0 || c.hostTLS.sessions == "" {
 		return
 	}
+	// join concatenates its parts. The result looks like "ssl_session_cache shared:headgate_tls_class0<suffix>:10m;".
 	zone := join{literal("shared:headgate_tls_class"), number(classIndex), c.hostTLS.sessions}
 	w.directive("ssl_session_cache", join{zone, literal(":"), formatSize(size)})
 }

@@ -69,8 +69,9 @@ func (c conf) declareForwardedPort(w *writer) {
 		for _, l := range c.listeners {
 			port := number(l.Address.Port())
 			key := join{schemeOf(l.Scheme), port}
-			if client := c.clientPort(l); client != port && !seen[string(key.appendTo(nil))] {
-				seen[string(key.appendTo(nil))] = true
+			keyText := string(key.appendTo(nil))
+			if client := c.clientPort(l); client != port && !seen[keyText] {
+				seen[keyText] = true
 				w.directive("", key, client)
 			}
 		}
@@ -89,7 +90,8 @@ func (c conf) declareForwardedPort(w *writer) {
 		w.directive(`"~*^\s*(?:https|wss)\b"`, publishedHTTPS)
 		w.directive(`"~*^\s*(?:http|ws)\b"`, publishedHTTP)
 	}, "map $http_x_forwarded_proto $headgate_scheme_port")
-	// Prefer the port of the first host in X-Forwarded-Host, and X-Forwarded-Port above all. Ignore these headers from untrusted clients.
+	// Prefer the port of the first host in X-Forwarded-Host (8443 in "a.example:8443, b.example"), and X-Forwarded-Port above all. Ignore
+	// these headers from untrusted clients.
 	w.lines(
 		`map $http_x_forwarded_host $headgate_host_port {`,
 		`    default $headgate_scheme_port;`,

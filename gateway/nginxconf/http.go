@@ -65,6 +65,7 @@ func formatDuration(d time.Duration) value {
 	return join{seconds(d + time.Second - 1), literal("s")}
 }
 
+// asNames converts texts that checkHTTP has validated into values that are written without quotes.
 func asNames(checked []string) []value {
 	values := make([]value, len(checked))
 	for i, text := range checked {
@@ -107,7 +108,8 @@ func (c conf) writeGlobalCompression(w *writer) {
 		w.directive(module+"_min_length", number(s.MinBytes))
 		// nginx always compresses text/html, and warns of duplicates.
 		types := slices.Compact(slices.Sorted(slices.Values(s.Types)))
-		if types = slices.DeleteFunc(types, func(t string) bool { return strings.EqualFold(t, "text/html") }); len(types) > 0 {
+		types = slices.DeleteFunc(types, func(t string) bool { return strings.EqualFold(t, "text/html") })
+		if len(types) > 0 {
 			w.directive(module+"_types", asNames(types)...)
 		}
 	}

@@ -13,10 +13,13 @@ func (c conf) hasHTTP3() bool {
 // listenQUIC also opens the listener's port for HTTP/3, in the same server. Each worker has its own socket (reuseport); otherwise
 // the kernel would spread the packets of one connection over all workers.
 func (c conf) listenQUIC(w *writer, l model.Listener) {
+	if !l.HTTP3 {
+		return
+	}
 	// A listener that uses the socket of a wildcard listener must not set socket options.
-	if l.HTTP3 && c.sharesSocket(l) {
+	if c.sharesSocket(l) {
 		w.directive("listen", address(l.Address), literal("default_server"), literal("quic"))
-	} else if l.HTTP3 {
+	} else {
 		w.directive("listen", address(l.Address), literal("default_server"), literal("quic"), literal("reuseport"))
 	}
 }
@@ -25,6 +28,7 @@ func (c conf) listenQUIC(w *writer, l model.Listener) {
 func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	if l.HTTP3 {
 		w.lines("proxy_hide_header Alt-Svc;")
+		// For example: add_header Alt-Svc 'h3=":443"; ma=86400' always;
 		w.directive("add_header", literal("Alt-Svc"), join{literal(`'h3=":`), c.clientPort(l), literal(`"; ma=86400'`)}, literal("always"))
 	}
 }

@@ -153,7 +153,8 @@ func (c conf) writeCAPaths(w *writer) {
 // writeReservedHost tells Lua which hostname only one namespace may serve. It skips an IPv6 address, which no wildcard can match anyway.
 func (c conf) writeReservedHost(w *writer) {
 	host, hostErr := parseName(string(c.settings.ReservedHost))
-	if namespace, err := parseName(c.settings.ReservedFor); hostErr == nil && err == nil {
+	namespace, namespaceErr := parseName(c.settings.ReservedFor)
+	if hostErr == nil && namespaceErr == nil {
 		assignNames(w, "reserved", []name{host, namespace})
 	}
 }
@@ -164,10 +165,7 @@ func (c conf) writeListenerCount(w *writer) {
 	if c.private { // this nginx is reachable only through unix sockets
 		listeners = 0
 	}
-	w.indent()
-	w.buf = append(w.buf, "listeners = "...)
-	w.buf = listeners.appendTo(w.buf)
-	w.buf = append(w.buf, ",\n"...)
+	c.assignValue(w, "listeners", listeners)
 }
 
 // assignValue writes a field of the Lua table. v must be a number or a path, which have the same syntax in Lua and in nginx.conf.

@@ -29,10 +29,11 @@ func (c conf) writePools(w *writer) {
 		{model.ProtocolHTTPS, "_https", c.unavailableTLSSocket}, {model.ProtocolGRPC, "_grpc", c.unavailableHTTP2Socket},
 		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLSSocket},
 	} {
-		if slices.ContainsFunc(c.profiles, func(used profile) bool {
+		needsPools := func(used profile) bool {
 			// Profiles with their own TLS settings (identity), or with TLS settings from Lua, use the separate pools below instead.
 			return used.Protocol == p.protocol && used.identity == nil && !used.hasDynamicTLS()
-		}) {
+		}
+		if slices.ContainsFunc(c.profiles, needsPools) {
 			c.writeShardedPools(w, p.suffix, p.fallback)
 		}
 	}
@@ -41,9 +42,9 @@ func (c conf) writePools(w *writer) {
 	c.writeLimitedPools(w) // for Services with concurrency limits
 }
 
-// poolName returns the name of the i-th pool, as the balancer in Lua computes it. For each request nginx compares the name with
-// those of all upstreams, the lengths first. Different lengths end most comparisons early, which saves 1 % of a request. Names are
-// short because nginx scans them several times.
+// poolName returns the name of the i-th pool, such as "03_http___". The Lua balancer computes the same names. For each request, nginx
+// compares the name with the names of all upstreams, and compares the lengths first. The padding therefore ends most comparisons
+// early, which saves 1 % of a request's time. Names are short because nginx scans them several times.
 func poolName(i int) value {
 	return join{number(i / 10), number(i % 10), literal("_http"), literal(strings.Repeat("_", i%poolLengths))}
 }

@@ -30,7 +30,8 @@ func (c conf) writeTuning(w *writer, p profile) {
 	// SkippedRules lists ranges of ModSecurity rule IDs, such as "1-1 5-9".
 	for ids := range strings.FieldsSeq(t.SkippedRules) {
 		var first, last number
-		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.hasFirewall() {
+		_, err := fmt.Sscanf(ids, "%d-%d", &first, &last)
+		if err == nil && first <= last && p.hasFirewall() {
 			w.directive("modsecurity_rules", join{literal("'SecRuleRemoveById "), first, literal("-"), last, literal("'")})
 		}
 	}

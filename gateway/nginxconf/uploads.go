@@ -36,7 +36,8 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
 	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters), headgate has set the size itself.
 	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
-	if (p.Streams() || allowsLarge) && !userSetBuffer {
+	benefitsFromWideWindow := p.Streams() || allowsLarge
+	if benefitsFromWideWindow && !userSetBuffer {
 		copies = append(copies, wideWindowCopy)
 	}
 	return copies
