@@ -13,6 +13,7 @@ import (
 
 // This file reads the settings of Kong installations from their workloads and Helm values. Field.Differs adds a warning to the
 // migration report. CloseAll makes all routes fail closed, and is used for a global access restriction that cannot be converted.
+// Reading a field normally marks it as converted, but peek and Peek read it without doing so.
 //
 // restrictingDirective matches the settings that inject an nginx directive which may reject clients.
 var restrictingDirective = regexp.MustCompile(
@@ -67,7 +68,7 @@ func (c *converter) readControllers() {
 		if watched := controller.Key("watchNamespaces"); len(watched.Items()) > 0 {
 			options["watch-namespace"] = framework.Setting{Value: strings.Join(watched.Texts(), ","), From: watched}
 		}
-		if controller.Key("enabled").Peek() != false {
+		if controller.Key("enabled").Peek() != false { // Peek returns nil for a missing key, which means enabled.
 			c.addController(values, options)
 		}
 	}
@@ -95,8 +96,9 @@ func (c *converter) readInstallations() {
 			}
 		}
 		_, listens := settings["proxy_listen"]
-		// The workload is a Kong proxy if its proxy listener is on, or if it has Kong's database setting and the default listener.
-		if listens && peek(settings["proxy_listen"]) != "off" || settings["database"].Exists() && !listens {
+		listenerIsOn := listens && peek(settings["proxy_listen"]) != "off"
+		usesDefaultListener := !listens && settings["database"].Exists()
+		if listenerIsOn || usesDefaultListener { // The workload is a Kong proxy.
 			c.readSettings(pod, settings)
 			for _, s := range c.ReadExposure(o) { // the proxy's Services; a private proxy makes all routes fail closed
 				c.readSourceRanges(s.Field)
@@ -144,8 +146,8 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	networks := splitList(peek(trusted))
 	header := cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
 	// The trust cannot be converted if its networks are unknown, if it uses the PROXY protocol, or if it covers all addresses.
-	if len(networks) == 0 || header == "proxy_protocol" ||
-		slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") }) {
+	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
+	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
 		// This makes the plugin ip-restriction fail closed.
 		c.seesOnlyProxy = true

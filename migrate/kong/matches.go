@@ -45,7 +45,8 @@ func matchIngress(r *framework.Route) {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
 		// rule.From[0] is the path's entry in the Ingress. Kong compares an ImplementationSpecific path as a string, so /app also matches
 		// /apple. StringPrefix makes the framework preserve that.
-		if pathField := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
+		pathField := rule.From[0]
+		if *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
 			rule.StringPrefix, _ = url.PathUnescape(pathField.Key("path").Text()) // an undecodable path matches no request anyway
 		}
 		// A match can have only one method, so repeat it for each.
@@ -87,7 +88,8 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 			return prefixRegexMatch(path)
 		}
 	}
-	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: new(percentEncoded.ReplaceAllString(*plain.Value, "%$1"))}
+	encodedOnce := percentEncoded.ReplaceAllString(*plain.Value, "%$1")
+	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: &encodedOnce}
 }
 
 // percentEncoded matches an escape that was encoded twice, such as %2520. The generic conversion encodes paths, but Kong's are already
@@ -99,9 +101,10 @@ var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 func closeLostPatterns(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, pathField := range entry.Get("http.paths").Items() {
-			// Look for a regex path of this route's host that has no rule. The route has at most one hostname.
-			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(pathField.Key("path")), marker) &&
-				!slices.ContainsFunc(r.Rules, func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }) {
+			isForThisHost := peek(entry.Key("host")) == strings.Join(r.Hostnames, "") // The route has at most one hostname.
+			isRegex := strings.HasPrefix(peek(pathField.Key("path")), marker)
+			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
+			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {
 				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
 				r.Rules = append(r.Rules, &framework.Rule{
 					From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}},

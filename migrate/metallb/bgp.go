@@ -87,7 +87,9 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, de
 		out.LocalASN = int(p.LocalASN)
 	}
 	if p.BFD != (bgpconfig.BFD{}) {
-		out.BFD, out.BFDInterval, out.BFDMultiplier = true, config.Duration(max(p.BFD.Transmit, p.BFD.Receive)), int(p.BFD.Multiplier)
+		out.BFD = true
+		out.BFDInterval = config.Duration(max(p.BFD.Transmit, p.BFD.Receive))
+		out.BFDMultiplier = int(p.BFD.Multiplier)
 	}
 	if original.Password != nil || original.PasswordSecret != "" {
 		out.PasswordFile = "/etc/headgate/bgp-" + p.Name + ".password"
@@ -107,7 +109,8 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, de
 // are kept, so that headgate.yaml is rejected. An empty list would announce the pool to all peers.
 func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, hasPeer bool) {
 	// A parsed advertisement has address ranges instead of a pool's name, so find the pool by its first address.
-	pool := pools[slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })]
+	poolIndex := slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })
+	pool := pools[poolIndex]
 	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: toStrings(a.Communities), Peers: a.Peers}
 	if a.From == bgpconfig.ARPOwner {
 		out.From = string(a.From)

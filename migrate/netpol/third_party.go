@@ -53,7 +53,10 @@ func (p thirdPartyPolicy) mayRestrict(namespace string, target targetPods) bool 
 	if p.namespace != "" && p.namespace != namespace {
 		return false
 	}
-	return len(p.specs) == 0 || slices.ContainsFunc(p.specs, func(s thirdPartySpec) bool { return s.concernsIngress() && s.maySelect(target) })
+	if len(p.specs) == 0 {
+		return true
+	}
+	return slices.ContainsFunc(p.specs, func(s thirdPartySpec) bool { return s.concernsIngress() && s.maySelect(target) })
 }
 
 // concernsIngress reports whether the policy applies to incoming traffic. That includes a policy without any rule, because Calico then

@@ -72,7 +72,7 @@ func (c *converter) convertIngresses() {
 			continue
 		}
 		ingresses.Convert(c.Conversion, object, func(route *framework.Route) {
-			in := ingress{c, object, object}
+			in := ingress{converter: c, object: object, master: object}
 			hostname := strings.Join(route.Hostnames, "") // each route has at most one hostname
 			if mergeableType(object) == "minion" {
 				in.master = c.joinMaster(route, hostname)
@@ -144,8 +144,10 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 		// nginx compares prefixes as strings, so /app also matches /apple. StringPrefix makes the framework preserve that.
 		loc.StringPrefix = in.convertPath(loc)
 		// HSTS is sent if it is enabled and the host has HTTPS, either here or at a proxy in front.
-		if seconds, directives := in.hsts(); directives != nil && (in.serverAnnotation("hsts-behind-proxy").Bool() || httpsIndex >= 0) {
-			loc.setHSTS(seconds, directives...)
+		if seconds, directives := in.hsts(); directives != nil {
+			if in.serverAnnotation("hsts-behind-proxy").Bool() || httpsIndex >= 0 {
+				loc.setHSTS(seconds, directives...)
+			}
 		}
 		routePart.locations = append(routePart.locations, loc)
 	}
@@ -173,7 +175,8 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 			listeners = append(listeners, listener)
 		}
 		for _, text := range splitList(field.Text()) {
-			if listener.Port, _ = strconv.Atoi(text); listener.Port < 1 || listener.Port > 65535 {
+			listener.Port, _ = strconv.Atoi(text) // The range check also rejects text that is not a number.
+			if listener.Port < 1 || listener.Port > 65535 {
 				field.Close("it is not a list of ports; write numbers with commas between them")
 				continue
 			}
@@ -308,7 +311,8 @@ func (l *location) enableStickySessions(field framework.Field, lifetime time.Dur
 // convertHeaderAnnotations converts the annotations that hide, set or add headers. dependOn makes findings about an annotation affect
 // the rule, and returns that annotation.
 func (in ingress) convertHeaderAnnotations(loc *location) {
-	for _, name := range splitList(loc.dependOn(in.serverAnnotation("proxy-hide-headers")).Text()) {
+	hidden := loc.dependOn(in.serverAnnotation("proxy-hide-headers"))
+	for _, name := range splitList(hidden.Text()) {
 		framework.SetHeader(loc.ResponseHeaders(), name, "")
 	}
 	for _, field := range []framework.Field{
@@ -324,8 +328,10 @@ func (in ingress) convertHeaderAnnotations(loc *location) {
 	for entry := range strings.SplitSeq(added.Text(), ",") {
 		// An entry is "Name: value" or "Name: value: always". The flag "always" is dropped.
 		name, value, _ := strings.Cut(entry, ":")
-		if rest, always := strings.CutSuffix(strings.TrimSpace(value), "always"); always && strings.HasSuffix(strings.TrimSpace(rest), ":") {
-			value = strings.TrimSuffix(strings.TrimSpace(rest), ":")
+		rest, always := strings.CutSuffix(strings.TrimSpace(value), "always")
+		withoutFlag, hasColon := strings.CutSuffix(strings.TrimSpace(rest), ":")
+		if always && hasColon {
+			value = withoutFlag
 		}
 		loc.addResponseHeader(added, strings.TrimSpace(name), strings.TrimSpace(value))
 	}

@@ -30,9 +30,13 @@ func (t *translation) readEnvFrom(install *installation, list framework.Field) {
 	for _, ref := range list.Items() {
 		prefix := ref.Get("prefix").Text()
 		if secret := ref.Get("secretRef.name").Text(); secret != "" {
+			isTraefikOption := func(key string) bool {
+				_, isOption := optionOf(prefix + key)
+				return isOption
+			}
 			if keys, found := t.SecretKeys(install.namespace, secret); !found {
 				reportMissing(ref, "add Secret "+secret+" to the input, where its values may be empty")
-			} else if slices.ContainsFunc(keys, func(key string) bool { _, isOption := optionOf(prefix + key); return isOption }) {
+			} else if slices.ContainsFunc(keys, isTraefikOption) {
 				t.closeForUnreadableConfig(ref, "move the variables that begin with TRAEFIK_ into env")
 			}
 			continue
@@ -90,11 +94,13 @@ func (t *translation) checkMounts(install *installation, mounts []unreadableMoun
 	}
 	for _, m := range mounts {
 		mountPath := path.Join("/", m.mount.Get("mountPath").Text())
-		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, func(configPath string) bool {
-			// The paths overlap if either contains the other. A path with "$" contains a variable, and so could point anywhere.
-			return mountPath == "/" || strings.Contains(configPath+mountPath, "$") || strings.HasPrefix(configPath+"/", mountPath+"/") ||
-				strings.HasPrefix(mountPath, configPath+"/")
-		}) {
+		mayOverlap := func(configPath string) bool {
+			hasVariable := strings.Contains(configPath, "$") || strings.Contains(mountPath, "$") // It could point anywhere.
+			mountContainsConfig := mountPath == "/" || strings.HasPrefix(configPath+"/", mountPath+"/")
+			configContainsMount := strings.HasPrefix(mountPath, configPath+"/")
+			return hasVariable || mountContainsConfig || configContainsMount
+		}
+		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, mayOverlap) {
 			t.closeForUnreadableConfig(m.mount, m.remedy)
 		}
 	}
@@ -145,7 +151,7 @@ func (t *translation) readFile(install *installation, text framework.Field) {
 }
 
 // globalRestriction matches settings that can restrict a route which does not reference them: the middlewares of an entry point, and
-// client certificate checks.
+// client certificate checks. For example, it matches the TOML table "[entryPoints.web.http]" followed by "middlewares = …".
 var globalRestriction = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s*\w+:).*middlewares\s*[=:]`)
 
 // closeIfRestricting searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.

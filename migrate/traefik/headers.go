@@ -49,16 +49,18 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 		"max-age=" + strconv.Itoa(config.Get("stsSeconds").Int()) + ifEnabled("stsIncludeSubdomains", "; includeSubDomains") +
 			ifEnabled("stsPreload", "; preload"),
 	}
-	switch forced := config.Get("forceSTSHeader").Bool(); {
-	case development || config.Get("stsSeconds").Int() <= 0:
-	case forced: // Send HSTS over plain HTTP too.
-		result.responseHeaders = append(result.responseHeaders, sts)
-	default:
-		result.tlsResponseHeaders = []header{sts}
+	forced := config.Get("forceSTSHeader").Bool()
+	if !development && config.Get("stsSeconds").Int() > 0 {
+		if forced { // Send HSTS over plain HTTP too.
+			result.responseHeaders = append(result.responseHeaders, sts)
+		} else {
+			result.tlsResponseHeaders = []header{sts}
+		}
 	}
 	permanent := !config.Get("sslTemporaryRedirect").Bool()
 	// sslTemporaryRedirect enables the redirect even without sslRedirect.
-	if (config.Get("sslRedirect").Bool() || !permanent) && !development {
+	redirects := config.Get("sslRedirect").Bool() || !permanent
+	if redirects && !development {
 		result.urlTransform = redirectToScheme("https", "", redirectStatus(permanent))
 	}
 	if !development {
@@ -99,12 +101,11 @@ func corsList[T ~string](texts []string) (values []T) {
 
 // readCORS returns the CORS filter for a "headers" middleware, or nil if the middleware lists no origin.
 func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
+	origins := append(config.Get("accessControlAllowOriginList").Texts(), config.Get("accessControlAllowOrigin").Text())
+	methods := strings.Join(config.Get("accessControlAllowMethods").Texts(), ",")
 	cors := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins: corsList[gatewayv1.CORSOrigin](
-			append(config.Get("accessControlAllowOriginList").Texts(), config.Get("accessControlAllowOrigin").Text())),
-		AllowMethods: corsList[gatewayv1.HTTPMethodWithWildcard]([]string{
-			strings.ToUpper(strings.Join(config.Get("accessControlAllowMethods").Texts(), ",")),
-		}),
+		AllowOrigins:  corsList[gatewayv1.CORSOrigin](origins),
+		AllowMethods:  corsList[gatewayv1.HTTPMethodWithWildcard]([]string{strings.ToUpper(methods)}),
 		AllowHeaders:  corsList[gatewayv1.HTTPHeaderName](config.Get("accessControlAllowHeaders").Texts()),
 		ExposeHeaders: corsList[gatewayv1.HTTPHeaderName](config.Get("accessControlExposeHeaders").Texts()),
 		MaxAge:        int32(max(0, config.Get("accessControlMaxAge").Int())),

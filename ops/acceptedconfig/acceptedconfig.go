@@ -56,7 +56,8 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refuse
 	if accepted, err := l.LastAccepted(config.SourceRequired); err == nil {
 		// If the accepted configuration names a source, the file must name one too, even for units that need none. This catches a file that
 		// was emptied by accident.
-		if c, refused = l.Load(config.SourceRequired); refused == nil {
+		c, refused = l.Load(config.SourceRequired)
+		if refused == nil {
 			file, _ := l.Path() // Load has already ruled out an error.
 			refused = checkReplacement(file, accepted, c)
 		}
@@ -66,7 +67,8 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refuse
 		return c, nil, nil
 	}
 	// No accepted configuration with a source exists. Try the file, and then the accepted copy, with the caller's own requirement.
-	if c, refused = l.Load(need); refused == nil {
+	c, refused = l.Load(need)
+	if refused == nil {
 		return c, nil, nil
 	}
 	c, err = l.LastAccepted(need)
@@ -82,14 +84,16 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refuse
 // ForStartOrDefaults is like ForStart, but falls back to the defaults if no configuration was ever accepted. nginx then starts without
 // listeners and waits for the daemon.
 func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
-	if c, refused, err = l.ForStart(config.SourceOptional); err == nil {
+	c, refused, err = l.ForStart(config.SourceOptional)
+	if err == nil {
 		return c, refused, nil
 	}
 	if _, acceptedErr := l.LastAccepted(config.SourceOptional); !errors.Is(acceptedErr, errNeverAccepted) {
 		return c, nil, err
 	}
 	c = config.Default()
-	if c.RuntimeDir, c.StateDir = l.SalvageFolders(); c.RuntimeDir == "" || c.StateDir == "" {
+	c.RuntimeDir, c.StateDir = l.SalvageFolders()
+	if c.RuntimeDir == "" || c.StateDir == "" {
 		return c, nil, err
 	}
 	return c, err, nil // The load error becomes refused.

@@ -185,11 +185,12 @@ func parseConditions(matcher string, args []string) ([]Match, error) {
 	if len(args)%2 == 1 {
 		return nil, fmt.Errorf("%s needs a name and a value", matcher)
 	}
+	emptyMatchesAnyValue := baseName == "headers" || isRegex
 	var list []Condition
 	for pair := range slices.Chunk(args, 2) {
 		c := Condition{Name: pair[0], Value: pair[1], Regex: true}
 		switch {
-		case c.Value == "" && (baseName == "headers" || isRegex): // Here an empty value means that any value matches.
+		case c.Value == "" && emptyMatchesAnyValue:
 			c.Value = ".*"
 		case c.Value == "":
 			c.Value = "^$" // Gateway API does not allow an empty value.

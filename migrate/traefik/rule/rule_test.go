@@ -13,7 +13,8 @@ import (
 // express.
 func describe(m Match) string {
 	kind, path := m.Path.ToGatewayAPI()
-	text := m.Host.Name + " " + map[Kind]string{Exact: "=", Pattern: "~"}[kind] + path + " " + m.Method
+	markers := map[Kind]string{Exact: "=", Pattern: "~"}
+	text := m.Host.Name + " " + markers[kind] + path + " " + m.Method
 	for _, c := range slices.Concat(m.Headers, m.Query) {
 		operator := "="
 		if c.Regex {
@@ -24,7 +25,8 @@ func describe(m Match) string {
 	if m.OmittedMatcher != "" {
 		text += " vague"
 	}
-	return strings.Join(strings.Fields(text+" "+m.Clients+" "+strings.Join(m.DeniedClients, " ")), " ")
+	text += " " + m.Clients + " " + strings.Join(m.DeniedClients, " ")
+	return strings.Join(strings.Fields(text), " ")
 }
 
 // mustParse parses a Traefik rule in which single quotes stand for backticks.
@@ -121,7 +123,7 @@ func TestOrderKeepsPriorities(t *testing.T) {
 	}
 	for seed := range uint64(400) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		var claims []Claim[string]
+		var claims []Claim[string] // A Claim pairs a match with its target, which here is the rule's text.
 		var rules []string
 		for i := range 5 {
 			var matchers []string
@@ -145,7 +147,10 @@ func TestOrderKeepsPriorities(t *testing.T) {
 			}
 			bestRank := slices.MaxFunc(candidates, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
 			for _, c := range candidates {
-				if slices.Equal(c.rank(), bestRank) && (c.Target != claims[traefikChoice].Target || c.StealsFrom != nil) {
+				if !slices.Equal(c.rank(), bestRank) {
+					continue
+				}
+				if c.Target != claims[traefikChoice].Target || c.StealsFrom != nil {
 					t.Fatalf("seed %d: %s goes to %s (%s, %v), want %s\n%s",
 						seed, describe(request), c.Target, describe(c.Match), c.StealsFrom, claims[traefikChoice].Target, strings.Join(rules, "\n"))
 				}
