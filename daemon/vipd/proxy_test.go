@@ -25,6 +25,9 @@ type fakeProxy struct {
 	delay time.Duration // negative: never respond
 }
 
+// neverResponds is the delay of a fakeProxy that hangs.
+const neverResponds = -1
+
 func (f *fakeProxy) getState(ctx context.Context) (luapush.State, error) {
 	if f.delay < 0 {
 		<-ctx.Done()
@@ -66,7 +69,7 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 90 * time.Millisecond,
 		},
 		"hung": {
-			fakeProxy{delay: -1}, hung, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			fakeProxy{delay: neverResponds}, hung, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
 			100 * time.Millisecond,
 		},
 		"starved": {
@@ -74,7 +77,7 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond,
 		},
 		"starved too long": {
-			fakeProxy{delay: -1}, starved, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"}, time.Second,
+			fakeProxy{delay: neverResponds}, starved, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"}, time.Second,
 		},
 		"full": {
 			fakeProxy{err: luapush.ErrFull}, hung, speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}, 0,
@@ -98,7 +101,8 @@ func TestProxyHealth(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begin := time.Now()
-				got := newTestProxyCheck(&c.proxy, c.cause).checkOnce(t.Context(), func() bool { return false })
+				noPingOverdue := func() bool { return false }
+				got := newTestProxyCheck(&c.proxy, c.cause).checkOnce(t.Context(), noPingOverdue)
 				if got != c.want || time.Since(begin) != c.wantDuration {
 					t.Errorf("%+v after %s, want %+v after %s", got, time.Since(begin), c.want, c.wantDuration)
 				}
@@ -116,7 +120,7 @@ func TestProxyCheckReportsOnlyChanges(t *testing.T) {
 		p.state = func(ctx context.Context) (luapush.State, error) {
 			proxy := fakeProxy{state: healthyProxyState()}
 			if inSecond(2) {
-				proxy.delay = -1
+				proxy.delay = neverResponds
 			}
 			return proxy.getState(ctx)
 		}
@@ -142,8 +146,9 @@ func TestProxyCheckReportsOnlyChanges(t *testing.T) {
 			"true the proxy serves a complete revision", "false the proxy says nothing for 100ms", "true the proxy serves a complete revision",
 		}
 		// The healthy report between the two failures is optional, because one failure directly follows the other.
-		if got := reports; !slices.Equal(got, want) && !slices.Equal(got, append(want[:2:2], want[3:]...)) {
-			t.Errorf("reported %q", got)
+		withoutOptional := slices.Delete(slices.Clone(want), 2, 3)
+		if !slices.Equal(reports, want) && !slices.Equal(reports, withoutOptional) {
+			t.Errorf("reported %q, want %q", reports, want)
 		}
 	})
 }

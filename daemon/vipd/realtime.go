@@ -56,7 +56,10 @@ func makeThreadsRealtime() (bool, error) {
 // isRealtime reports whether this process has a real-time scheduler.
 func isRealtime() bool {
 	attr, err := unix.SchedGetAttr(os.Getpid(), 0)
-	return err == nil && (attr.Policy == unix.SCHED_RR || attr.Policy == unix.SCHED_FIFO)
+	if err != nil {
+		return false
+	}
+	return attr.Policy == unix.SCHED_RR || attr.Policy == unix.SCHED_FIFO
 }
 
 // Scheduler names the scheduler of this process: "SCHED_RR 10" or "SCHED_OTHER".

@@ -26,15 +26,17 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	var deleted []conntrack.Key
 	// The mark selects the connections of forwarded services. f.Peer is the endpoint.
 	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-		hangs := f.Protocol == unix.IPPROTO_TCP && f.Open() && abandoned[f.Peer] && s.forwardsHere(f)
+		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.Open()
+		hangs := isOpenTCP && abandoned[f.Peer] && s.forwardsHere(f)
 		if hangs {
 			deleted = append(deleted, f.Key)
 		}
 		return hangs
 	})
 	for _, flow := range deleted {
-		s.p.throttle.yield()
-		err = cmp.Or(err, pathprobe.WakeClient(flow.Service, flow.Client))
+		s.p.throttle.yield() // This process has real-time priority, so let other processes run in between.
+		wakeErr := pathprobe.WakeClient(flow.Service, flow.Client)
+		err = cmp.Or(err, wakeErr) // Keep the first error.
 	}
 	if err != nil {
 		s.log.Warn("some connections to a dead node stay open", "err", err)

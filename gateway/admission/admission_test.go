@@ -141,7 +141,8 @@ func (c *fixture) expect(name, manifest string, want ...string) admission.Verdic
 		got = append(got, line)
 	}
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(slices.Compact(got), want) {
+	slices.Sort(want)
+	if !slices.Equal(slices.Compact(got), want) {
 		c.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, manifest, v.Problems)
 	}
 	return v
@@ -206,6 +207,7 @@ func TestGatewayAPI(t *testing.T) {
 		{route("a.shop.test", "backendRefs: [{name: web, port: 80, kind: Bucket}]"), "refuse InvalidKind"},
 		{route("a.shop.test", "backendRefs: [{name: later, port: 80}]"), "warn BackendNotFound"},
 		{route("a.shop.test", "backendRefs: [{name: web, namespace: blog, port: 80}]"), "warn RefNotPermitted"},
+		// Mistakes are ignored in a route that is attached to another Gateway.
 		{strings.Replace(route("other.test", "backendRefs: [{name: web, kind: Bucket}]"), "edge", "theirs", 1)},
 	} {
 		f.expect("HTTPRoute shop/new", testCase[0], testCase[1:]...)
@@ -252,7 +254,7 @@ func TestEditIsRejectedOnlyForNewProblems(t *testing.T) {
 	f.expect(name, ingress("ssl-ciphers: BOGUS", "new.test", "/", "/more"), "warn ConfigRejected")
 	f.expect("Ingress shop/new", ingress("ssl-ciphers: BOGUS", "other.test", "/"), "refuse ConfigRejected")
 	if f.proxy.configTests != 1 {
-		t.Errorf("nginx has tested one list of ciphers %d times", f.proxy.configTests)
+		t.Errorf("nginx has tested one list of ciphers %d times, want once", f.proxy.configTests)
 	}
 
 	f.expect("Ingress shop/first", ingress(broken, "shop.test", "/"), "refuse InvalidAnnotation")
@@ -308,8 +310,9 @@ func TestRegexValidationWhileTheProxyIsDown(t *testing.T) {
 	f := newFixture(t)
 	f.proxy.down = true
 	invalidForNginx := ingress("use-regex: 'true'", "new.test", "/(?<)")
-	if v := f.expect("Ingress shop/new", invalidForNginx); len(v.Unchecked) != 1 {
-		t.Errorf("unchecked: %q", v.Unchecked)
+	verdict := f.expect("Ingress shop/new", invalidForNginx)
+	if len(verdict.Unchecked) != 1 {
+		t.Errorf("want one note about the unchecked pattern, got %q", verdict.Unchecked)
 	}
 	f.expect("Ingress shop/new", ingress("use-regex: 'true'", "new.test", "/(a"), "refuse InvalidRegex")
 	f.proxy.down = false

@@ -36,8 +36,10 @@ func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
 			want, _ = readOne(test.name, test.replacement)
 		}
 		got, faults := readOne(test.name, test.value)
-		if len(faults) != 1 || faults[0].Kind != annotations.Defaulted || !strings.Contains(faults[0].Message, test.replacement+" is used") {
-			t.Errorf("%s: %q: faults %+v", test.name, test.value, faults)
+		if len(faults) != 1 || faults[0].Kind != annotations.Defaulted {
+			t.Errorf("%s: %q: want one fault of the kind Defaulted, got %+v", test.name, test.value, faults)
+		} else if !strings.Contains(faults[0].Message, test.replacement+" is used") {
+			t.Errorf("%s: %q: want a message that names the replacement, got %q", test.name, test.value, faults[0].Message)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s: %q (-want +got):\n%s", test.name, test.value, diff)
@@ -54,7 +56,7 @@ func TestSecurityAnnotationsNeverFallBackToTheDefault(t *testing.T) {
 	} {
 		_, faults := all.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
 		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {
-			t.Errorf("%s: %q: faults %+v", name, value, faults)
+			t.Errorf("%s: %q: want one fault of the kind Invalid, got %+v", name, value, faults)
 		}
 	}
 }

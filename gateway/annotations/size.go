@@ -23,8 +23,9 @@ func sizeParser(low, high int64, set func(*Values, int64)) func(string, *Values)
 		if errors.Is(err, strconv.ErrSyntax) {
 			return fmt.Errorf("%s is not a size; write a whole number of bytes, or one with k, m or g such as \"8m\"", problem.Quote(value))
 		}
-		if err != nil || n < low || n > high {
-			return rangeError{value, "a size", formatSize(low), formatSize(high), err != nil || n > high}
+		tooLarge := err != nil || n > high // The only remaining error is an overflow.
+		if tooLarge || n < low {
+			return rangeError{value, "a size", formatSize(low), formatSize(high), tooLarge}
 		}
 		set(into, n)
 		return nil

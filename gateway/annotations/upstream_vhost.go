@@ -81,8 +81,9 @@ func parsePeerHost(value string) (claim.PeerHost, error) {
 // cutPeerHostField reads the name of a variable at the start of s: name or {name}.
 func cutPeerHostField(s string) (field claim.PeerHostField, rest string, ok bool) {
 	name := s
-	if braced, ok := strings.CutPrefix(s, "{"); ok {
-		if name, rest, ok = strings.Cut(braced, "}"); !ok {
+	if braced, hasBrace := strings.CutPrefix(s, "{"); hasBrace {
+		name, rest, ok = strings.Cut(braced, "}")
+		if !ok {
 			return "", "", false
 		}
 	} else if i := strings.IndexFunc(s, endsVariableName); i >= 0 {

@@ -59,8 +59,14 @@ func (a Attributes) String() string {
 
 // merge returns the sorted union of both lists of communities. For each other attribute, the receiver's value wins if it is set.
 func (a Attributes) merge(other Attributes) Attributes {
-	communities := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Communities, other.Communities))))
-	return Attributes{communities, cmp.Or(a.LocalPref, other.LocalPref), cmp.Or(a.MED, other.MED), cmp.Or(a.Prepend, other.Prepend)}
+	both := slices.Concat(a.Communities, other.Communities)
+	sortedCommunities := slices.Sorted(slices.Values(both))
+	return Attributes{
+		Communities: slices.Compact(sortedCommunities),
+		LocalPref:   cmp.Or(a.LocalPref, other.LocalPref),
+		MED:         cmp.Or(a.MED, other.MED),
+		Prepend:     cmp.Or(a.Prepend, other.Prepend),
+	}
 }
 
 // Routes returns the routes that a host announces to a peer while it serves the given addresses.

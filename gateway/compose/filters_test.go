@@ -28,9 +28,11 @@ func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 // mixedCluster returns n Ingresses with a realistic mix of annotations. Each has up to three features, with values that are unique to
 // it, and at most one common proxy setting.
 func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
-	s, random := snapshotWithHosts(n), rand.New(rand.NewPCG(1, 2)) // the same cluster each time
+	s := snapshotWithHosts(n)
+	random := rand.New(rand.NewPCG(1, 2)) // the same cluster each time
 	for i, in := range s.Ingresses {
-		unique, service := strconv.Itoa(i+1), fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
+		unique := strconv.Itoa(i + 1)
+		service := fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
 		features := [][]string{
 			{"enable-cors", "true", "cors-allow-origin", "https://" + unique + ".example"}, {"custom-headers", in.Name},
 			{"app-root", "/" + unique}, {"permanent-redirect", "https://" + unique + ".example"}, {"from-to-www-redirect", "true"},
@@ -41,6 +43,7 @@ func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 			{"mirror-target", service + "$request_uri"}, {"allowlist-source-range", fmt.Sprintf("10.%d.%d.0/24", i/256, i%256)},
 			{"affinity", "cookie"}, {"proxy-read-timeout", unique},
 		}
+		// The nil entries give three of seven Ingresses no proxy setting.
 		proxySettings := [][]string{
 			nil, nil, nil, {"proxy-body-size", strconv.Itoa(i%500) + "m"}, {"proxy-buffer-size", "64k"}, {"backend-protocol", "HTTPS"},
 			{"upstream-vhost", unique + ".internal"},
@@ -98,11 +101,17 @@ func TestForbiddenConfigMap(t *testing.T) {
 		s.Ingresses[0] = withAnnotations(s.Ingresses[0], c.annotations...)
 		s.ConfigMaps = []*snapshot.ConfigMap{{Meta: snapshot.Meta{Key: key}, Forbidden: true, Unreadable: "apply the roles"}}
 		r := compose.New(composetest.Defaults()).Build(s, composetest.Now())
-		if served := r.Model.Hosts[0].Routes[0].Unavailable == ""; served != c.served || !slices.Contains(r.ConfigMaps, key) {
-			t.Errorf("%s: served: %t; ConfigMaps to read: %v", c.annotations[0], served, r.ConfigMaps)
+		served := r.Model.Hosts[0].Routes[0].Unavailable == ""
+		if served != c.served {
+			t.Errorf("%s: served is %t, want %t", c.annotations[0], served, c.served)
 		}
-		if p := r.Problems; len(p) != 1 || p[0].Warning != c.served || !strings.Contains(p[0].Message, "apply the roles") {
-			t.Errorf("%s: problems %v", c.annotations[0], p)
+		if !slices.Contains(r.ConfigMaps, key) {
+			t.Errorf("%s: want %s among the ConfigMaps to read, got %v", c.annotations[0], key, r.ConfigMaps)
+		}
+		if len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Message, "apply the roles") {
+			t.Errorf("%s: want one problem with the advice, got %v", c.annotations[0], r.Problems)
+		} else if r.Problems[0].Warning != c.served {
+			t.Errorf("%s: want a warning if the path is served and an error otherwise, got %v", c.annotations[0], r.Problems)
 		}
 	}
 }

@@ -20,8 +20,11 @@ func TestFirewallPackages(t *testing.T) {
 		return New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}, Firewall: o})
 	}
 	allInstalled := filter.FirewallOptions{HasModule: true, HasCoreRules: true, Required: true}
-	// want[0] is the Ingress that serves "/", or "503". want[1] must appear in the printed problems; "[]" means that there are none.
-	for options, want := range map[filter.FirewallOptions][2]string{
+	type outcome struct {
+		rootServedBy string // the Ingress that serves "/", or "503"
+		problem      string // must appear in the printed problems; "[]" means that there are none
+	}
+	for options, want := range map[filter.FirewallOptions]outcome{
 		{}:                                {"a/site", "libnginx-mod-http-modsecurity"},
 		{Required: true}:                  {"503", "libnginx-mod-http-modsecurity"},
 		{HasModule: true}:                 {"a/site", "modsecurity-crs"},
@@ -29,17 +32,23 @@ func TestFirewallPackages(t *testing.T) {
 		allInstalled:                      {"a/site", "[]"},
 	} {
 		r := buildIngresses(newBuilder(options), inspected, newIngress("a/other", 1, prefixPath, "/other"))
-		if servedBy(r, "/") != want[0] || servedBy(r, "/other") != "a/other" || !strings.Contains(fmt.Sprint(r.Problems), want[1]) {
-			t.Errorf("%+v: %s with %v, want %q", options, servedBy(r, "/"), r.Problems, want)
+		if got := servedBy(r, "/"); got != want.rootServedBy {
+			t.Errorf("%+v: / is served by %s, want %s", options, got, want.rootServedBy)
+		}
+		if got := servedBy(r, "/other"); got != "a/other" {
+			t.Errorf("%+v: /other is served by %s, want a/other", options, got)
+		}
+		if !strings.Contains(fmt.Sprint(r.Problems), want.problem) {
+			t.Errorf("%+v: got the problems %v, want %q in them", options, r.Problems, want.problem)
 		}
 	}
 
 	// Enabling the core rules needs an nginx reload. The path must fail closed while that reload is postponed.
 	before := buildIngresses(newBuilder(allInstalled), newIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true"))
-	waiting, _ := plan.Postpone(buildIngresses(newBuilder(allInstalled), inspected).Model, before.Model, func(p model.Profile) bool {
-		return p.Firewall.CoreRules
-	})
+	after := buildIngresses(newBuilder(allInstalled), inspected)
+	needsReload := func(p model.Profile) bool { return p.Firewall.CoreRules }
+	waiting, _ := plan.Postpone(after.Model, before.Model, needsReload)
 	if got := servedBy(&Result{Model: waiting}, "/"); got != "503" {
-		t.Errorf("while required rules wait for a reload: %s", got)
+		t.Errorf("while required rules wait for a reload: got %s, want 503", got)
 	}
 }

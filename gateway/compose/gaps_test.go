@@ -143,7 +143,7 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 		putRoute(w, "a/one", "", "a.test", "/")
 		putRoute(w, "b/one", "", "b.test", "/")
 		if r := w.Build(); len(r.Model.Hosts) != c.routes {
-			t.Errorf("%+v: got\n%s", c, composetest.Dump(r))
+			t.Errorf("%+v: want %d admitted routes, got\n%s", c, c.routes, composetest.Dump(r))
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestListenerClosesIfOnlyItsDraftRequiresClientCertificates(t *testing.T) {
 	lastGood.Draft = draft
 	problems := w.Build().Problems
 	if len(problems) != 1 || problems[0].Field != "spec.listeners[1]" || problems[0].Reason != problem.ClosedForProtection {
-		t.Errorf("got %v", problems)
+		t.Errorf("want one problem that closes the HTTPS listener, got %v", problems)
 	}
 }
 
@@ -177,10 +177,11 @@ func TestSourceRangesOfALoadBalancerDraftApply(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Sources = append(w.Options.Sources, services.LoadBalancers{WithoutClass: true})
 	draft := w.Spec("Service a/db", "type: LoadBalancer", "ports: [{port: 5432}]", "loadBalancerSourceRanges: [192.0.2.0/24]")
-	w.Spec("Service a/db", "type: LoadBalancer", "ports: [{port: 5432}]").(*snapshot.Service).Draft = draft
+	lastGood := w.Spec("Service a/db", "type: LoadBalancer", "ports: [{port: 5432}]").(*snapshot.Service)
+	lastGood.Draft = draft
 	r := w.Build()
 	if streams := append(r.Model.Streams, r.ClosedStreams...); len(streams) != 1 || fmt.Sprint(streams[0].Sources) != "[192.0.2.0/24]" {
-		t.Errorf("got %s%s", composetest.Dump(r), composetest.Problems(r))
+		t.Errorf("want one stream with the draft's source range, got %s%s", composetest.Dump(r), composetest.Problems(r))
 	}
 }
 
@@ -190,7 +191,9 @@ func TestGapsAreTheSameAsFromScratch(t *testing.T) {
 		pick := func(from ...string) string { return rapid.SampledFrom(from).Draw(t, "") }
 		w := worldWithSharedPorts()
 		for range 20 {
-			name, host, path := pick("a/one", "a/two", "a/three", "b/one"), pick("a.test", "b.test", "*.test"), pick("/", "/admin", "/admin/help")
+			name := pick("a/one", "a/two", "a/three", "b/one")
+			host := pick("a.test", "b.test", "*.test")
+			path := pick("/", "/admin", "/admin/help")
 			switch kind := pick("Ingress", "HTTPRoute"); {
 			case pick("edit", "edit", "edit", "delete") == "delete":
 				w.Put(kind+" "+name, nil)
