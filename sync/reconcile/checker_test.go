@@ -57,11 +57,12 @@ func (b healthCheckBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.
 func TestVerdictsReachTheProxy(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		checker := &fakeChecker{changed: make(chan struct{}, 1)}
-		env.cfg.Checker, env.cfg.Builder = checker, healthCheckBuilder{env.builder}
+		env.cfg.Checker = checker
+		env.cfg.Builder = healthCheckBuilder{env.builder}
 		env.startAndServe("a")
 		checker.mu.Lock()
 		if len(checker.wanted) != 1 || checker.wanted[0].Upstream != "a" {
-			t.Errorf("wanted %v", checker.wanted)
+			t.Errorf("the checker got %v, want one check for a", checker.wanted)
 		}
 		checker.verdicts = []snapshot.Verdict{{Upstream: "a", Address: netip.MustParseAddrPort("10.0.0.1:80"), Down: true}}
 		checker.mu.Unlock()
@@ -90,7 +91,10 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	)}
 	l := &Loop{cfg: Config{Checker: &fakeChecker{delayed: []string{"slow"}}}}
 	got := l.withLateCheckWarnings(r, s).Problems
-	if len(got) != 1 || got[0].Object.UID != "slow/web" || got[0].Reason != problem.HealthChecksLate || !got[0].Warning {
-		t.Errorf("problems: %+v", got)
+	if len(got) != 1 {
+		t.Fatalf("got the problems %+v, want one", got)
+	}
+	if got[0].Object.UID != "slow/web" || got[0].Reason != problem.HealthChecksLate || !got[0].Warning {
+		t.Errorf("got %+v, want the warning HealthChecksLate on slow/web", got[0])
 	}
 }

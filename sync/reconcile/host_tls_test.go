@@ -35,7 +35,7 @@ func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 		env.builder.hostTLS = numberedHostTLS(9)
 		env.updateAndExpect("a b c", "push")
 		if got := fmt.Sprint(env.loop.Status().Problems); !strings.Contains(got, "SettingsWait") || !strings.Contains(got, "503") {
-			t.Errorf("problems: %s", got)
+			t.Errorf("got the problems %s, want SettingsWait with a mention of 503", got)
 		}
 		env.wait(plan.MaxReloadDelay + time.Second)
 		env.expectHostsAndEvents("a b c", "reload")
@@ -54,12 +54,17 @@ func TestHostTLSDuringASearch(t *testing.T) {
 }
 
 func TestHostTLSIsStored(t *testing.T) {
-	file, want := t.TempDir()+"/applied.json", numberedHostTLS(1)
+	file := t.TempDir() + "/applied.json"
+	want := numberedHostTLS(1)
 	if err := newStoredConfig(nginxconf.Config{HostTLS: want}, model.Profile{}, 0).write(file); err != nil {
 		t.Fatal(err)
 	}
 	stored, err := readStoredConfig(file)
-	if got := stored.config().HostTLS; err != nil || len(plan.ChangedHandshakes(got, want)) > 0 || *got.Servers[0] != *want.Servers[0] {
-		t.Errorf("got %+v, %v", got, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := stored.config().HostTLS
+	if len(plan.ChangedHandshakes(got, want)) > 0 || *got.Servers[0] != *want.Servers[0] {
+		t.Errorf("read %+v, want %+v", got, want)
 	}
 }

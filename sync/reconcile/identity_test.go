@@ -43,7 +43,9 @@ func TestIdentitiesReload(t *testing.T) {
 		// The new nginx.conf must still have the files of tls-1, because its route stays active until the push after the reload.
 		env.updateAndExpect("tls-22", "reload", "push")
 		secondID := string(fakeIdentity("tls-22").ID)
-		files[secondID+".pem"], files[secondID+".key"], files[secondID+".ca"] = "certificate of tls-22", "key of tls-22", "ca"
+		files[secondID+".pem"] = "certificate of tls-22"
+		files[secondID+".key"] = "key of tls-22"
+		files[secondID+".ca"] = "ca"
 		env.expectFiles(files)
 	})
 }
@@ -58,7 +60,11 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		if err != nil || info.Mode().Perm()&0o007 != 0 {
 			t.Errorf("everybody may read the keys: %v %v", info.Mode(), err)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.running, n.onDisk, n.files = false, "", nil })
+		env.changeNginx(func(n *fakeNginx) { // simulate the reboot
+			n.running = false
+			n.onDisk = ""
+			n.files = nil
+		})
 		env.newDaemon("next")
 		env.start()
 		env.settle()
@@ -70,12 +76,13 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		// The loop's state snapshot must not expose the files and keys in Applied.
 		m, err := env.loop.CurrentState(t.Context())
 		if err != nil || m.Applied.Config.Files != nil || m.Applied.Config.Identities != nil {
-			t.Errorf("%v %v %v", m.Applied.Config.Files, m.Applied.Config.Identities, err)
+			t.Errorf("got the files %v and the identities %v (%v), want none", m.Applied.Config.Files, m.Applied.Config.Identities, err)
 		}
 	})
 }
 
-// If a route's profile (its set of nginx settings) refers to a missing identity, only that profile is rejected, with a reason.
+// If a route's profile (its set of nginx settings) refers to a missing identity, only that profile is rejected, with a reason. The
+// fake builder leaves out the identity of the Ingress "tls-lost".
 func TestProfileWithoutItsIdentity(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a tls-lost")

@@ -41,23 +41,25 @@ func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snap
 		// cannot crowd out passwords.
 		waitForSecrets = l.mustWaitFor(l.cfg.Secrets, &l.fetches.secrets, slices.Concat(result.PeerSecrets, result.CertificateSecrets))
 	}
-	return l.mustWaitFor(l.cfg.ConfigMaps, &l.fetches.configMaps, result.ConfigMaps) || waitForSecrets
+	waitForConfigMaps := l.mustWaitFor(l.cfg.ConfigMaps, &l.fetches.configMaps, result.ConfigMaps)
+	return waitForSecrets || waitForConfigMaps
 }
 
 // mustWaitFor requests the wanted objects. If the loop has to wait for them, it schedules a retry and returns true.
 // The wait ends after secretTimeout at the latest.
 func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []snapshot.Key) bool {
-	fetch.complete = source == nil || source.Want(wanted) // without a source, snapshots already contain all objects
 	if source == nil {
+		fetch.complete = true // without a source, snapshots already contain all objects
 		return false
 	}
+	fetch.complete = source.Want(wanted)
 	wanted = slices.SortedFunc(slices.Values(wanted), snapshot.Key.Compare)
-	isFinished := func(key snapshot.Key) bool {
-		_, found := slices.BinarySearchFunc(fetch.finished, key, snapshot.Key.Compare)
-		return found
+	isPending := func(key snapshot.Key) bool {
+		_, finished := slices.BinarySearchFunc(fetch.finished, key, snapshot.Key.Compare)
+		return !finished
 	}
 	// No wait is needed if all objects were looked up, or if each of them has already been waited for.
-	if fetch.complete || !slices.ContainsFunc(wanted, func(key snapshot.Key) bool { return !isFinished(key) }) {
+	if fetch.complete || !slices.ContainsFunc(wanted, isPending) {
 		waited := !fetch.since.IsZero()
 		fetch.since = time.Time{}
 		if fetch.complete {

@@ -16,7 +16,8 @@ func (w *loopTestEnv) withWorkerConnections(connections int) func(*Config) {
 	return func(c *Config) {
 		next := *w.builder
 		next.settings.WorkerConnections = connections
-		c.Builder, c.Settings = &next, next.settings
+		c.Builder = &next
+		c.Settings = next.settings
 	}
 }
 
@@ -32,18 +33,22 @@ func TestReconfigure(t *testing.T) {
 		if !strings.Contains(string(env.loop.applied.Config.Text), "worker_connections 1024") {
 			t.Error("nginx.conf is as before")
 		}
+		// The debounce times and the callback after each pass are not part of nginx.conf, so changing them causes no reload.
 		passes := 0
 		err := env.loop.Reconfigure(t.Context(), func(c *Config) {
 			c.Window, c.MaxDelay = 50*time.Millisecond, 80*time.Millisecond
 			c.Applied = func(Pass) { passes++ }
 		})
 		if err != nil || passes != 1 {
-			t.Errorf("%v after %d passes", err, passes)
+			t.Errorf("%v after %d passes, want success after one", err, passes)
 		}
 		env.expectHostsAndEvents("a")
 		env.updateAndExpect("a b", "push")
-		if passes != 2 || env.loop.debounce.window != 50*time.Millisecond || env.loop.debounce.maxDelay != 80*time.Millisecond {
-			t.Errorf("%d passes, %+v", passes, env.loop.debounce)
+		if passes != 2 {
+			t.Errorf("the new callback saw %d passes, want 2", passes)
+		}
+		if env.loop.debounce.window != 50*time.Millisecond || env.loop.debounce.maxDelay != 80*time.Millisecond {
+			t.Errorf("got %+v, want the new debounce times", env.loop.debounce)
 		}
 	})
 }
@@ -57,21 +62,36 @@ func TestReconfigureRefused(t *testing.T) {
 
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{"worker_connections 1024": "not today"} })
 		err := env.loop.Reconfigure(t.Context(), env.withWorkerConnections(1024))
-		if confErr := (*nginxproc.ConfError)(nil); !errors.As(err, &confErr) || !strings.Contains(err.Error(), "not today") {
-			t.Errorf("%v", err)
+		var confErr *nginxproc.ConfError
+		if !errors.As(err, &confErr) || !strings.Contains(err.Error(), "not today") {
+			t.Errorf("got %v, want a ConfError with the message of nginx -t", err)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.invalidTexts, n.failsToLoad = nil, "worker_connections 2048" })
+
+		env.changeNginx(func(n *fakeNginx) {
+			n.invalidTexts = nil
+			n.failsToLoad = "worker_connections 2048"
+		})
 		err = env.loop.Reconfigure(t.Context(), env.withWorkerConnections(2048))
-		if reloadErr := (*nginxproc.ReloadError)(nil); !errors.As(err, &reloadErr) {
-			t.Errorf("%v", err)
+		var reloadErr *nginxproc.ReloadError
+		if !errors.As(err, &reloadErr) {
+			t.Errorf("got %v, want a ReloadError", err)
 		}
-		if err := env.loop.Reconfigure(t.Context(), func(c *Config) { c.Layout.PIDFile = "no;where" }); err == nil || errors.Is(err, ErrPending) {
-			t.Errorf("%v", err)
+
+		err = env.loop.Reconfigure(t.Context(), func(c *Config) { c.Layout.PIDFile = "no;where" })
+		if err == nil || errors.Is(err, ErrPending) {
+			t.Errorf("got %v, want the invalid path to be rejected", err)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.events, n.failsToLoad = nil, "" })
+
+		env.changeNginx(func(n *fakeNginx) {
+			n.events = nil
+			n.failsToLoad = ""
+		})
 		env.updateAndExpect("a b", "push")
-		if err := env.loop.Status().Err; err != nil || string(env.loop.applied.Config.Text) != before {
-			t.Errorf("%v, and the configuration in force changed: %v", err, string(env.loop.applied.Config.Text) != before)
+		if err := env.loop.Status().Err; err != nil {
+			t.Errorf("the loop still reports an error: %v", err)
+		}
+		if string(env.loop.applied.Config.Text) != before {
+			t.Error("a rejected change has reached nginx.conf")
 		}
 	})
 }
@@ -79,12 +99,12 @@ func TestReconfigureRefused(t *testing.T) {
 // If nginx is not running, Reconfigure returns ErrPending, and the loop keeps the change to apply it later.
 func TestReconfigurePending(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		env.nginx.external = true
+		env.nginx.external = true // the daemon does not start nginx itself
 		env.start()
 		env.source.setIngresses("a")
 		env.settle()
 		if err := env.loop.Reconfigure(t.Context(), env.withWorkerConnections(1024)); !errors.Is(err, ErrPending) {
-			t.Fatalf("%v", err)
+			t.Fatalf("got %v, want ErrPending", err)
 		}
 		if c := env.loop.cfg.Settings.WorkerConnections; c != 1024 {
 			t.Errorf("%d connections in force", c)
@@ -113,7 +133,7 @@ func TestReconfigureOfALoopThatDoesNotRun(t *testing.T) {
 		called := false
 		err := env.loop.Reconfigure(ctx, func(*Config) { called = true })
 		if !errors.Is(err, ErrBusy) || called {
-			t.Errorf("%v, called %v", err, called)
+			t.Errorf("got %v and called = %t, want ErrBusy without a call", err, called)
 		}
 	})
 }

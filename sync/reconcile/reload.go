@@ -154,7 +154,8 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 		l.startSearch(ctx, m, p, config, confErr)
 		return l.reloadDuringSearch(ctx, m, p, config)
 	}
-	if err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr); !errors.Is(err, errRebuild) {
+	err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr)
+	if !errors.Is(err, errRebuild) {
 		l.giveUp(config.Generation, p.Reload, err)
 	}
 	return err

@@ -29,9 +29,9 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	l.reloadLimiter.waiting = nil
 	l.reloadLimiter.requesters = nil
 	l.reloadLimiter.throttled = nil
-	// Nothing is postponed if no reload is needed, if it also has a cause other than tenants' settings, if nginx is not running a known
-	// configuration, or while a search for faulty profiles is in progress.
-	if len(changes.Reload) == 0 || len(withoutTenantReasons(changes.Reload)) > 0 || !l.proxyRunsKnownConfig() || l.search != nil {
+	reloadsOnlyForTenants := len(changes.Reload) > 0 && len(withoutTenantReasons(changes.Reload)) == 0
+	searchingForFaultyProfiles := l.search != nil
+	if !reloadsOnlyForTenants || !l.proxyRunsKnownConfig() || searchingForFaultyProfiles {
 		return nil
 	}
 	// Find the namespaces that need the reload: for a new profile, or for new TLS handshake settings.

@@ -314,16 +314,18 @@ func TestWatchTargetsOfAPath(t *testing.T) {
 		{"loop", []string{"", ".."}, []string{"", "loop"}, nil},
 	} {
 		got := newWatchTargets([]string{d.path(c.follow)})
-		for field, gotAndWant := range map[string][2][]string{"folders": {keys(got.folders), c.folders}, "names": {keys(got.names), c.names}} {
-			want := make([]string, len(gotAndWant[1]))
-			for i, name := range gotAndWant[1] {
-				want[i] = d.path(name)
+		expectPaths := func(field string, paths map[string]bool, wantNames []string) {
+			var want []string
+			for _, name := range wantNames {
+				want = append(want, d.path(name))
 			}
 			slices.Sort(want)
-			if !slices.Equal(gotAndWant[0], want) {
-				t.Errorf("%s: %s %q, want %q", c.follow, field, gotAndWant[0], want)
+			if !slices.Equal(keys(paths), want) {
+				t.Errorf("%s: %s %q, want %q", c.follow, field, keys(paths), want)
 			}
 		}
+		expectPaths("folders", got.folders, c.folders)
+		expectPaths("names", got.names, c.names)
 		for _, name := range c.alsoRelevant {
 			if !got.isRelevant(d.path(name)) {
 				t.Errorf("%s: events on %s are ignored", c.follow, name)
@@ -399,6 +401,7 @@ func TestFollowDoesNothingWithoutInotify(t *testing.T) {
 	w.Close()
 }
 
+// Settle returns once no signal has arrived for the Quiet time, or after MaxWait at the latest.
 func TestSettle(t *testing.T) {
 	config := Config{Quiet: 60 * time.Millisecond, MaxWait: 500 * time.Millisecond}
 	for _, c := range []struct {
@@ -409,7 +412,7 @@ func TestSettle(t *testing.T) {
 		settled bool
 	}{
 		{name: "nothing more comes", want: 60 * time.Millisecond, settled: true},
-		{name: "three more", signals: 3, want: 210 * time.Millisecond, settled: true},
+		{name: "three more", signals: 3, want: 3*50*time.Millisecond + config.Quiet, settled: true},
 		{name: "it never ends", signals: 100, want: 500 * time.Millisecond, settled: true},
 		{name: "the daemon ends", signals: 100, cancel: 120 * time.Millisecond, want: 120 * time.Millisecond},
 	} {

@@ -75,7 +75,8 @@ func (n *inotify) add(folder string, events uint32) error {
 	err := n.conn.Control(func(fd uintptr) {
 		watch, addErr = unix.InotifyAddWatch(int(fd), folder, events|unix.IN_MASK_ADD|unix.IN_EXCL_UNLINK)
 	})
-	if err = errors.Join(err, addErr); err != nil {
+	err = errors.Join(err, addErr)
+	if err != nil {
 		return err
 	}
 	if _, known := n.folders[folder]; !known {
@@ -129,7 +130,8 @@ func (n *inotify) activityOf(path string) activity {
 	_ = n.conn.Control(n.drain) // This fails only if the instance is closed, and then there are no events.
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.files[fileKey{n.folders[filepath.Dir(path)], filepath.Base(path)}]
+	watch := n.folders[filepath.Dir(path)]
+	return n.files[fileKey{watch: watch, name: filepath.Base(path)}]
 }
 
 // drain handles all queued events. Each consists of a fixed header and a name that is padded with zero bytes.

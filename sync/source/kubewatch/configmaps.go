@@ -34,7 +34,8 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	current := s.current.Load()
 	known := false
 	for _, sess := range s.sessions() {
-		if done := sess.configMaps.want(keys); sess == current {
+		done := sess.configMaps.want(keys)
+		if sess == current {
 			known = done
 		}
 	}
@@ -93,7 +94,11 @@ func (c *configMaps) want(keys []snapshot.Key) (known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = keys
-	return c.runCtx != nil && len(c.syncWatches()) == 0
+	if c.runCtx == nil {
+		return false
+	}
+	pending := c.syncWatches()
+	return len(pending) == 0
 }
 
 // inherit copies the ConfigMaps that this session has not read yet from the previous session's snapshot.
@@ -110,7 +115,8 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 // syncWatches starts and stops watches to match the wanted ConfigMaps. The number of watches is limited, and is shared fairly among
 // namespaces. It returns a channel for each watch that has not settled yet. The caller holds c.mu.
 func (c *configMaps) syncWatches() (pending []<-chan struct{}) {
-	watched, overLimit := shareWatches(slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned))
+	unpinned := slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned)
+	watched, overLimit := shareWatches(unpinned)
 	for _, key := range c.pinned {
 		watched[key] = struct{}{}
 	}
@@ -164,8 +170,9 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 	ctx, cancel := context.WithCancel(c.runCtx)
 	w := &configMapWatch{cancel: cancel, settled: make(chan struct{})}
 	settle := sync.OnceFunc(func() { close(w.settled) })
-	informer := cache.NewSharedInformer(cache.NewListWatchFromClient(c.session.client.CoreV1().RESTClient(), "configmaps", key.Namespace,
-		fields.OneTermEqualSelector("metadata.name", key.Name)), &corev1.ConfigMap{}, 0)
+	byName := fields.OneTermEqualSelector("metadata.name", key.Name)
+	listWatch := cache.NewListWatchFromClient(c.session.client.CoreV1().RESTClient(), "configmaps", key.Namespace, byName)
+	informer := cache.NewSharedInformer(listWatch, &corev1.ConfigMap{}, 0)
 	update := func(change func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -212,8 +219,9 @@ func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())
 	})
-	// Unreadable is set only in placeholders. One that gives another reason is replaced.
-	if known := c.session.tables.snapshot().ConfigMap(key); known == nil || known.Unreadable != "" && !known.Forbidden {
+	known := c.session.tables.snapshot().ConfigMap(key)
+	isPlaceholderWithOtherReason := known != nil && known.Unreadable != "" && !known.Forbidden
+	if known == nil || isPlaceholderWithOtherReason {
 		c.put(&snapshot.ConfigMap{
 			Meta: snapshot.Meta{Key: key}, Forbidden: true,
 			Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator apply the output of 'headgate rbac'",

@@ -36,8 +36,13 @@ func credentialOf(config *rest.Config) Credential {
 		return token
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
-	// Kind is "" if the token has no known expiry.
-	if err != nil || token.Kind != "" && token.Expires.Add(-token.Notice).Before(leaf.NotAfter.Add(-ExpiryNotice)) {
+	if err != nil {
+		return token
+	}
+	tokenExpires := token.Kind != ""
+	tokenWarningAt := token.Expires.Add(-token.Notice)
+	certificateWarningAt := leaf.NotAfter.Add(-ExpiryNotice)
+	if tokenExpires && tokenWarningAt.Before(certificateWarningAt) {
 		return token
 	}
 	return Credential{Kind: "client certificate", Expires: leaf.NotAfter, Notice: ExpiryNotice}
@@ -56,9 +61,10 @@ func TokenOf(config *rest.Config) (Credential, error) {
 	if expires.IsZero() {
 		return Credential{}, nil
 	}
-	credential := Credential{Kind: "token", Expires: expires, Notice: ExpiryNotice}
+	credential := Credential{Kind: "token", Expires: expires}
 	switch {
 	case config.BearerTokenFile == "": // Nothing renews a token that is written in the kubeconfig.
+		credential.Notice = ExpiryNotice
 	case issued.IsZero() || issued.After(expires): // The lifetime is unknown, so warn only after the expiry.
 		credential.Notice = 0
 	default:
@@ -113,8 +119,11 @@ func claimsOf(token string) tokenClaims {
 		return tokenClaims{}
 	}
 	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
+	if err != nil {
+		return tokenClaims{}
+	}
 	var claims tokenClaims
-	if errors.Join(err, json.Unmarshal(raw, &claims)) != nil {
+	if err := json.Unmarshal(raw, &claims); err != nil {
 		return tokenClaims{}
 	}
 	return claims

@@ -40,12 +40,14 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		}
 		newest := sessions[len(sessions)-1]
 		others := s.servers.others(newest.kubeconfig.config)
-		// Do nothing if the server has recovered, or if it is the one in the kubeconfig and no others are known.
-		if newest.health.condition().LastError == "" || len(others) == 0 && !newest.server.IsValid() {
+		var kubeconfigServer netip.AddrPort
+		recovered := newest.health.condition().LastError == ""
+		hasAlternative := len(others) > 0 || newest.server.IsValid() // from any other server, we can return to the kubeconfig's
+		if recovered || !hasAlternative {
 			continue
 		}
 		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
-		preferred := slices.Concat([]netip.AddrPort{newest.server, {}}, others)
+		preferred := slices.Concat([]netip.AddrPort{newest.server, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
 		s.searchMetUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != newest.server {
@@ -130,6 +132,8 @@ func WorkingServer(ctx context.Context, config Config, client *rest.Config) *res
 	if len(others) == 0 {
 		return client
 	}
-	server, _ := firstReady(ctx, client, slices.Concat([]netip.AddrPort{{}}, others), log)
+	var kubeconfigServer netip.AddrPort
+	candidates := slices.Concat([]netip.AddrPort{kubeconfigServer}, others)
+	server, _ := firstReady(ctx, client, candidates, log) // if none is ready, the result is kubeconfigServer
 	return configForServer(client, server)
 }

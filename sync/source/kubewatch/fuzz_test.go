@@ -25,10 +25,13 @@ func FuzzKubeconfig(f *testing.F) {
 			t.Fatal(err)
 		}
 		got, err := loadKubeconfig(Config{Kubeconfig: path})
-		switch {
-		case err != nil && !strings.Contains(err.Error(), "kubeconfig"):
-			t.Errorf("the error does not say which file: %v", err)
-		case err == nil && (got.config == nil || got.config.Host == ""):
+		if err != nil {
+			if !strings.Contains(err.Error(), "kubeconfig") {
+				t.Errorf("the error does not say which file: %v", err)
+			}
+			return
+		}
+		if got.config == nil || got.config.Host == "" {
 			t.Errorf("accepted without a server: %+v", got.config)
 		}
 	})
