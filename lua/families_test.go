@@ -14,12 +14,16 @@ func TestFamilies(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := Families()
-	if want := strings.Count(string(source), `{ "headgate_proxy_`); len(all) != want || want < 10 {
+	want := strings.Count(string(source), `{ "headgate_proxy_`)
+	if want < 10 {
+		t.Errorf("only %d entries were counted, so the format of families.lua must have changed", want)
+	}
+	if len(all) != want {
 		t.Errorf("parsed %d metric families, but families.lua defines %d", len(all), want)
 	}
 	for _, f := range all {
 		if f.Help == "" || strings.Contains(f.Help, "..") || !strings.HasSuffix(f.Help, ".") {
-			t.Errorf("%s: help %q", f.Name, f.Help)
+			t.Errorf("%s: want a complete sentence as help, got %q", f.Name, f.Help)
 		}
 	}
 }

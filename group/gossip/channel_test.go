@@ -46,7 +46,9 @@ const (
 
 // setMember tells the host the address and metadata of a member, as memberlist would.
 func (r *testHost) setMember(name string, address netip.AddrPort, meta string) {
-	(&delegate{r.Gossip}).NotifyUpdate(&memberlist.Node{Name: name, Addr: address.Addr().AsSlice(), Port: address.Port(), Meta: []byte(meta)})
+	node := &memberlist.Node{Name: name, Addr: address.Addr().AsSlice(), Port: address.Port(), Meta: []byte(meta)}
+	events := &delegate{r.Gossip}
+	events.NotifyUpdate(node)
 }
 
 // startMockServer listens on a loopback port, and passes one connection at a time to serve.
@@ -131,7 +133,7 @@ func TestBadQueriesAreRejected(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.setMember("b", b.Address(), currentMeta)
 	a.setMember("c", b.Address(), currentMeta)
-	for _, topic := range []Topic{"", "a/b", Topic(opRetire)} {
+	for _, topic := range []Topic{"", "a/b", Topic(opRetire)} { // empty, with a slash, and reserved for key rotation
 		if _, err := a.Query(t.Context(), "b", topic, nil); err == nil || topic.ForDaemon() {
 			t.Errorf("the topic %q is accepted", topic)
 		}
@@ -162,14 +164,17 @@ func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 	a, b := startEchoPair(t)
 	config, err := channelConfig(NewSecret(), greeting{Cluster: "test", Host: "c", KeyID: a.Secrets()[0].ID()})
 	must(t, err)
-	config.ServerName = a.Secrets()[0].ID()
+	config.ServerName = a.Secrets()[0].ID() // the TLS server name selects the key
 
 	client, err := tls.Dial("tcp", b.Address().String(), config)
 	must(t, err)
 	defer client.Close()
 	_, _ = io.WriteString(client, "POST "+topicPath+"example HTTP/1.0\r\n\r\n")
-	if got, _ := io.ReadAll(client); len(got) > 0 || !b.hasCondition(WrongKey, `host "c"`) {
-		t.Errorf("the client gets %q; conditions: %v", got, b.Status().Conditions)
+	if got, _ := io.ReadAll(client); len(got) > 0 {
+		t.Errorf("the client with the wrong secret gets %q", got)
+	}
+	if !b.hasCondition(WrongKey, `host "c"`) {
+		t.Errorf("b does not report the wrong key of c: %v", b.Status().Conditions)
 	}
 
 	received := make(chan []byte, 1)
@@ -221,15 +226,19 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 
 	// This mock proxy hides the marker by which b advertises TLS, and claims that b has accepted the request.
 	address, received := startLegacyServer(t, caller.Secret, func(random []byte, e envelope) envelope {
-		response := b.replyLegacy("a", append([]byte(tlsMarker), random[len(tlsMarker):]...), e)
+		withMarker := append([]byte(tlsMarker), random[len(tlsMarker):]...) // the bytes that b itself would have sent
+		response := b.replyLegacy("a", withMarker, e)
 		response.Greeting.Verdict = welcome
 		return response
 	})
 	a.setMember("b", address, legacyMeta)
 	_, queryErr := a.Query(t.Context(), "b", "example", []byte("private"))
 	_, rotationErr := a.RotateKey(t.Context())
-	if queryErr == nil || rotationErr == nil || !slices.Equal(slices.Compact(received()), []operation{opHello}) {
-		t.Errorf("sent in the legacy protocol: %q; errors: %v, %v", received(), queryErr, rotationErr)
+	if queryErr == nil || rotationErr == nil {
+		t.Errorf("want the query and the rotation to fail, got %v and %v", queryErr, rotationErr)
+	}
+	if !slices.Equal(slices.Compact(received()), []operation{opHello}) {
+		t.Errorf("want only hellos in the legacy protocol, got %q", received())
 	}
 }
 
@@ -239,7 +248,8 @@ func TestALegacyMemberMustAnswerAHelloAgainAfterAFailure(t *testing.T) {
 	a, b := startEchoPair(t)
 	responses := 0
 	address, received := startLegacyServer(t, a.Secrets()[0], func(random []byte, e envelope) envelope {
-		if responses++; responses > 2 {
+		responses++
+		if responses > 2 {
 			return envelope{} // the old process has gone
 		}
 		return b.replyLegacy("a", random, e)

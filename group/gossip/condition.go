@@ -92,7 +92,8 @@ func (c *conditionTracker) record(k Kind, peer, message string) {
 		known = &trackedCondition{Condition: Condition{Kind: k, Peer: peer, Since: now}}
 		c.active[key] = known
 	}
-	if known.Message != message && (known.logged.IsZero() || now.Sub(known.logged) >= conditionLogInterval) {
+	mayLog := known.logged.IsZero() || now.Sub(known.logged) >= conditionLogInterval
+	if mayLog && known.Message != message {
 		known.logged = now
 		c.log.Warn("gossip problem", "condition", string(k), "peer", peer, "message", message)
 	}
@@ -137,7 +138,10 @@ func (c *conditionTracker) list() []Condition {
 	for _, known := range c.active {
 		reported := known.Condition
 		// Recompute the times from the monotonic clock, so that they stay correct if the wall clock was set in the meantime.
-		reported.Since, reported.Last = now.Add(reported.Since.Sub(now)), now.Add(reported.Last.Sub(now))
+		age := now.Sub(known.Since)
+		quietFor := now.Sub(known.Last)
+		reported.Since = now.Add(-age)
+		reported.Last = now.Add(-quietFor)
 		list = append(list, reported)
 	}
 	slices.SortFunc(list, func(a, b Condition) int {

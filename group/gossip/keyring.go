@@ -81,7 +81,7 @@ func parseKeyring(text string) (keyring, error) {
 func (k *keyring) parseLine(words []string) error {
 	switch {
 	case words[0] == "turn" && len(words) == 2:
-		turn, err := strconv.ParseUint(words[1], 10, 63)
+		turn, err := strconv.ParseUint(words[1], 10, 63) // 63 bits leave room to count on
 		if err != nil {
 			return errors.New("no number after turn")
 		}
@@ -110,6 +110,7 @@ func (k *keyring) parseLine(words []string) error {
 	return nil
 }
 
+// validID reports whether text has the form of a secret's ID: eight hex digits.
 func validID(text string) bool {
 	return len(text) == 8 && strings.Trim(text, "0123456789abcdef") == ""
 }
@@ -130,7 +131,10 @@ func (k keyring) withSecrets(secrets []Secret, now time.Time) keyring {
 			next.retire(s.ID(), now)
 		}
 	}
-	next.Retired = slices.DeleteFunc(next.Retired, func(r retiredKey) bool { _, valid := next.byID(r.ID); return valid })
+	next.Retired = slices.DeleteFunc(next.Retired, func(r retiredKey) bool {
+		_, valid := next.byID(r.ID)
+		return valid
+	})
 	return next
 }
 
@@ -171,8 +175,9 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 	stored, err := parseKeyring(string(content))
 	switch {
 	case err != nil:
+		err = statefile.SetAside(path, err)
 		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path,
-			"aside", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
+			"aside", statefile.AsidePath(path), "err", err)
 		return fresh, writeKeyring(path, fresh)
 	case stored.Seed == fresh.Seed: // the configured secrets are unchanged, so keep the result of any rotation
 		return stored, nil

@@ -26,11 +26,17 @@ const (
 
 var topicPattern = regexp.MustCompile(`^[a-z0-9-]{1,32}$`)
 
+// valid rejects malformed topics, and the names of the control operations, such as the steps of a key rotation.
 func (t Topic) valid() bool { return topicPattern.MatchString(string(t)) && !operation(t).isControl() }
 
 // ForDaemon reports whether a component of the daemon may use the topic.
 func (t Topic) ForDaemon() bool {
-	return t.valid() && t != Holder && t != Connect && t != Direct && t != Floating
+	switch t {
+	case Holder, Connect, Direct, Floating:
+		return false
+	default:
+		return t.valid()
+	}
 }
 
 // ErrOlderRelease reports that a host does not know a topic. Other releases compare its text, so the text must not change.

@@ -165,7 +165,8 @@ func (g *Gossip) sendToMember(ctx context.Context, m Member, req request) Outcom
 	case response.Error != "":
 		outcome.Message = fmt.Sprintf("%s: %s", req.Op, response.Error)
 	default:
-		outcome.OK, outcome.Message = true, successMessage(req.Op)
+		outcome.OK = true
+		outcome.Message = successMessage(req.Op)
 	}
 	return outcome
 }
@@ -200,10 +201,11 @@ func (g *Gossip) absentPeerOutcomes(ctx context.Context) []Outcome {
 func (g *Gossip) applyOperation(req request) peerResponse {
 	var err error
 	switch req.Op {
-	case opHello:
+	case opHello: // only tests the connection
 	case opAdd:
 		var s Secret
-		if s, err = ParseSecret(req.Secret); err == nil {
+		s, err = ParseSecret(req.Secret)
+		if err == nil {
 			err = g.updateKeyring(func(k keyring) (keyring, error) { return acceptKey(k, s) })
 		}
 	case opUse:
@@ -255,7 +257,7 @@ func retireOtherKeys(k keyring, id string, now time.Time) (keyring, error) {
 	if k.Secrets[0].ID() != id {
 		return k, fmt.Errorf("the key in use here is %s, not %s", k.Secrets[0].ID(), id)
 	}
-	return k.withSecrets(k.Secrets[:1:1], now), nil
+	return k.withSecrets([]Secret{k.Secrets[0]}, now), nil
 }
 
 // forgetKey undoes acceptKey. It removes the key without recording it as retired.
@@ -297,8 +299,11 @@ func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	defer g.ringMu.Unlock()
 	k := *g.ring.Load()
 	next, err := step(k)
-	if err != nil || slices.Equal(k.Secrets, next.Secrets) && k.Turn == next.Turn { // failed, or nothing has changed
+	if err != nil {
 		return err
+	}
+	if slices.Equal(k.Secrets, next.Secrets) && k.Turn == next.Turn {
+		return nil
 	}
 	if g.cfg.Keyring != "" {
 		if err := writeKeyring(g.cfg.Keyring, next); err != nil {

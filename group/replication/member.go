@@ -77,9 +77,9 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 			if !retry.SleepOrWake(ctx, backoff, m.reachable) {
 				return
 			}
-		}
-		for backoff > 0 && len(m.outbox) > 0 {
-			<-m.outbox // discard: the rate limit usage in this message is stale by now
+			for len(m.outbox) > 0 {
+				<-m.outbox // discard: the rate limit usage in this message is stale by now
+			}
 		}
 		_, err := group.SendMessage[response](ctx, r.cfg.Channel, m.name, req)
 		backoff = r.recordResult(m, &m.pushErr, err, backoff, len(req.Body))
@@ -90,7 +90,8 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 // which is the interval between two messages.
 func (r *Replicator) pull(ctx context.Context, m *member) {
 	var backoff time.Duration
-	for cursor := ""; ; {
+	cursor := ""
+	for {
 		if cursor == "" && backoff == 0 { // no pull is in progress, so wait until one is needed
 			select {
 			case <-ctx.Done():
@@ -104,9 +105,11 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 		if err == nil {
 			cursor = next
 		} else if errors.Is(err, gossip.ErrOlderRelease) {
-			cursor, wakeEarly = "", m.pullNeeded // after its upgrade, the member sends a Missed notice, which ends the backoff
+			cursor = ""
+			wakeEarly = m.pullNeeded // after its upgrade, the member sends a Missed notice, which ends the backoff
 		}
-		if !retry.SleepOrWake(ctx, cmp.Or(backoff, r.roundInterval()), wakeEarly) {
+		pause := cmp.Or(backoff, r.roundInterval())
+		if !retry.SleepOrWake(ctx, pause, wakeEarly) {
 			return
 		}
 	}

@@ -24,7 +24,8 @@ const (
 	idleInterval = 2 * time.Second
 	// A round is the time between two messages to the same host. It grows with the size of the group, so that a host sends and receives
 	// at most 33 messages a second.
-	shortestRound, roundPerHost = 200 * time.Millisecond, 30 * time.Millisecond
+	shortestRound = 200 * time.Millisecond
+	roundPerHost  = 30 * time.Millisecond
 	// activeFor is how long a host counts as active after its last record.
 	activeFor       = 2 * time.Second
 	membersInterval = 5 * time.Second
@@ -96,7 +97,9 @@ func (r *Replicator) Run(ctx context.Context) error {
 	var lastSentAt, lastPolledAt time.Time
 	for {
 		interval := idleInterval
-		if time.Since(lastSentAt) < activeFor || r.cfg.InGroup() && r.cfg.MayHaveGroupLimits() {
+		recentlyActive := time.Since(lastSentAt) < activeFor
+		sharesLimits := r.cfg.InGroup() && r.cfg.MayHaveGroupLimits()
+		if recentlyActive || sharesLimits {
 			interval = r.roundInterval()
 		}
 		select {
@@ -118,7 +121,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		}
 		if !queue.empty() {
 			lastSentAt = time.Now()
-			r.broadcast(queue.takeMessage(group.MaxBodyBytes, lastSentAt))
+			message, dropped := queue.takeMessage(group.MaxBodyBytes, lastSentAt)
+			r.broadcast(message, dropped)
 		}
 	}
 }
@@ -143,7 +147,8 @@ func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup
 	names, err := r.cfg.Channel.Members(listCtx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.membersRefreshedAt = time.Now(); err != nil {
+	r.membersRefreshedAt = time.Now()
+	if err != nil {
 		return
 	}
 	for name, m := range r.members {
@@ -168,8 +173,11 @@ func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64)
 	for _, record := range records {
 		if record.kind == kindProxyStart {
 			proxyStarted = true
-		} else if !queue.add(record, now) {
-			dropped = dropped + 1
+			continue
+		}
+		queued := queue.add(record, now)
+		if !queued {
+			dropped++
 			quotasLost = quotasLost || record.kind == kindQuota
 		}
 	}
@@ -224,7 +232,8 @@ func (r *Replicator) Handler() http.Handler {
 			return resp
 		}
 		var err error
-		if resp.Body, resp.Head.Origin, resp.Head.Next, err = r.cfg.Proxy.ListRecords(ctx, req.Head.Cursor, req.Head.Skip); err != nil {
+		resp.Body, resp.Head.Origin, resp.Head.Next, err = r.cfg.Proxy.ListRecords(ctx, req.Head.Cursor, req.Head.Skip)
+		if err != nil {
 			resp.Error = "its proxy does not answer, or has not learned of the group: run headgate reload and headgate status there"
 		}
 		return resp
@@ -238,7 +247,8 @@ func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
 	activeHosts := 1 // this host
 	if sender == nil {
 		// The sender is not known yet. Use a placeholder and force a refresh of the members, which starts a full pull from the sender.
-		sender, r.membersRefreshedAt = new(member), time.Time{}
+		sender = new(member)
+		r.membersRefreshedAt = time.Time{}
 	}
 	if len(records) > 0 {
 		sender.lastRecordsAt = time.Now()
@@ -252,9 +262,12 @@ func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
 	if req.Missed {
 		wakeup.Send(sender.reachable)
 	}
-	// At least two hosts share the counts: this host and the sender.
-	putFailed := len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, activeHosts)) != nil
-	if putFailed || req.Missed {
+	var err error
+	if len(records) > 0 {
+		// At least two hosts share the counts: this host and the sender.
+		err = r.cfg.Proxy.PutRecords(ctx, records, max(2, activeHosts))
+	}
+	if err != nil || req.Missed {
 		wakeup.Send(sender.pullNeeded)
 	}
 }

@@ -84,10 +84,15 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	secret, link, pipe, own := filepath.Join(dir, "secret"), filepath.Join(dir, "link"), filepath.Join(dir, "pipe"), filepath.Join(dir, "own")
-	err := errors.Join(os.WriteFile(secret, []byte("root's"), 0o600), os.Symlink(secret, link), unix.Mkfifo(pipe, 0o600),
-		os.Chown(pipe, 4711, 4712),
-		os.WriteFile(own, []byte("content"), 0o600), os.Chown(own, 4711, 4712))
+	secret := filepath.Join(dir, "secret")
+	link := filepath.Join(dir, "link")
+	pipe := filepath.Join(dir, "pipe")
+	own := filepath.Join(dir, "own")
+	err := errors.Join(
+		os.WriteFile(secret, []byte("root's"), 0o600), os.Symlink(secret, link),
+		unix.Mkfifo(pipe, 0o600), os.Chown(pipe, 4711, 4712), // the IDs of testAccount
+		os.WriteFile(own, []byte("content"), 0o600), os.Chown(own, 4711, 4712),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,6 +110,7 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 	}
 }
 
+// Owner returns the account that owns one of the given folders. It skips root's folders and missing ones.
 func TestOwner(t *testing.T) {
 	requireRoot(t)
 	rootDir, userDir := t.TempDir(), t.TempDir()
@@ -115,7 +121,7 @@ func TestOwner(t *testing.T) {
 		t.Errorf("root's folders belong to %+v", a)
 	}
 	if a, ok := Owner(rootDir, userDir); !ok || a.UID != 4711 || a.GID != 4712 {
-		t.Errorf("%+v, %v", a, ok)
+		t.Errorf("want the owner of the second folder, got %+v, %v", a, ok)
 	}
 }
 

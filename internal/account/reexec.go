@@ -66,7 +66,8 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 	if err != nil && !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay) {
 		return 0, err
 	}
-	if code = cmd.ProcessState.ExitCode(); code < 0 { // the child was killed by a signal
+	code = cmd.ProcessState.ExitCode()
+	if code < 0 { // the child was killed by a signal
 		return 0, fmt.Errorf("run as %s: %s", a.Name, cmd.ProcessState)
 	}
 	return code, nil
@@ -76,7 +77,8 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 func (a Account) ReplaceProcess(capabilities []int) error {
 	syscall.Umask(umask)
 	return a.withDroppedPrivileges(capabilities, func() error {
-		return fmt.Errorf("run as %s: %w", a.Name, unix.Exec(selfExecutable, os.Args, os.Environ()))
+		err := unix.Exec(selfExecutable, os.Args, os.Environ())
+		return fmt.Errorf("run as %s: %w", a.Name, err)
 	})
 }
 
@@ -126,7 +128,8 @@ func (a Account) dropThreadPrivileges(capabilities []int) error {
 		set[c/32].Inheritable |= bit
 	}
 	for c := 0; c <= unix.CAP_LAST_CAP; c++ {
-		if set[c/32].Permitted&(1<<(c%32)) != 0 {
+		isKept := set[c/32].Permitted&(1<<(c%32)) != 0
+		if isKept {
 			continue
 		}
 		// Remove every other capability from the bounding set. EINVAL means that the kernel does not know this capability.

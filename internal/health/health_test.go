@@ -23,8 +23,16 @@ func TestEachCodeHasOneCompleteKind(t *testing.T) {
 		}
 		for _, match := range regexp.MustCompile(`Code = "(\w+)"`).FindAllSubmatch(source, -1) {
 			declared++
-			if k := kindOf(Code(match[1])); k.Code != Code(match[1]) || k.Severity == "" || k.Topic == "" || k.Meaning == "" || k.Remedy == "" {
-				t.Errorf("the kind of %s is missing or incomplete", match[1])
+			code := Code(match[1])
+			kind := kindOf(code)
+			if kind.Code != code {
+				t.Errorf("%s is missing from the catalog", code)
+			}
+			if kind.Severity == "" || kind.Topic == "" {
+				t.Errorf("%s lacks a severity or a topic", code)
+			}
+			if kind.Meaning == "" || kind.Remedy == "" {
+				t.Errorf("%s lacks a meaning or a remedy", code)
 			}
 		}
 	}

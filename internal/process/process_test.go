@@ -11,9 +11,13 @@ import (
 )
 
 func TestAMissingProcessHasZeroValues(t *testing.T) {
-	for _, p := range []Process{ByPID(0), FS(filepath.Join(t.TempDir(), "unmounted")).Self()} {
-		if p.State() != 0 || p.Name() != "" || p.Cgroups() != nil || p.Children() != nil || p.HasAnySocket(1) {
-			t.Errorf("%+v has values although it does not exist", p)
+	missingProc := FS(filepath.Join(t.TempDir(), "unmounted")) // as if /proc were not mounted
+	for _, p := range []Process{ByPID(0), missingProc.Self()} {
+		if p.State() != 0 || p.Name() != "" {
+			t.Errorf("%+v has a state or a name although it does not exist", p)
+		}
+		if p.Cgroups() != nil || p.Children() != nil || p.HasAnySocket(1) {
+			t.Errorf("%+v has cgroups, children or sockets although it does not exist", p)
 		}
 		if _, err := p.Threads(); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("listing the threads of %+v returned %v, want a not-exist error", p, err)
@@ -37,6 +41,7 @@ func TestReadsTheOwnProcess(t *testing.T) {
 	}
 }
 
+// A listener must be found by its path even after its file was deleted.
 func TestUnixListeners(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "socket")
 	listener, err := net.Listen("unix", path)

@@ -37,7 +37,8 @@ func SetUserHeader(r *http.Request) {
 	}
 	who, given := r.Context().Value(behalfKey{}).(string)
 	if !given {
-		if who = os.Getenv("SUDO_USER"); who == "" {
+		who = os.Getenv("SUDO_USER")
+		if who == "" {
 			who = userName(strconv.Itoa(os.Getuid()))
 		}
 	}
@@ -62,7 +63,10 @@ func Caller(r *http.Request) string {
 // FromOwner reports whether root or the user of this process has sent a request, and not merely a member of the socket's group.
 func FromOwner(r *http.Request) bool {
 	peer := peerCredentials(r.Context())
-	return peer != nil && (peer.Uid == 0 || int(peer.Uid) == os.Geteuid())
+	if peer == nil {
+		return false
+	}
+	return peer.Uid == 0 || int(peer.Uid) == os.Geteuid()
 }
 
 func peerCredentials(ctx context.Context) (peer *unix.Ucred) {

@@ -20,7 +20,8 @@ func Distance(a, b string) int {
 				replaceCost++
 			}
 			row[j+1] = min(replaceCost, row[j]+1, previousRow[j+1]+1) // replace, insert or delete
-			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {   // the last two bytes are swapped
+			bothHaveTwoBytes := i > 0 && j > 0
+			if bothHaveTwoBytes && a[i] == b[j-1] && a[i-1] == b[j] { // the last two bytes are swapped
 				row[j+1] = min(row[j+1], twoRowsBack[j-1]+1)
 			}
 		}

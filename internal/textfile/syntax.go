@@ -40,10 +40,14 @@ mapping keys are not allowed in this context
 mapping values are not allowed in this context`
 
 var (
-	yamlPrefix    = regexp.MustCompile(`^(?s:.*?yaml: )?(?:unmarshal errors:\s*)?(?:line (\d+): )?`)
+	// yamlPrefix matches the start of an error, such as "yaml: line 3: ", and captures the line number.
+	yamlPrefix = regexp.MustCompile(`^(?s:.*?yaml: )?(?:unmarshal errors:\s*)?(?:line (\d+): )?`)
+	// unknownAnchor captures x in "unknown anchor 'x' referenced".
 	unknownAnchor = regexp.MustCompile(`^(?:unknown )?anchor '(.*)' `)
-	wrongTag      = regexp.MustCompile(`(?s)^cannot decode .* as a (!!\w+)$|^(!!binary) value`)
-	repeatedKey   = regexp.MustCompile(`^(?:mapping )?key (.*) already (?:set in map|defined)`)
+	// wrongTag captures the tag in "cannot decode … as a !!int" or in "!!binary value …".
+	wrongTag = regexp.MustCompile(`(?s)^cannot decode .* as a (!!\w+)$|^(!!binary) value`)
+	// repeatedKey captures the quoted key in `key "name" already set in map`.
+	repeatedKey = regexp.MustCompile(`^(?:mapping )?key (.*) already (?:set in map|defined)`)
 	// wellKnownKey matches the keys that are safe to name in a message. Any other key could be part of an unquoted secret value.
 	wellKnownKey = regexp.MustCompile(
 		`^"(metadata|name|namespace|labels|annotations|spec|rules|hosts?|paths?|ports?|tls|type|data|stringData)"$`)
@@ -56,10 +60,11 @@ func YAMLError(err error, text []byte) *Error {
 	message := err.Error()[len(prefix[0]):]
 	reason, offset := explainYAML(message, text)
 	line, err := strconv.Atoi(prefix[1])
+	lastLine := bytes.Count(bytes.TrimSpace(text), []byte("\n")) + 1
 	switch {
 	case err != nil: // the library gave no line number
 		line = lineAt(text, max(offset, 0))
-	case strings.HasPrefix(message, "did not find expected ") && line <= bytes.Count(bytes.TrimSpace(text), []byte("\n")):
+	case strings.HasPrefix(message, "did not find expected ") && line < lastLine:
 		// These messages come from the library's parser, which counts lines from 0, whereas its scanner counts from 1.
 		// An error at the end of the text is not adjusted, so that it stays on the last line.
 		line++
@@ -69,7 +74,7 @@ func YAMLError(err error, text []byte) *Error {
 
 var (
 	tabIndent        = regexp.MustCompile(`^ *\t`)
-	nonBreakingSpace = regexp.MustCompile(`(^[ -]*|:)\x{A0}`)
+	nonBreakingSpace = regexp.MustCompile(`(^[ -]*|:)\x{A0}`) // in the indentation, or after a colon
 )
 
 // whitespaceHint returns a hint if an invisible character may have caused the error: a tab in the indentation of the line, or a
@@ -77,7 +82,8 @@ var (
 func whitespaceHint(text []byte, line int) string {
 	number := 0
 	for content := range bytes.Lines(text) {
-		switch number++; {
+		number++
+		switch {
 		case number > line:
 			return ""
 		case number == line && tabIndent.Match(content):
@@ -138,13 +144,23 @@ func findForbiddenCharacter(text []byte) (reason string, offset int) {
 			return "it has bytes that are not UTF-8: save it as UTF-8", offset
 		case r == '\uFEFF':
 			return "there is a byte order mark (BOM) within the line: remove it", offset
-		// These are the C0 controls except tab and line ends, DEL and the C1 controls except NEL, and two non-characters.
-		case r < ' ' && r != '\t' && r != '\n' && r != '\r', r >= 0x7f && r < 0xa0 && r != 0x85, r == 0xfffe, r == 0xffff:
+		case isForbiddenInYAML(r):
 			return "control characters are not allowed", offset
 		}
 		offset += size
 	}
 	return "", -1
+}
+
+func isForbiddenInYAML(r rune) bool {
+	switch r {
+	case '\t', '\n', '\r', '\u0085': // the only control characters that are allowed
+		return false
+	case 0xfffe, 0xffff: // non-characters
+		return true
+	}
+	isDELOrC1Control := r >= 0x7f && r < 0xa0
+	return r < ' ' || isDELOrC1Control
 }
 
 // jsonContext matches the safe end of a message of encoding/json. The start is dropped because it quotes the input, as in "invalid
@@ -157,7 +173,8 @@ func JSONError(err error, text []byte, start int) *Error {
 	var syntax *json.SyntaxError
 	switch {
 	case errors.As(err, &syntax):
-		return &Error{lineAt(text, min(start+int(syntax.Offset), len(text))), "invalid character" + jsonContext.FindString(err.Error())}
+		offset := min(start+int(syntax.Offset), len(text))
+		return &Error{lineAt(text, offset), "invalid character" + jsonContext.FindString(err.Error())}
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return &Error{lineAt(text, len(text)), "unexpected EOF"}
 	}

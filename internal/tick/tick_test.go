@@ -7,11 +7,17 @@ import (
 	"time"
 )
 
+// Timers fire at multiples of their period since the start of the process, so that they share wake-ups.
 func TestUntilEndsAtAMultiple(t *testing.T) {
 	for _, period := range []time.Duration{50 * time.Millisecond, time.Second, time.Hour} {
 		// Until reads the clock between "before" and "after". So a multiple of the period must lie between before+wait and after+wait.
-		before, wait, after := time.Since(processStart), Until(period), time.Since(processStart)
-		if multiple := (after + wait).Truncate(period); multiple < before+wait || wait <= 0 || wait > period {
+		before := time.Since(processStart)
+		wait := Until(period)
+		after := time.Since(processStart)
+		if wait <= 0 || wait > period {
+			t.Errorf("the wait is %s, want more than 0 and at most %s", wait, period)
+		}
+		if multiple := (after + wait).Truncate(period); multiple < before+wait {
 			t.Errorf("between %s and %s, the next multiple of %s is in %s", before, after, period, wait)
 		}
 	}
@@ -20,7 +26,8 @@ func TestUntilEndsAtAMultiple(t *testing.T) {
 func TestAFakeClockWaitsTheWholePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		if waited := (<-After(time.Second)).Sub(begin); waited != time.Second {
+		firedAt := <-After(time.Second)
+		if waited := firedAt.Sub(begin); waited != time.Second {
 			t.Errorf("waited %s", waited)
 		}
 	})
@@ -31,7 +38,8 @@ func TestEveryStopsWhenCancelled(t *testing.T) {
 	defer cancel()
 	calls := 0
 	err := Every(ctx, time.Millisecond, func() {
-		if calls++; calls == 3 {
+		calls++
+		if calls == 3 {
 			cancel()
 		}
 	})
@@ -56,6 +64,7 @@ func TestSharedTimerRunsUntilItsLastCallerStops(t *testing.T) {
 		})
 	}()
 	<-called
+	// The second caller stops itself at its first tick.
 	short, stop := context.WithCancel(ctx)
 	if err := Every(short, time.Millisecond, stop); err != nil {
 		t.Error(err)
