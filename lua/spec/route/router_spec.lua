@@ -7,11 +7,17 @@ local function fake_host_cache(hosts)
     function cache:get(name, revision)
         self.lookups = self.lookups + 1
         self.entries[name] = { value = hosts[name] or nil, revision = revision }
-        return hosts[name], hosts[name] == false or nil
+        if hosts[name] == false then
+            return false, true -- the second result means "broken"
+        end
+        return hosts[name], nil
     end
     function cache:held(name, revision)
         local entry = self.entries[name]
-        return entry and entry.revision == revision and entry.value or nil
+        if entry and entry.revision == revision then
+            return entry.value
+        end
+        return nil
     end
     return cache
 end
@@ -27,8 +33,11 @@ local function count_cached_names(test_router)
     return n
 end
 
--- Build a host with the routes 1 to paths.n. paths.exact and paths.prefix map paths to route numbers, and paths.regex lists
--- { pattern, route number, length of the pattern's literal prefix }. paths.elder holds older literal paths that compete with the regexes.
+-- Build a host with the routes 1 to paths.n.
+--   exact, prefix  map paths to route numbers; the prefix "" is "/"
+--   regex          lists { pattern, route number, length of the pattern's literal prefix }
+--   elder          holds the literal paths that are older than the regexes, and compete with them
+-- The router also needs `lengths`, the distinct lengths of the prefixes, longest first.
 local function host(paths)
     local routes = {}
     local decoded = {
@@ -58,14 +67,14 @@ describe("router", function()
         local test_router = router.new({
             hosts = fake_host_cache({ ["a.x"] = exact, ["*.x"] = wild, [""] = any }),
         })
-        assert.equal(exact, test_router:host("a.x", 1))
+        assert.equal(exact, test_router:host("a.x", 1)) -- 1 is the configuration revision
         assert.equal(wild, test_router:host("b.x", 1))
         assert.equal(any, test_router:host("a.b.x", 1))
         assert.equal(any, test_router:host("x", 1))
         assert.equal(any, test_router:host("", 1))
         assert.equal(any, test_router:host("*.x", 1))
         assert.equal(any, test_router:host(".x", 1))
-        assert.equal(any, test_router:host(("a"):rep(254), 1))
+        assert.equal(any, test_router:host(("a"):rep(254), 1)) -- too long for a hostname
     end)
 
     it("does not fall back from a host that is broken", function()
@@ -87,7 +96,7 @@ describe("router", function()
         for i = 1, 20000 do
             test_router:host("n" .. i, 2)
         end
-        assert.is_true(count_cached_names(test_router) <= 2 * 4096)
+        assert.is_true(count_cached_names(test_router) <= 2 * 4096) -- two generations of 4096 names
     end)
 
     it("looks up each configured host once per revision, without using the name cache", function()
@@ -174,9 +183,13 @@ describe("router", function()
             },
         })
         local cases = {
-            ["/api/v1"] = 1, ["/api/v2"] = 5, ["/api/v1/"] = 5, ["/api"] = 2, ["/api/x"] = 2,
-            ["/apis"] = 4, ["/API/x"] = 4, ["/"] = 3, ["/x"] = 3, ["/new"] = 6, ["/new/x"] = 6,
-            ["/newer"] = 3, ["/TXT2"] = 7,
+            ["/api/v1"] = 1, -- the older exact path wins
+            ["/api/v2"] = 5, ["/api/v1/"] = 5, -- the regex's "/api/v" is more specific than the older prefix "/api"
+            ["/api"] = 2, ["/api/x"] = 2, -- the regex's "/api" is not
+            ["/apis"] = 4, ["/API/x"] = 4, -- of the older paths, only "/" matches, and "/api" is more specific
+            ["/"] = 3, ["/x"] = 3, -- the regex's "/" is not
+            ["/new"] = 6, ["/new/x"] = 6, ["/newer"] = 3, -- "/new/" covers only the whole segment
+            ["/TXT2"] = 7, -- regexes ignore case
         }
         for path, id in pairs(cases) do
             assert.equal(id, test_router:match(test_host, path).id, path)
@@ -199,24 +212,24 @@ describe("router", function()
 
     it("runs only the regexes whose literal prefix matches the path", function()
         local regexes, ran = {}, {}
-        local function add(pattern, literal)
-            table.insert(regexes, { pattern, #regexes + 1, literal })
+        local function add(pattern, literal_prefix_length)
+            table.insert(regexes, { pattern, #regexes + 1, literal_prefix_length })
         end
-        add("/Shop%.1/[a-z]+/x", 9) -- "%." is replaced by the regex escape "\." below
+        add("/Shop\\.1/[a-z]+/x", 9) -- route 1
         for i = 1, 3000 do
-            add("/other" .. i .. "/.*", #("/other" .. i .. "/"))
+            add("/other" .. i .. "/.*", #("/other" .. i .. "/")) -- route i + 1
         end
-        add("/shop.*y")
-        add("/shop", 5)
-        add("/sh", 3)
-        add("/x" .. ("y"):rep(60), 62)
-        add("/", 1)
-        regexes[1][1] = "/Shop\\.1/[a-z]+/x"
+        add("/shop.*y") -- route 3002; without a literal prefix, it is a candidate for every path
+        add("/shop", 5) -- route 3003
+        add("/sh", 3) -- route 3004
+        add("/x" .. ("y"):rep(60), 62) -- route 3005
+        add("/", 1) -- route 3006
         local test_router = router.new({
             hosts = fake_host_cache({}),
             re_find = function(path, pattern)
                 table.insert(ran, pattern)
-                return path:lower():find("^" .. pattern:lower():gsub("\\", "%%"))
+                local lua_pattern = pattern:lower():gsub("\\", "%%") -- the escape "\." becomes "%."
+                return path:lower():find("^" .. lua_pattern)
             end,
         })
         local test_host = host({ n = #regexes, regex = regexes })
@@ -228,14 +241,17 @@ describe("router", function()
             { "/X" .. ("Y"):rep(61), 3005, 2 }, { "", nil, 1 },
         }) do
             ran = {}
-            local route = test_router:match(test_host, case[1])
-            assert.equal(case[2], route and route.id, case[1])
-            assert.equal(case[3], #ran, case[1])
+            local path, want_route, want_runs = case[1], case[2], case[3]
+            local route = test_router:match(test_host, path)
+            assert.equal(want_route, route and route.id, path)
+            assert.equal(want_runs, #ran, path)
         end
     end)
 
     it("joins similar patterns with '|', and runs them one by one only if the joined one matches", function()
-        local regexes, ran, joined_error = {}, 0, nil
+        local regexes = {}
+        local ran = 0
+        local joined_error -- if set, every joined pattern fails with this error
         for i = 1, 3000 do
             regexes[i] = { "/[a-z]+/x" .. i .. "$", i, 1, 1 } -- the fourth field allows joining
         end
@@ -247,8 +263,10 @@ describe("router", function()
                 if joined_error and pattern:find("|", 1, true) then
                     return nil, nil, joined_error
                 end
+                -- Lua patterns have no "|", so try each part of "(?:a)|(?:b)" without its parentheses.
                 for alternative in (pattern .. "|"):gmatch("(.-)|") do
-                    local from = path:find("^" .. alternative:gsub("^%(%?:", ""):gsub("%)$", ""))
+                    local unwrapped = alternative:gsub("^%(%?:", ""):gsub("%)$", "")
+                    local from = path:find("^" .. unwrapped)
                     if from then
                         return from
                     end
@@ -266,7 +284,7 @@ describe("router", function()
         }) do
             local id, runs = match_and_count_runs(path)
             assert.equal(want, id)
-            assert.is_true(runs < 120, path .. ": " .. runs)
+            assert.is_true(runs < 120, path .. ": " .. runs) -- far fewer than 3000
         end
         local id, runs = match_and_count_runs("/shop")
         assert.is_nil(id)
@@ -276,14 +294,15 @@ describe("router", function()
         assert.equal(2999, (match_and_count_runs("/shop/x2999")))
         joined_error = "pcre2_compile() failed"
         assert.equal(2999, (match_and_count_runs("/shop/x2999")))
-        local _, later = match_and_count_runs("/shop/x2999")
-        assert.equal(2999, later) -- joined patterns that did not compile are not tried again
+        local _, later_runs = match_and_count_runs("/shop/x2999")
+        assert.equal(2999, later_runs) -- joined patterns that did not compile are not tried again
     end)
 
     it("deduplicates equal routes, and drops the fields that requests do not need", function()
-        local source = { "Ingress", "n", "i", "s", "80" }
+        local source = { "Ingress", "n", "i", "s", "80" } -- kind, namespace, name, Service, port
         local function route(fields)
-            fields.backends, fields.source = fields.backends or { "u" }, fields.source or source
+            fields.backends = fields.backends or { "u" }
+            fields.source = fields.source or source
             return fields
         end
         local test_host = router.build_host({
@@ -301,9 +320,9 @@ describe("router", function()
             local function re_find(text, pattern) return text:find(pattern) end
             return (router.new({ re_find = re_find, re_match = re_find }):match(test_host, path))
         end
-        assert.equal(6, #test_host)
+        assert.equal(6, #test_host) -- of the seven routes, the first two are equal
         assert.equal(route_for("/"), route_for("/b"))
-        assert.same({ label = "h\nn/i\ns\n80", backend = "u" }, route_for("/"))
+        assert.same({ label = "h\nn/i\ns\n80", backend = "u" }, route_for("/")) -- the label identifies the route in metrics
         assert.equal("1,2,3,4,0", route_for("/cc").policy)
         assert.equal("v", route_for("/d").backend)
         assert.equal("h\nn/other\ns\n80", route_for("/e").label)
@@ -314,6 +333,7 @@ describe("router", function()
     end)
 
     it("shares a path table only between hosts with identical paths", function()
+        -- Build a host with two routes. `second` lists the backends of route 2, which otherwise equals route 1.
         local function build(fields)
             local backends = fields.backends or { "u" }
             return router.build_host({

@@ -1,9 +1,12 @@
 local uploads = require "headgate.route.uploads"
 
 local MIB = 1024 * 1024
+local UNKNOWN_LENGTH = -1
+local LOCATION = "p" -- the nginx location ("profile") of the test's routes
 
--- Large uploads need extra memory: an HTTP/2 upload gets a 1 MiB flow-control window in the "_wide" variant of its nginx location.
--- Each namespace may use only part of the remaining budget. A length of -1 means that the body's length is unknown.
+-- A large upload needs a large flow-control window, which takes 1 MiB of memory, or the size of the body if that is smaller.
+-- A worker's budget for these windows is 64 MiB for HTTP/2, and 512 MiB for HTTP/3. A namespace may use half of what the others leave
+-- free. Beyond that, an HTTP/2 upload gets nginx's usual small window, and an HTTP/3 upload is refused.
 describe("uploads", function()
     local variables, cleanups, budget
 
@@ -12,39 +15,44 @@ describe("uploads", function()
         cleanups = {}
         budget = uploads.new({
             config = {
-                streaming = { p = true }, wide_copies = { p = true },
-                log_phase = true, http3 = true,
+                streaming = { [LOCATION] = true }, -- the location passes bodies on without buffering
+                wide_copies = { [LOCATION] = true }, -- nginx.conf has a copy of it with the large window
+                log_phase = true, -- the end of a request is noticed, so that its memory can be released
+                http3 = true,
             },
             get = function(name) return variables[name] end,
-            defer = function(cleanup) table.insert(cleanups, cleanup) end,
+            defer = function(cleanup) table.insert(cleanups, cleanup) end, -- the cleanup runs when the request ends
         })
     end)
 
+    -- choose_copy returns the name suffix of the location that serves the upload. The copy "_wide" has the large window.
     local function gets_large_window(route, length)
         return budget.choose_copy({ name = "h" }, route, length) == "_wide"
     end
 
     --- Start 1,000 concurrent uploads in a namespace, and count for how many decide(route, length) returns true.
     local function count_accepted(decide, namespace, length)
-        local route = { profile = "p", backend = namespace .. "/web/80" }
+        local route = { profile = LOCATION, backend = namespace .. "/web/80" }
         local n = 0
         for _ = 1, 1000 do
-            n = n + (decide(route, length) and 1 or 0)
+            if decide(route, length) then
+                n = n + 1
+            end
         end
         return n
     end
 
     it("divides the large HTTP/2 windows among namespaces, and frees them", function()
-        assert.equal(32, count_accepted(gets_large_window, "a", 9 * MIB))
-        assert.equal(16, count_accepted(gets_large_window, "b", 9 * MIB))
+        assert.equal(32, count_accepted(gets_large_window, "a", 9 * MIB)) -- half of 64 MiB
+        assert.equal(16, count_accepted(gets_large_window, "b", 9 * MIB)) -- half of the remaining 32 MiB
         for _, cleanup in ipairs(cleanups) do
             cleanup()
         end
-        assert.equal(64, count_accepted(gets_large_window, "b", MIB / 2))
+        assert.equal(64, count_accepted(gets_large_window, "b", MIB / 2)) -- 32 MiB in windows of 0.5 MiB
     end)
 
     it("does not let streams of unknown length, such as gRPC, use up the windows for files", function()
-        assert.equal(32, count_accepted(gets_large_window, "a", -1))
+        assert.equal(32, count_accepted(gets_large_window, "a", UNKNOWN_LENGTH))
         assert.equal(32, count_accepted(gets_large_window, "a", 9 * MIB))
     end)
 
@@ -55,12 +63,12 @@ describe("uploads", function()
     end)
 
     it("refuses only large HTTP/3 uploads beyond the budget", function()
-        assert.equal(1000, count_accepted(budget.admit_streamed, "a", 9 * MIB))
+        assert.equal(1000, count_accepted(budget.admit_streamed, "a", 9 * MIB)) -- HTTP/2 is never refused
         variables.server_protocol = "HTTP/3.0"
-        assert.equal(256, count_accepted(budget.admit_streamed, "a", 9 * MIB))
-        assert.equal(128, count_accepted(budget.admit_streamed, "b", -1))
-        assert.equal(1000, count_accepted(budget.admit_streamed, "a", 1000))
-        variables.request_method = "GET"
-        assert.equal(1000, count_accepted(budget.admit_streamed, "a", -1))
+        assert.equal(256, count_accepted(budget.admit_streamed, "a", 9 * MIB)) -- half of 512 MiB
+        assert.equal(128, count_accepted(budget.admit_streamed, "b", UNKNOWN_LENGTH)) -- half of the remaining 256 MiB
+        assert.equal(1000, count_accepted(budget.admit_streamed, "a", 1000)) -- a small body needs no large window
+        variables.request_method = "GET" -- over HTTP/3, even a GET at first seems to have a body
+        assert.equal(1000, count_accepted(budget.admit_streamed, "a", UNKNOWN_LENGTH))
     end)
 end)

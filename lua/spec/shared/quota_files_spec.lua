@@ -4,8 +4,9 @@ local quota_files = require "headgate.shared.quota_files"
 -- Quota counts are stored in files that are hash tables, so that they survive restarts.
 -- add(quota, client key, change, now) returns the count before the change, an error message, and whether another count was evicted.
 describe("quota files", function()
-    local NOW, folder = 1800000000, nil
-    local QUOTA = { file = "shop.identities", ends = NOW + 60, requests = 3 }
+    local NOW = 1800000000
+    local folder
+    local QUOTA = { file = "shop.identities", ends = NOW + 60, requests = 3 } -- 3 requests in a period that ends in a minute
 
     before_each(function()
         folder = os.tmpname()
@@ -33,7 +34,8 @@ describe("quota files", function()
         local file = assert(io.open(folder .. "/" .. QUOTA.file, "rb"))
         -- The file begins with 128 buckets of 512 bytes. A slot holds two words of the key, the end of the period and the count.
         local slot = ffi.string(ffi.new("uint32_t[4]", 1, 7, NOW + 60, 1), 16)
-        assert.equal(("\0"):rep(40503 % 128 * 512) .. slot, file:read("*a"))
+        local bucket_offset = (40503 % 128) * 512 -- 40503 is the third word of key(1)
+        assert.equal(("\0"):rep(bucket_offset) .. slot, file:read("*a"))
         file:close()
     end)
 
@@ -47,18 +49,24 @@ describe("quota files", function()
     end)
 
     it("evict the lowest count when full, without affecting other files", function()
-        local files, evictions = quota_files.new(folder, { 1, 1 }), 0 -- two buckets, so 64 slots
+        local files = quota_files.new(folder, { 1, 1 }) -- two buckets, so 64 slots
+        local evictions = 0
         local other = { file = "blog.identities", ends = QUOTA.ends, requests = 3 }
         files:add(other, key(1), 1, NOW)
         files:add(QUOTA, key(1), 1, NOW)
         files:add(QUOTA, key(1), 1, NOW)
         for n = 2, 100 do
-            evictions = evictions + (select(3, files:add(QUOTA, key(n), 1, NOW)) and 1 or 0)
+            local _, _, evicted = files:add(QUOTA, key(n), 1, NOW)
+            if evicted then
+                evictions = evictions + 1
+            end
         end
-        assert.same({ 100 - 64, 2, 1 },
-            { evictions, files:add(QUOTA, key(1), 1, NOW), (files:add(other, key(1), 1, NOW)) })
+        assert.equal(100 - 64, evictions)
+        assert.equal(2, (files:add(QUOTA, key(1), 1, NOW)), "the highest count must survive")
+        assert.equal(1, (files:add(other, key(1), 1, NOW)), "the other file must be unaffected")
         local later = { file = QUOTA.file, ends = NOW + 120, requests = 3 }
-        assert.is_false((select(3, files:add(later, key(101), 1, NOW + 60))))
+        local _, _, evicted = files:add(later, key(101), 1, NOW + 60)
+        assert.is_false(evicted, "replacing an expired count is no eviction")
     end)
 
     it("start anew once they are deleted", function()

@@ -23,7 +23,7 @@ describe("the store", function()
         for i, kind in ipairs(KINDS) do
             options.kinds[i] = setmetatable({ capacity = CAPACITY }, { __index = kind })
         end
-        stores, overflows = support.new(options)
+        stores, overflows = support.new(options) -- overflows counts by "kind/namespace" how often a share was exceeded
     end)
 
     -- Add a number of new entries for a namespace. Their TTL is 60 seconds by default.
@@ -38,7 +38,8 @@ describe("the store", function()
     it("fits into the dicts of nginx.conf", function()
         local bytes = 0
         for _, kind in ipairs(KINDS) do
-            bytes = bytes + kind.capacity * (kind.name == "texts" and 4096 or 128)
+            local entry_bytes = kind.name == "texts" and 4096 or 128
+            bytes = bytes + kind.capacity * entry_bytes
         end
         -- Add 12.5% for the reserve of small namespaces, and 1% for nginx's 24 bytes per page. The dict has 128 MiB.
         assert.is_true(bytes * 1.125 * 1.01 <= 2 ^ 27, "raise storeBytes in gateway/nginxconf")
@@ -54,7 +55,7 @@ describe("the store", function()
             for _, kind in ipairs(KINDS) do
                 local store = stores:open(kind.name, "shop")
                 assert.equal(7, store:get(kind.name))
-                assert.is_nil(store:reset_at())
+                assert.is_nil(store:reset_at()) -- its entries were never dropped for lack of room
             end
             assert.is_nil(overflows[flooded.name .. "/shop"])
             assert.is_true(overflows[flooded.name .. "/noisy"] > 0)
@@ -65,7 +66,7 @@ describe("the store", function()
         stores:open("plugins", "shop"):set("ban", 1, 3600)
         for _ = 1, 32 do
             stores:flush()
-            stores = support.new(options)
+            stores = support.new(options) -- another worker, with the same shared dicts
             time = time + 1
             flood("plugins", "shop", 100)
         end
@@ -95,6 +96,7 @@ describe("the store", function()
         assert.equal(1, stores:usage().rates.used)
     end)
 
+    -- Beyond its capacity, a kind has a small reserve for namespaces with few entries. The first three floods use up both.
     it("refuses a namespace while even the reserve is used up", function()
         for _, namespace in ipairs({ "a", "b", "c", "late" }) do
             flood("rates", namespace, CAPACITY)
@@ -108,10 +110,11 @@ describe("the store", function()
 
     it("keeps counts of running requests, and frees those of ended ones", function()
         local store = stores:open("requests", "shop")
-        local request
+        local request -- the ID of the current request
         local limiter = in_flight.new({
             counters = fixture.counters(), now = now, place = function() return request end,
         })
+        -- Each request comes from another client, which may have one request in flight. The last client exceeds the share.
         for i = 1, NAMESPACE_SHARE + 1 do
             request = i
             assert.equal(i <= NAMESPACE_SHARE, limiter:enter(store, i .. " ", 1))

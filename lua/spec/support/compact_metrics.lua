@@ -19,8 +19,11 @@ end
 local function read_route(add, fields)
     local host, ingress, service, port, kind = unpack(fields, 7)
     ingress = ingress or ""
+    if not kind then -- the line omits the kind of an Ingress, and of requests without a route
+        kind = ingress == "" and "" or "Ingress"
+    end
     local labels = ('host="%s",kind="%s",ingress="%s",service="%s",port="%s"'):format(
-        host, kind or ingress ~= "" and "Ingress" or "", ingress, service or "", port or "")
+        host, kind, ingress, service or "", port or "")
     add("received_bytes_total", labels, fields[1])
     add("sent_bytes_total", labels, fields[2])
     read_histogram(add, "request_duration_seconds", labels, fields[3])
@@ -48,12 +51,14 @@ return function(line, values)
     for field in (line .. "\t"):gmatch("([^\t]*)\t") do
         fields[#fields + 1] = field
     end
-    local read = READERS[table.remove(fields, 1)]
+    local function add_series(name, labels, value)
+        local series = "headgate_proxy_" .. name .. "{" .. labels .. "}"
+        assert(values[series] == nil, series)
+        values[series] = tonumber(value)
+    end
+    local line_type = table.remove(fields, 1)
+    local read = READERS[line_type]
     if read then
-        read(function(name, labels, value)
-            local series = "headgate_proxy_" .. name .. "{" .. labels .. "}"
-            assert(values[series] == nil, series)
-            values[series] = tonumber(value)
-        end, fields)
+        read(add_series, fields)
     end
 end

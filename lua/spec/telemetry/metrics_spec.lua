@@ -34,7 +34,11 @@ describe("metrics", function()
     before_each(function()
         dict = fixture.dict()
         metrics.prepare(dict)
-        vars, now, deleted_labels, yields, handover = {}, 1000, {}, 0, fixture.handover()
+        vars = {}
+        now = 1000
+        deleted_labels = {}
+        yields = 0
+        handover = fixture.handover() -- carries the request's route label and upstream from routing to the log phase
         worker = new_worker()
         worker.pid = 7
     end)
@@ -74,7 +78,7 @@ describe("metrics", function()
         }, function(piece) text[#text + 1] = piece end, function() yields = yields + 1 end)
         local lines = {}
         for line in table.concat(text):gmatch("[^\n]+") do
-            read_compact(line, lines)
+            read_compact(line, lines) -- expands the one-line form of a route's or upstream's series
             local name, value = line:match("^([^#].*) (%S+)$")
             if name then
                 assert.is_nil(lines[name], name)
@@ -89,13 +93,9 @@ describe("metrics", function()
     it("counts a negative duration as zero, for a wall clock that was set back", function()
         count_request(worker, metrics.label("a.test", SOURCE), { seconds = -7200 })
         worker:flush(function() end)
-        local sum, count = nil, nil
-        for name, value in pairs(scrape()) do
-            sum = name:find("^headgate_proxy_request_duration_seconds_sum") and value or sum
-            count = name:find("^headgate_proxy_request_duration_seconds_count") and value or count
-        end
-        assert.equal(0, sum)
-        assert.equal(1, count)
+        local scraped = scrape()
+        assert.equal(0, scraped["headgate_proxy_request_duration_seconds_sum{" .. LABELS .. "}"])
+        assert.equal(1, scraped["headgate_proxy_request_duration_seconds_count{" .. LABELS .. "}"])
     end)
 
     it("counts by route, method and status", function()
@@ -135,11 +135,13 @@ describe("metrics", function()
             return scraped["headgate_proxy_" .. name .. "_duration_seconds_bucket{" .. LABELS .. ',le="'
                 .. le .. '"}']
         end
-        assert.same({ 2, 3, 4, 5, 5, 6, 6, 7 }, {
-            bucket("request", "0.005"), bucket("request", "0.025"), bucket("request", "0.05"),
-            bucket("request", "0.1") + 1, bucket("request", "0.25"), bucket("request", "5"),
-            bucket("request", "10"), bucket("request", "+Inf"),
-        })
+        -- Without the tunnel, the durations are 0, 0.004, 0.02, 0.03, 0.2, 3 and 60 seconds.
+        for le, want in pairs({
+            ["0.005"] = 2, ["0.025"] = 3, ["0.05"] = 4, ["0.1"] = 4, ["0.25"] = 5, ["5"] = 6, ["10"] = 6, ["+Inf"] = 7,
+        }) do
+            assert.equal(want, bucket("request", le), le)
+        end
+        -- Six requests have an upstream time. Only their last attempt counts, which took 0.03 seconds.
         assert.equal(6, bucket("upstream", "0.05"))
         assert.equal(6, scraped["headgate_proxy_upstream_duration_seconds_count{" .. LABELS .. "}"])
         assert.near(0.18, scraped["headgate_proxy_upstream_duration_seconds_sum{" .. LABELS .. "}"], 1e-9)
@@ -201,10 +203,11 @@ describe("metrics", function()
         local n, sum = 0, 0
         for name, value in pairs(scrape()) do
             if name:find("^headgate_proxy_requests_total") then
-                n, sum = n + 1, sum + value
+                n = n + 1
+                sum = sum + value
             end
         end
-        assert.equal(metrics.MAX_CODES + 1, n)
+        assert.equal(metrics.MAX_CODES + 1, n) -- the last series collects all other statuses
         assert.equal(900, sum)
         assert.truthy(scrape()["headgate_proxy_requests_total{" .. LABELS
             .. ',method="OTHER",status="other"}'])
@@ -232,11 +235,11 @@ describe("metrics", function()
         count_request(worker, metrics.label("a.test"), { status = 404 })
         count_request(worker, metrics.label("b.test", {}))
         worker:tick(false)
-        for _, host in ipairs({ 'a.test",', 'b.test",' }) do
+        for _, host in ipairs({ "a.test", "b.test" }) do
+            local labels = 'host="' .. host .. '",kind="",ingress="",service="",port="",method'
             local found
             for name in pairs(scrape()) do
-                found = found or name:find('host="' .. host
-                    .. 'kind="",ingress="",service="",port="",method', 1, true)
+                found = found or name:find(labels, 1, true)
             end
             assert.truthy(found, host)
         end
@@ -259,21 +262,20 @@ describe("metrics", function()
         now = now + metrics.GONE_SECONDS
         worker:sweep()
         assert.is_nil(scrape()[name])
-        local left = {}
+        -- The dict has no values, IDs or labels of series left.
         for key in pairs(dict.values) do
-            left[#left + 1] = key:match("^v/") or key:match("^id/") or key:match("^label/")
+            assert.is_nil(key:match("^v/") or key:match("^id/") or key:match("^label/"), key)
         end
-        assert.same({}, left)
         -- A new request recreates the series, and reuses its ID.
         deleted_labels[label] = nil
         count_request(worker, label)
         worker:tick(false)
         assert.equal(1, scrape()[name])
-        assert.equal(1, dict:get("next"))
+        assert.equal(1, dict:get("next")) -- the counter from which new IDs are taken
     end)
 
     it("keeps working when the dict is full, and counts the dropped updates", function()
-        dict.limit = 3000
+        dict.limit = 3000 -- bytes
         for i = 1, 50 do
             count_request(worker, metrics.label("host" .. i .. ".test", SOURCE))
         end
@@ -289,6 +291,7 @@ describe("metrics", function()
     end)
 
     it("reports the counters of upstreams until they are deleted", function()
+        -- `refused` counts denied retries. `broken` and `overflowed` count the requests that a concurrency limit or its queue rejected.
         local counts = { retries = 2, refused = 1, ejections = 1, returns = 0, broken = 3,
             overflowed = 4 }
         worker.peers = { take_counts = function(_, each)
@@ -324,10 +327,13 @@ describe("metrics", function()
         worker2.pid = 8
         local request_key
         handover.place = function() return request_key end
+        -- Open one WebSocket in the first worker and two in the second. Each is followed by an ordinary request.
         for i, collector in ipairs({ worker, worker2, worker2 }) do
-            request_key, vars = i, { headgate_upgrade = "websocket" }
+            request_key = i
+            vars = { headgate_upgrade = "websocket" }
             collector:opened()
-            request_key, vars = 0, { headgate_upgrade = "" }
+            request_key = 0
+            vars = { headgate_upgrade = "" }
             collector:opened()
         end
         worker:tick(false)
@@ -361,7 +367,8 @@ describe("metrics", function()
             alive = function() return true end, counted = {},
         }, function(piece)
             local _, lines = piece:gsub("\n", "\n")
-            pieces, longest = pieces + 1, math.max(longest, lines)
+            pieces = pieces + 1
+            longest = math.max(longest, lines)
         end, function() yields = yields + 1 end)
         assert.is_true(pieces >= 15, pieces .. " pieces")
         assert.is_true(longest <= 510, longest .. " lines")
@@ -376,7 +383,7 @@ describe("metrics", function()
             local _, longest = work.count(f)
             return longest
         end
-        local function add(yield)
+        local function flush(yield)
             worker:flush(yield)
         end
         local function write_metrics(yield)
@@ -385,7 +392,7 @@ describe("metrics", function()
                 alive = function() return true end, counted = {},
             }, yield, yield)
         end
-        for what, f in pairs({ flushing = add, rendering = write_metrics }) do
+        for what, f in pairs({ flushing = flush, rendering = write_metrics }) do
             local few, many = max_instructions_between_yields(150, f), max_instructions_between_yields(900, f)
             assert.is_true(many <= 1.5 * few, what .. ": " .. many .. " instructions, " .. few)
         end
@@ -469,9 +476,10 @@ describe("metrics", function()
     end)
 
     it("has the common prefix and a help sentence for each family", function()
-        for _, f in ipairs(families) do
-            assert.truthy(f[1]:find("^headgate_proxy_"))
-            assert.truthy(f[4]:find("%.$"), f[1])
+        for _, family in ipairs(families) do
+            local name, help = family[1], family[4]
+            assert.truthy(name:find("^headgate_proxy_"))
+            assert.truthy(help:find("%.$"), name)
         end
     end)
 end)

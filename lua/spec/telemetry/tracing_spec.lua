@@ -14,9 +14,13 @@ end
 describe("traceparent", function()
     it("is validated according to W3C Trace Context", function()
         for header, want in pairs({
-            ["00" .. IDS .. "01"] = true, ["cc" .. IDS .. "ff"] = true,
-            ["01" .. IDS .. "01-more"] = true, ["01" .. IDS .. "01more"] = false,
-            ["00" .. IDS .. "01-more"] = false, ["ff" .. IDS .. "01"] = false,
+            -- A header is version-trace-span-flags.
+            ["00" .. IDS .. "01"] = true,
+            ["cc" .. IDS .. "ff"] = true, -- a future version
+            ["01" .. IDS .. "01-more"] = true, -- a future version may append fields
+            ["01" .. IDS .. "01more"] = false, -- but only after a dash
+            ["00" .. IDS .. "01-more"] = false, -- version 00 may not
+            ["ff" .. IDS .. "01"] = false, -- version ff is forbidden
             ["00" .. IDS:upper() .. "01"] = false, ["00" .. IDS .. "1"] = false, [""] = false,
             ["00-" .. ("0"):rep(32) .. "-" .. SPAN .. "-01"] = false,
             ["00-" .. TRACE .. "-" .. ("0"):rep(16) .. "-01"] = false,
@@ -32,9 +36,12 @@ describe("traceparent", function()
     it("keeps the parent's trace ID and its 'random' flag, and drops unknown flags", function()
         for flags = 0, 255 do
             local parent = ("01%s%02x-more"):format(IDS, flags)
-            assert.equal(flags % 2 == 1, traceparent.sampled(parent))
-            assert.matches("^00%-" .. TRACE .. "%-%x+%-0" .. (flags % 4 < 2 and 1 or 3) .. "$",
-                generator().make(parent, true))
+            local has_sampled_flag = flags % 2 == 1
+            local has_random_flag = flags % 4 >= 2
+            assert.equal(has_sampled_flag, traceparent.sampled(parent))
+            local sampled_child = generator().make(parent, true)
+            local want_flags = has_random_flag and "03" or "01"
+            assert.matches("^00%-" .. TRACE .. "%-%x+%-" .. want_flags .. "$", sampled_child)
         end
     end)
 
@@ -55,7 +62,11 @@ describe("tracing", function()
     local tracer, dict, vars, now, random_value, age, timers
 
     before_each(function()
-        dict, vars, now, random_value, age = fixture.dict(), {}, 0, 0.5, 0
+        dict = fixture.dict()
+        vars = {}
+        now = 0
+        random_value = 0.5
+        age = 0 -- the request's duration in seconds
         timers = nil -- no timer can start, as in an exiting worker, so each record is queued at once
         dict:safe_add("dropped", 0)
         local function clock() return now end
@@ -83,7 +94,7 @@ describe("tracing", function()
     local function export_reason(status, namespace)
         tracer.begin({ label = "a.test\n" .. (namespace or "shop") .. "/web\nweb\n80" })
         tracer.finish(status)
-        local line = dict:rpop("items/1")
+        local line = dict:rpop("items/1") -- the queue of records for the daemon
         return line and line:match("^.-\r.-\r(.-)\r") or "none"
     end
 
@@ -110,12 +121,15 @@ describe("tracing", function()
 
     --- Remove one batch from the queue, and return its number of records. Each record ends with a NUL byte.
     local function pop_batch_size()
-        return select(2, (dict:rpop("items/1") or ""):gsub("%z", ""))
+        local batch = dict:rpop("items/1") or ""
+        local _, records = batch:gsub("%z", "")
+        return records
     end
 
     -- Run n sampled requests with timers enabled. Each record takes about 1.1 KiB, so 15 records fill a batch.
     local function trace_requests(n)
-        random_value, timers = 0, timers or {}
+        random_value = 0
+        timers = timers or {}
         for _ = 1, n do
             tracer.begin({ label = ("a"):rep(1000) })
             tracer.finish(200)
@@ -124,7 +138,8 @@ describe("tracing", function()
 
     it("queues a batch when its timer fires or when it is full", function()
         trace_requests(3)
-        assert.same({ 0, 1 }, { pop_batch_size(), #timers })
+        assert.equal(0, pop_batch_size())
+        assert.equal(1, #timers)
         timers[1]()
         assert.equal(3, pop_batch_size())
         trace_requests(17)
@@ -152,6 +167,7 @@ describe("tracing", function()
 
     it("counts a record as dropped if the queue is full", function()
         dict.rpush = function() return nil, "no memory" end
-        assert.same({ "none", 1 }, { export_reason(500), dict:get("dropped") })
+        assert.equal("none", export_reason(500))
+        assert.equal(1, dict:get("dropped"))
     end)
 end)

@@ -6,7 +6,7 @@ local traffic = require "headgate.telemetry.traffic"
 
 describe("traffic", function()
     -- Count three requests on route "a" and two on route "b", and decode the statistics that are queued for the daemon.
-    -- For each route, the result has { second, requests, 4xx responses, 5xx responses, bytes sent, requests that took 10 to 25 ms }.
+    -- Each request sends 100 bytes and takes 20 ms. In the result, `timed` counts the requests in the duration bucket from 10 to 25 ms.
     -- The request with status 101 is a tunnel, which has no duration.
     local function queued_statistics(free_queue_bytes)
         local dict, queue, handover = fixture.dict(), fixture.dict(), fixture.handover()
@@ -25,22 +25,34 @@ describe("traffic", function()
         end
         collector:flush()
         collector:flush() -- has nothing to report
-        local item, record, by_route = queue:rpop("items/1"), ffi.new("headgate_traffic"), {}
+        -- The queued item is a sequence of C structs, each followed by its route's label.
+        local item = queue:rpop("items/1")
+        local record = ffi.new("headgate_traffic")
+        local by_route = {}
         while item ~= "" do
             ffi.copy(record, item, ffi.sizeof(record))
             item = item:sub(ffi.sizeof(record) + 1)
-            by_route[item:sub(1, record.label_bytes)] =
-                { record.second, record.requests, record.client_errors, record.errors, record.sent, record.durations[2] }
+            local label = item:sub(1, record.label_bytes)
+            by_route[label] = {
+                second = record.second, requests = record.requests, status_4xx = record.client_errors, status_5xx = record.errors,
+                sent = record.sent, timed = record.durations[2],
+            }
             item = item:sub(record.label_bytes + 1)
         end
         return by_route
     end
 
     it("reports each route that had requests", function()
-        assert.same({ a = { 1000, 3, 2, 0, 300, 3 }, b = { 1000, 2, 0, 1, 200, 1 } }, queued_statistics(1e7))
+        assert.same({
+            a = { second = 1000, requests = 3, status_4xx = 2, status_5xx = 0, sent = 300, timed = 3 },
+            b = { second = 1000, requests = 2, status_4xx = 0, status_5xx = 1, sent = 200, timed = 1 },
+        }, queued_statistics(1e7))
     end)
 
     it("reports only the sum while the queue is nearly full", function()
-        assert.same({ ["\1"] = { 1000, 5, 2, 1, 500, 4 } }, queued_statistics(1e6)) -- "\1" is the label of the sum
+        local SUM_LABEL = "\1"
+        assert.same({
+            [SUM_LABEL] = { second = 1000, requests = 5, status_4xx = 2, status_5xx = 1, sent = 500, timed = 4 },
+        }, queued_statistics(1e6))
     end)
 end)

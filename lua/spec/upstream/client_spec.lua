@@ -24,12 +24,12 @@ describe("the client", function()
             end,
         }
         local peer = { address = "192.0.2.1:80" }
-        local response, err = client.new({
-            tcp = function() return socket end, now = function() return 0 end,
-        })({
+        local upstream = { -- it offers its only endpoint once, so there is no retry
             runtime = { sync_health = noop, answered = noop, limited = true },
             ready = { pick = function(_, ctx) return not ctx.tried and peer end },
-        }, { method = "GET", head = {}, timeout = 1, keepalive = KEEPALIVE, wanted = wanted })
+        }
+        local send = client.new({ tcp = function() return socket end, now = function() return 0 end })
+        local response, err = send(upstream, { method = "GET", head = {}, timeout = 1, keepalive = KEEPALIVE, wanted = wanted })
         return response or err, kept_alive
     end
 
@@ -59,23 +59,33 @@ describe("the client", function()
     end)
 
     it("reuses a connection only after a complete response with valid framing", function()
-        -- Each key is a response without its leading "HTTP/1.", and with "|" for CRLF. The value says whether the connection is reused.
+        -- Each key is a response, with "|" for CRLF. The value says whether the connection is reused.
         for text, want in pairs({
-            ["1 200|Content-Length: 300||" .. ("a"):rep(300)] = true, ["1 204||"] = true,
-            ["1 200|Content-Length: 300||" .. ("a"):rep(299)] = false, ["1 204||a"] = false,
-            ["1 200|Content-Length: 9000||" .. ("a"):rep(9000)] = true,
-            ["1 200|Content-Length: 1||ab"] = false, ["1 200||"] = false, ["0 204||"] = false,
-            ["1 200|Content-Length: 0|Content-Length: 0||"] = false,
-            ["1 200|Content-Length: 0x0||"] = false, ["1 200|Content-Length:||"] = false,
-            ["1 200|Content-Length: 0|Transfer-Encoding: chunked||"] = false,
-            ["1 204|Connection: a, Close||"] = false, ["1 103||HTTP/1.1 204||"] = false,
+            ["HTTP/1.1 200|Content-Length: 300||" .. ("a"):rep(300)] = true,
+            ["HTTP/1.1 200|Content-Length: 9000||" .. ("a"):rep(9000)] = true,
+            ["HTTP/1.1 204||"] = true,
+            ["HTTP/1.1 200|Content-Length: 300||" .. ("a"):rep(299)] = false, -- a truncated body
+            ["HTTP/1.1 204||a"] = false, -- extra bytes
+            ["HTTP/1.1 200|Content-Length: 1||ab"] = false,
+            ["HTTP/1.1 200||"] = false, -- the body ends only with the connection
+            ["HTTP/1.0 204||"] = false,
+            ["HTTP/1.1 200|Content-Length: 0|Content-Length: 0||"] = false,
+            ["HTTP/1.1 200|Content-Length: 0x0||"] = false,
+            ["HTTP/1.1 200|Content-Length:||"] = false,
+            ["HTTP/1.1 200|Content-Length: 0|Transfer-Encoding: chunked||"] = false,
+            ["HTTP/1.1 204|Connection: a, Close||"] = false,
+            ["HTTP/1.1 103||HTTP/1.1 204||"] = false, -- an interim response
         }) do
-            local response, kept_alive = call("HTTP/1." .. text:gsub("|", "\r\n"), 4096)
-            assert.same({ text, true, want }, { text, response.status >= 200, kept_alive })
+            local with_crlf = text:gsub("|", "\r\n")
+            local response, kept_alive = call(with_crlf, 4096)
+            assert.is_true(response.status >= 200, text)
+            assert.equal(want, kept_alive, text)
         end
     end)
 
     it("accepts a damaged head only if it still has the grammar of HTTP/1", function()
+        -- The reference grammar: a status line with a final status, then "name:value" lines up to an empty line. No line may have a
+        -- NUL (%z), or a lone CR or LF.
         local function valid(text)
             local rest = text:match("^HTTP/1%.[01] [2-9]%d%d%f[ \r][^%z\r\n]*\r\n(.*)")
             while rest and rest:sub(1, 2) ~= "\r\n" do
@@ -84,14 +94,16 @@ describe("the client", function()
             return rest ~= nil
         end
         math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
-        local random, MUTATIONS = math.random, { "", "\r", "\n", "\r\n", "\0", " ", ":", "\1", "7" }
+        local random = math.random
+        local MUTATIONS = { "", "\r", "\n", "\r\n", "\0", " ", ":", "\1", "7" } -- each is inserted, or replaces one byte
         for _ = 1, tonumber(os.getenv("LUA_ROUNDS") or 3000) do
             local text = "HTTP/1.1 200 OK\r\nUser: ann\r\nSet-Cookie: a=1\r\n\r\n"
             for _ = 1, random(2) do
                 local position = random(#text)
                 text = text:sub(1, position - 1) .. MUTATIONS[random(#MUTATIONS)] .. text:sub(position + random(0, 1))
             end
-            local accepted = type((call(text, random(60)))) == "table"
+            local response_or_error = call(text, random(60))
+            local accepted = type(response_or_error) == "table"
             assert.same({ text, valid(text) }, { text, accepted })
         end
     end)
