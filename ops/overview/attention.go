@@ -16,6 +16,7 @@ import (
 // maxItemsPerCategory limits the attention list, so that a thousand broken Ingresses do not hide an expiring certificate.
 const maxItemsPerCategory = 5
 
+// category groups attention items for maxItemsPerCategory. For example, all warnings with the topic "certificate" are one category.
 type category struct {
 	severity Severity
 	topic    string
@@ -30,8 +31,9 @@ type attentionList struct {
 
 // reserveSlot counts an item, and reports whether the list has room for it.
 func (a *attentionList) reserveSlot(severity Severity, topic string) bool {
-	k := category{severity, topic}
-	if a.counts[k]++; a.counts[k] > maxItemsPerCategory {
+	key := category{severity, topic}
+	a.counts[key]++
+	if a.counts[key] > maxItemsPerCategory {
 		a.omitted++
 		return false
 	}
@@ -42,7 +44,9 @@ func (a *attentionList) reserveSlot(severity Severity, topic string) bool {
 func (a *attentionList) add(severity Severity, topic string, describe func() (subject, sentence, remedy string)) {
 	if a.reserveSlot(severity, topic) {
 		subject, sentence, remedy := describe()
-		a.items = append(a.items, Attention{severity, topic, subject, admin.OneLine(sentence), admin.OneLine(remedy), ""})
+		a.items = append(a.items, Attention{
+			Severity: severity, Topic: topic, Subject: subject, Sentence: admin.OneLine(sentence), Remedy: admin.OneLine(remedy),
+		})
 	}
 }
 
@@ -51,8 +55,12 @@ func (a *attentionList) add(severity Severity, topic string, describe func() (su
 func listAttentionItems(f Facts) (items []Attention, omitted int) {
 	a := &attentionList{items: []Attention{}, counts: map[category]int{}}
 	for _, c := range f.conditions() {
-		if topic := string(c.Topic); a.reserveSlot(c.Severity, topic) {
-			a.items = append(a.items, Attention{c.Severity, topic, c.Subject, admin.OneLine(c.Message), admin.OneLine(c.Remedy), c.Code})
+		topic := string(c.Topic)
+		if a.reserveSlot(c.Severity, topic) {
+			a.items = append(a.items, Attention{
+				Severity: c.Severity, Topic: topic, Subject: c.Subject, Code: c.Code,
+				Sentence: admin.OneLine(c.Message), Remedy: admin.OneLine(c.Remedy),
+			})
 		}
 	}
 	a.addExpiringCertificates(f.Status)
@@ -69,7 +77,9 @@ func (f Facts) conditions() health.List {
 	if f.GroupTraffic != nil {
 		shown = f.GroupTraffic.Traffic
 	}
-	return append(f.Status.AllConditions().Without(health.RouteFailing), symptoms.FailingRoutes(shown.Failing, shown.Failures, f.Closed)...)
+	otherConditions := f.Status.AllConditions().Without(health.RouteFailing)
+	failingRoutes := symptoms.FailingRoutes(shown.Failing, shown.Failures, f.Closed)
+	return append(otherConditions, failingRoutes...)
 }
 
 func (a *attentionList) addExpiringCertificates(s admin.Status) {
@@ -111,7 +121,8 @@ func (a *attentionList) addProblems(list []admin.Problem) {
 			severity = Warning
 		}
 		a.add(severity, "route", func() (string, string, string) {
-			return strings.TrimPrefix(p.Namespace+"/"+p.Name, "/"), p.Object() + ": " + p.Message, whereToEdit(p)
+			subject := strings.TrimPrefix(p.Namespace+"/"+p.Name, "/") // a cluster-scoped object has no namespace
+			return subject, p.Object() + ": " + p.Message, whereToEdit(p)
 		})
 	}
 }
@@ -119,7 +130,7 @@ func (a *attentionList) addProblems(list []admin.Problem) {
 // whereToEdit returns the remedy for a problem: the position in the manifest file, or a command.
 func whereToEdit(p *admin.Problem) string {
 	if p.Origin != "" {
-		return strings.TrimSuffix(p.Origin+": "+p.Field, ": ")
+		return strings.TrimSuffix(p.Origin+": "+p.Field, ": ") // such as "blog.yaml:12: spec.rules[0].host"; Field may be empty
 	}
 	if p.Name == "" {
 		return "headgate doctor"

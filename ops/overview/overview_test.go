@@ -24,11 +24,16 @@ var (
 	now    = time.Date(2026, 1, 1, 3, 0, 0, 0, time.UTC)
 )
 
-// healthyFacts returns the overview's input for a single edge host on which nothing is wrong.
+// healthyFacts describes a single edge host on which nothing is wrong. The function under test, Of, turns such facts into the
+// dashboard's overview, whose Attention list holds the issues that an operator should look at.
 func healthyFacts() Facts {
-	return Facts{Host: "edge-1", Closed: func(traffic.RouteKey) string { return "" }, Status: admin.Status{
-		Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
-	}}
+	return Facts{
+		Host:   "edge-1",
+		Closed: func(traffic.RouteKey) string { return "" }, // the gateway has no reason to reject the requests of any route
+		Status: admin.Status{
+			Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
+		},
+	}
 }
 
 // The group has three hosts: edge-1 is draining, edge-2 owns the virtual IP, and edge-3 is down. In addition, the certificate shop/old
@@ -49,6 +54,7 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 		Host: "edge-1", Ready: true, Draining: true,
 		Members: []speaker.MemberStatus{{Host: "edge-2", Alive: true, Ready: true}, {Host: "edge-3", Reason: "silent"}},
 		VIPs: []speaker.VIPStatus{{Name: "192.0.2.10", Owner: "edge-2", OwnerSince: now.Add(-time.Minute), Views: []speaker.View{
+			// Able means that the host could own the virtual IP (VIP).
 			{Host: "edge-1", Able: true, Priority: 150}, {Host: "edge-2", Able: true, Priority: 100}, {Host: "edge-3", Able: true, Priority: 200},
 		}}},
 	}
@@ -60,8 +66,9 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 		Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}},
 	}
 	got, err := json.MarshalIndent(Of(facts), "", "  ")
+	got = append(got, '\n')
 	const file = "testdata/troubled.json"
-	if got = append(got, '\n'); err == nil && *update {
+	if err == nil && *update {
 		err = os.WriteFile(file, got, 0o600)
 	}
 	want, readErr := os.ReadFile(file)
@@ -76,7 +83,7 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
 func TestEachFaultHasARemedy(t *testing.T) {
 	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
-		t.Errorf("%+v", o)
+		t.Errorf("want a healthy host without attention items, got %+v", o)
 	}
 	for wantRemedy, injectFault := range map[string]func(*Facts){
 		"systemctl restart headgate-proxy": func(f *Facts) { f.Status.Proxy.Reachable = false },
@@ -100,7 +107,9 @@ func TestEachFaultHasARemedy(t *testing.T) {
 func TestUnannouncedVIPIsCritical(t *testing.T) {
 	facts := healthyFacts()
 	facts.Group.Status.Status = speaker.Status{Host: "edge-1", Ready: true, VIPs: []speaker.VIPStatus{
+		// All healthy hosts should announce this VIP (ByAll), but the only host is on standby.
 		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
+		// Only the owner announces this VIP (ByOwner), and it has no BGP session (Unrouted).
 		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", Unrouted: true},
 	}}
 	facts.Group.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "the port is closed"}}
@@ -122,10 +131,11 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 		RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: traffic.Figures{Requests: 100, ErrorShare: 1},
 	}}
 	facts.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
-	want := []Attention{{Critical, "route", "shop.test",
-		"100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: " +
+	want := []Attention{{
+		Severity: Critical, Topic: "route", Subject: "shop.test", Remedy: "headgate status", Code: health.RouteFailing,
+		Sentence: "100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: " +
 			"its allow-list is invalid",
-		"headgate status", health.RouteFailing}}
+	}}
 	if diff := cmp.Diff(want, Of(facts).Attention); diff != "" {
 		t.Error(diff)
 	}
@@ -134,23 +144,34 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 // The list shows only a few of the 1000 object problems, so that the one tracing error still appears.
 func TestManyProblemsHideNothingElse(t *testing.T) {
 	facts := healthyFacts()
-	facts.Status.Problems, facts.Status.Tracing.Error = slices.Repeat([]admin.Problem{{Name: "a"}}, 1000), "refused"
-	if o := Of(facts); len(o.Attention) != maxItemsPerCategory+1 || o.MoreAttention != 1000-maxItemsPerCategory {
-		t.Errorf("%d items and %d more", len(o.Attention), o.MoreAttention)
+	const problems = 1000
+	facts.Status.Problems = slices.Repeat([]admin.Problem{{Name: "a"}}, problems)
+	facts.Status.Tracing.Error = "refused"
+	got := Of(facts)
+	if len(got.Attention) != maxItemsPerCategory+1 {
+		t.Errorf("got %d items, want %d problems and the tracing error", len(got.Attention), maxItemsPerCategory)
+	}
+	if want := problems - maxItemsPerCategory; got.MoreAttention != want {
+		t.Errorf("%d items were omitted, want %d", got.MoreAttention, want)
 	}
 }
 
 // Host b takes over one second after host a fails, which counts as one move. After b fails, the VIP has no owner for almost an hour,
-// which counts as two moves. Each expected string is "from>to reason", newest first.
+// which counts as two moves. The moves are listed newest first.
 func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
 	var got []string
 	for _, m := range summarizeMoves([]speaker.OwnerChange{
 		{At: now, From: "a", Reason: speaker.OwnerSilent}, {At: now.Add(time.Second), To: "b", Reason: speaker.Vacant},
 		{At: now.Add(time.Minute), From: "b", Reason: speaker.LinkDown}, {At: now.Add(time.Hour), To: "a", Reason: speaker.Vacant},
 	}) {
-		got = append(got, m.From+">"+m.To+" "+m.Sentence)
+		got = append(got, fmt.Sprintf("from [%s] to [%s]: %s", m.From, m.To, m.Sentence))
 	}
-	if want := []string{">a it had no owner", "b> the link of b went down", "a>b a fell silent"}; !slices.Equal(got, want) {
-		t.Errorf("got %q", got)
+	want := []string{
+		"from [] to [a]: it had no owner",
+		"from [b] to []: the link of b went down",
+		"from [a] to [b]: a fell silent",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"headgate/sync/source/pluginfile"
 )
 
-// StartGateway runs a temporary gateway with the configuration c until use returns. It passes use the problems of the objects and the
-// path of the proxy's error log.
-type StartGateway func(ctx context.Context, c config.Config, use func(problems []problem.Problem, errorLog string)) error
+// StartGateway starts a temporary gateway with the configuration c, calls whileRunning, and stops the gateway afterwards. The callback
+// receives the errors and warnings about the Kubernetes objects, and the path of the proxy's error log.
+type StartGateway func(ctx context.Context, c config.Config, whileRunning func(problems []problem.Problem, errorLog string)) error
 
 // Run tests Lua plugins by sending the requests of their test cases through a temporary gateway. It returns the result of each case as
 // text, and the number of cases that failed. An error means that the cases could not run, for example because a plugin has a syntax
@@ -59,8 +59,10 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 	var report strings.Builder
 	var loadErr error
 	err = start(ctx, c, func(problems []problem.Problem, errorLog string) {
-		if loadErr = pluginLoadError(problems, dir); loadErr == nil {
-			failures = runAll(ctx, runners, gateway{address, errorLog, problems}, &report)
+		loadErr = pluginLoadError(problems, dir)
+		if loadErr == nil {
+			target := gateway{address: address, errorLog: errorLog, problems: problems}
+			failures = runAll(ctx, runners, target, &report)
 		}
 	})
 	return report.String(), failures, cmp.Or(err, loadErr)
@@ -81,7 +83,7 @@ func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.
 	c.Upstreams.AllowLoopback = true
 	c.Listeners.HTTP = []netip.AddrPort{address}
 	c.Listeners.HTTPS = nil
-	// Let a test case set the client IP through a header.
+	// To simulate a client IP, a test case sends its request from proxyAddress, with that IP in the header clientHeader.
 	c.TrustedProxies = []netip.Prefix{netip.PrefixFrom(netip.MustParseAddr(proxyAddress), 32)}
 	c.Headers.RealIP = true
 	c.Headers.ForwardedFor = clientHeader

@@ -1,5 +1,9 @@
 // Package proxyunit starts, reloads, upgrades and stops the nginx of headgate-proxy.service. It implements the subcommands of
-// `headgate proxy`, which systemd runs, and works without the daemon.
+// `headgate proxy`, which systemd runs. They work without the daemon, the separate process that normally writes nginx.conf.
+//
+// At boot, nginx.conf is recreated from two things that the daemon has saved:
+//   - The "accepted" configuration is the last valid headgate.yaml. It is needed only if the current file has a mistake.
+//   - The "applied" state describes the nginx.conf that the daemon last loaded into nginx, such as its ports.
 package proxyunit
 
 import (
@@ -46,10 +50,11 @@ func Open(ctx context.Context, c config.Config, configErr error, log *slog.Logge
 	}
 	u := &Proxy{config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: found, log: log.With("component", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
+	layout := assemble.Layout(c, u.paths, assemble.Machine{})
 	u.processConfig = nginxproc.Config{
-		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID,
-		Candidate: u.paths.Conf + ".boot", Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(),
+		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Sockets: layout.Sockets(),
 		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log, LogDir: assemble.LogDir,
+		Candidate: u.paths.Conf + ".boot", // a new nginx.conf is tested at this path before it is installed
 	}
 	u.nginx = nginxproc.New(u.processConfig)
 	return u, nil
@@ -61,7 +66,9 @@ func (u *Proxy) Close() { u.control.Close() }
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
 func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
-	u.processConfig.ProxyDir = u.paths.ProxyDir // unlike the unit's other commands, this one runs as the daemon's user
+	// Unlike the unit's other commands, Bootstrap runs as the daemon's user. Setting ProxyDir keeps `nginx -t` out of the folder that
+	// nginx's user can write, so that it follows no symlinks planted there.
+	u.processConfig.ProxyDir = u.paths.ProxyDir
 	u.nginx = nginxproc.New(u.processConfig)
 	acceptedconfig.LogRefused(u.log, u.configErr) // logs nothing if configErr is nil
 	machine, err := assemble.Prepare(u.config, u.paths, u.installation, time.Now())
@@ -77,11 +84,12 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 		return nil // a usable nginx.conf exists
 	}
 	cfg, everApplied, err := u.installLastApplied(ctx, u.config, machine)
-	// If that failed and the last accepted configuration differs from the current file, retry with the accepted one.
-	if accepted, acceptedErr := loadAccepted(); err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
-		// The file may have a mistake that only nginx finds, such as an unknown cipher.
+	accepted, acceptedErr := loadAccepted()
+	if err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
+		// The current file may have a mistake that only nginx finds, such as an unknown cipher. Retry with the accepted configuration.
 		installErr := err
-		if cfg, everApplied, err = u.installLastApplied(ctx, accepted, machine); err == nil {
+		cfg, everApplied, err = u.installLastApplied(ctx, accepted, machine)
+		if err == nil {
 			acceptedconfig.LogRefused(u.log, installErr)
 		}
 	}
@@ -121,7 +129,8 @@ func (u *Proxy) installLastApplied(
 	cfg.Layout.Includes = included
 	conf, everApplied, err := reconcile.LastApplied(cfg)
 	// Fail closed if the saved ConfigMap or the included files cannot be read, because they may restrict access.
-	if err = errors.Join(err, configMapErr, includesErr); err == nil {
+	err = errors.Join(err, configMapErr, includesErr)
+	if err == nil {
 		err = u.nginx.Install(ctx, conf)
 	}
 	return cfg, everApplied, err
@@ -136,7 +145,7 @@ func (u *Proxy) Start(ctx context.Context) error {
 	// The temporary folders are in memory. PlaceBodies replaces those for large bodies with symlinks to a folder on disk.
 	_, err := nginxproc.EnsureOwnedFolders(u.paths.Bodies)
 	if err == nil {
-		err = assemble.PlaceBodies(u.paths, assemble.Account{})
+		err = assemble.PlaceBodies(u.paths, assemble.Account{}) // the empty Account means that nginx does not switch users
 	}
 	if err != nil {
 		u.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder",
@@ -196,5 +205,6 @@ func (u *Proxy) Stop(ctx context.Context) error {
 	if isFinalStop || err != nil {
 		return u.nginx.Quit(ctx)
 	}
+	// Kill only nginx's master process, so that its workers keep serving.
 	return u.nginx.KillMaster(ctx)
 }

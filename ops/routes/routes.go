@@ -65,7 +65,9 @@ type Backend struct {
 	Canary *traffic.Figures `json:"canary,omitempty"`
 }
 
-// Table holds the data for searching and describing routes.
+// Table holds the data for searching and describing routes. Model contains all hosts, routes and upstreams that the gateway serves.
+// Traffic returns a host's request statistics for the given sources. A source names an object, such as an Ingress, and its Service
+// port.
 type Table struct {
 	Model *model.Model
 	// Problems are sorted.
@@ -86,11 +88,11 @@ func (t Table) Describe(hit Hit) Route {
 		out.Port = port.Address.Port()
 		out.TLS = port.Scheme == model.HTTPS
 	}
+	// Add the backends, filters, policies and problems. A rule that splits its traffic has one variant of the route per backend.
 	t.addVariants(&out, hit)
 	for _, c := range canaries(r) {
-		out.Backends = append(out.Backends, Backend{
-			Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source())),
-		})
+		canaryTraffic := t.Traffic(h.Name, c.Source())
+		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: &canaryTraffic})
 	}
 	return out
 }
@@ -100,10 +102,11 @@ var redactionSalt = rand.Text() //nolint:gochecknoglobals // must stay the same 
 // redactedConditions formats the route's match conditions, and hides values that may be tokens. Each hidden value becomes a salted
 // hash, so that rules that differ only in such a value can still be told apart.
 func redactedConditions(r *model.Route) string {
-	return redact.Hider(func(secret string) string {
+	hider := redact.Hider(func(secret string) string {
 		sum := sha256.Sum256([]byte(redactionSalt + secret))
 		return fmt.Sprintf("[redacted %x]", sum[:4])
-	}).Conditions(r.Match.When).String()
+	})
+	return hider.Conditions(r.Match.When).String()
 }
 
 func canaries(r *model.Route) []canary.Canary {
@@ -117,12 +120,15 @@ func (t Table) countEndpoints(id model.UpstreamID) int {
 
 // unavailableReason returns why the route responds with an error, or "" if it works.
 func (t Table) unavailableReason(r *model.Route) string {
+	if r.Unavailable != "" {
+		return r.Unavailable
+	}
 	hasEndpoints := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
 	// Missing endpoints do not matter if the gateway generates the response itself, as it does for a redirect.
-	if r.Unavailable == "" && len(r.Backends) > 0 && !hasEndpoints && !r.RespondsItself() {
+	if len(r.Backends) > 0 && !hasEndpoints && !r.RespondsItself() {
 		return "its Service has no ready endpoints"
 	}
-	return r.Unavailable
+	return ""
 }
 
 // Closed returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A path
@@ -133,15 +139,20 @@ func (t Table) Closed(key traffic.RouteKey) string {
 			continue
 		}
 		for _, r := range h.Routes {
-			// A route's traffic key is computed by formatting the label under which the proxy counts its requests, and parsing that label.
-			switch {
-			case traffic.ParseLabel(string(traffic.AppendLabel(nil, h.Name, r.Source))) != key: // skip routes with another key
-			case r.Unavailable != "":
+			// The proxy counts a route's requests under a text label. The traffic key is the parsed form of that label.
+			label := string(traffic.AppendLabel(nil, h.Name, r.Source))
+			if traffic.ParseLabel(label) != key {
+				continue
+			}
+			if r.Unavailable != "" {
 				return r.Match.Path.Value + " is closed: " + r.Unavailable
-			case len(r.Closings) > 0:
-				// A closing describes requests that this route rejects because another object, c.For, protects them.
-				c := r.Closings[0]
-				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it", c.Match.Path.Value, c.For.Kind, c.For.Namespace, c.For.Name)
+			}
+			if len(r.Closings) > 0 {
+				// A closing describes requests that this route rejects because another object protects them.
+				closing := r.Closings[0]
+				protector := closing.For
+				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it",
+					closing.Match.Path.Value, protector.Kind, protector.Namespace, protector.Name)
 			}
 		}
 	}
@@ -193,8 +204,8 @@ func appendFilterNames(names []string, h *model.Host, r *model.Route) []string {
 			names = append(names, "rewrite")
 		}
 	}
-	for _, s := range r.Filters {
-		names = append(names, s.Kind())
+	for _, routeFilter := range r.Filters {
+		names = append(names, routeFilter.Kind())
 	}
 	return names
 }

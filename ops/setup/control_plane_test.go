@@ -24,7 +24,8 @@ func TestJoiningHostInheritsControlPlaneSettings(t *testing.T) {
 	must(err)
 	firstConfig, err := Answers{ControlPlane: plane, Interface: "eth0", OwnAddress: "2001:db8::11", KeyFile: "/key"}.BuildConfig()
 	must(err)
-	join, err := ParseJoin(JoinFromConfig(firstConfig, gossip.NewSecret()).Reveal())
+	joinString := JoinFromConfig(firstConfig, gossip.NewSecret()).Reveal()
+	join, err := ParseJoin(joinString)
 	must(err)
 	secondConfig, err := Answers{Interface: "eth1", OwnAddress: "2001:db8::12", KeyFile: "/key"}.BuildJoinConfig(join)
 	must(err)
@@ -34,8 +35,14 @@ func TestJoiningHostInheritsControlPlaneSettings(t *testing.T) {
 	must(err)
 
 	want := config.ControlPlane{Address: "2001:db8::9", Nodes: []string{"2001:db8::21", "2001:db8::22"}, Port: 16443, ExtraPorts: []int{9345}}
-	if !reflect.DeepEqual(got.VIP.ControlPlane, want) || !got.Standalone || len(got.Publish.Addresses) > 0 {
-		t.Errorf("want a standalone host that has %+v, and publishes no address; got:\n%s", want, RenderConfig(secondConfig))
+	if !reflect.DeepEqual(got.VIP.ControlPlane, want) {
+		t.Errorf("the control plane settings are %+v, want %+v", got.VIP.ControlPlane, want)
+	}
+	if !got.Standalone {
+		t.Error("a host without a kubeconfig must be standalone")
+	}
+	if len(got.Publish.Addresses) > 0 {
+		t.Errorf("the API servers' VIP must not be published in the status of Ingresses, got %v", got.Publish.Addresses)
 	}
 }
 

@@ -28,14 +28,15 @@ type ClusterAccess struct {
 // Kubeconfig returns a kubeconfig that embeds the CA and refers to the token file.
 func (a ClusterAccess) Kubeconfig() ([]byte, error) {
 	u, err := url.Parse(a.Server)
-	if err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || !isValidAPIServerURL(u) {
 		return nil, fmt.Errorf("--api-server %q: write the URL of the API server, such as https://10.0.0.1:6443", redactPassword(a.Server))
 	}
 	ca, err := os.ReadFile(a.CA)
 	if err != nil {
 		return nil, fmt.Errorf("--ca: %w", err)
 	}
-	if ca, err = textfile.PEM(ca); err != nil {
+	ca, err = textfile.PEM(ca)
+	if err != nil {
 		return nil, fmt.Errorf("--ca: %s: %w", a.CA, err)
 	}
 	if !x509.NewCertPool().AppendCertsFromPEM(ca) {
@@ -58,6 +59,12 @@ func (a ClusterAccess) Kubeconfig() ([]byte, error) {
 		Contexts:       map[string]*api.Context{kubeconfigEntryName: {Cluster: kubeconfigEntryName, AuthInfo: kubeconfigEntryName}},
 		CurrentContext: kubeconfigEntryName,
 	})
+}
+
+// isValidAPIServerURL reports whether u is an HTTPS URL without credentials, query or fragment.
+func isValidAPIServerURL(u *url.URL) bool {
+	hasExtraParts := u.User != nil || u.RawQuery != "" || u.Fragment != ""
+	return u.Scheme == "https" && u.Host != "" && !hasExtraParts
 }
 
 // redactPassword hides the password in a URL, so that an error message can quote the URL.

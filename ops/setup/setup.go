@@ -25,16 +25,16 @@ type Answers struct {
 	// VIPs are the virtual IP addresses that fail over between the hosts, such as "192.0.2.10" or "192.0.2.10/24". The list is empty if
 	// this host shares no address.
 	VIPs []string
-	// ControlPlane is nil unless the hosts balance the API servers.
+	// ControlPlane is nil unless the hosts are the load balancer for the Kubernetes API servers.
 	ControlPlane *config.ControlPlane
 	// OwnAddress is the address at which the other hosts reach this host. Peers holds the addresses of the other hosts.
 	OwnAddress string
 	Peers      []string
-	// Cluster is the name of the group of headgate hosts. An empty name selects the default.
+	// GroupName is the name of the group of headgate hosts. An empty name selects the default.
 	Cluster string
 	// KeyFile is the path of the secret that the hosts share. It is required if there are VIPs.
 	KeyFile string
-	// BGP has the routers; without any, the VIPs are announced by ARP and NDP.
+	// BGP lists the routers to which the VIPs are announced. If it lists none, the VIPs are announced by ARP and NDP.
 	BGP config.BGP
 	// ACMEEmail turns on certificates from Let's Encrypt; "" leaves them off.
 	ACMEEmail string
@@ -46,7 +46,8 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	c.Kubeconfig = a.Kubeconfig
 	c.Manifests = a.Manifests
 	c.Standalone = a.Standalone
-	// With direct return, pods respond to clients without passing through this host. It needs the status of Services, and so a cluster.
+	// With direct return, pods respond to clients without passing through this host. The feature relies on the status of Services, so it
+	// is enabled only if there is a Kubernetes cluster.
 	c.LoadBalancer.DirectReturn = a.Kubeconfig != ""
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
@@ -75,7 +76,7 @@ func CheckHosts(vips, peers []string) error {
 }
 
 // BuildJoinConfig builds and validates the configuration of an additional host, for `headgate join`. The settings that all hosts share
-// come from j, and the remaining settings come from the answers.
+// come from join, the parsed token from an existing host. The remaining settings come from the answers.
 func (a Answers) BuildJoinConfig(j Join) (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig = a.Kubeconfig

@@ -45,19 +45,24 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		if !deservesEvent(summary) {
 			continue
 		}
+		object := findObject(objects, summary)
 		// A shadowed object is served by headgate but still owned by another controller, so headgate writes no Events for it.
-		if object := findObject(objects, summary); object.UID != "" && !built.IsShadowed(object) {
-			diagnosis := summary.Explanation + ". " + summary.Advice
-			if len(events) < maxDetailedEvents {
-				diagnosis = cmp.Or(whyNoEndpoints(summary, objects), describeCause(summary, observations, built.Model)+". "+summary.Advice)
-			}
-			// Failures that are not caused by something broken (a Fault) are Minor. Minor Events get only part of the rate limit.
-			events = append(events, kubestatus.TrafficEvent{
-				Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, Minor: summary.Class != failure.Fault,
-				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
-					summary.Failed, summary.Requests, summary.Reason, diagnosis),
-			})
+		if object.UID == "" || built.IsShadowed(object) {
+			continue
 		}
+		diagnosis := summary.Explanation + ". " + summary.Advice
+		if len(events) < maxDetailedEvents {
+			missingEndpoints := whyNoEndpoints(summary, objects) // "" if it finds no cause, such as a wrong selector
+			otherCause := describeCause(summary, observations, built.Model) + ". " + summary.Advice
+			diagnosis = cmp.Or(missingEndpoints, otherCause)
+		}
+		// The class Fault means that something is broken. Other failures are minor, and may use only part of the rate limit for Events.
+		isMinor := summary.Class != failure.Fault
+		events = append(events, kubestatus.TrafficEvent{
+			Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, Minor: isMinor,
+			Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
+				summary.Failed, summary.Requests, summary.Reason, diagnosis),
+		})
 	}
 	// While any object is shadowed, the other controller is responsible for the Ingresses that headgate ignores.
 	if len(failures) == 0 || len(built.Shadowed) > 0 {
@@ -130,7 +135,7 @@ func countRefusingPods(upstream *model.Upstream, observations Observations) (pod
 // "namespace/service/port" with an optional "#variant", such as "shop/web/80#0a1b2c3d".
 func RouteUsesUpstream(summary failure.Summary, upstream string) bool {
 	withoutVariant, _, _ := strings.Cut(upstream, "#")
-	return strings.HasPrefix(withoutVariant+"/", upstreamPrefix(summary)+"/")
+	return strings.HasPrefix(withoutVariant+"/", upstreamPrefix(summary)+"/") // the slashes keep port 80 from matching 8080
 }
 
 // upstreamPrefix returns the start of the route's upstream ID, such as "shop/web/80". If the route refers to its port by name, the

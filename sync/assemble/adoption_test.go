@@ -20,6 +20,7 @@ import (
 	"headgate/sync/assemble"
 )
 
+// The tests name an object as "Kind.group namespace/name". The first two constants are prefixes of such names.
 const (
 	middleware            = "Middleware.traefik.io "
 	securityPolicy        = "SecurityPolicy.gateway.envoyproxy.io "
@@ -35,7 +36,8 @@ const (
 // are "closed". An entry under "policies" in the configuration opens them by replacing the foreign object with an EdgePolicy. The
 // entry has a fingerprint of the foreign access rules, so the routes close again when those rules change.
 //
-// Spec and Apply create or replace an object, and Put(name, nil) deletes it.
+// The embedded World holds the objects. Spec creates or replaces an object from the lines of its spec, and Apply from its whole YAML.
+// Put(name, nil) deletes an object. Build computes the routes. The class "us" is headgate's, and "them" is the other controller's.
 type adoptionFixture struct {
 	*composetest.World
 	t *testing.T
@@ -112,7 +114,9 @@ func (a *adoptionFixture) expectRoutes(want ...string) {
 				got = append(got, route.Source.Name+route.Match.Path.Value+"="+state)
 			}
 		}
-		if slices.Sort(got); !slices.Equal(slices.Compact(got), want) {
+		slices.Sort(got)
+		got = slices.Compact(got)
+		if !slices.Equal(got, want) {
 			a.t.Fatalf("got %q, want %q; problems: %v", got, want, r.Problems)
 		}
 	}
@@ -142,6 +146,7 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	a.restartWithPolicies()
 	a.expectRoutes("old/=closed")
 
+	// The suggested entry opens the Ingress, and also applies to objects that use the Middleware later.
 	entry := a.suggestedFix(suggestedEntryPattern)
 	a.restartWithPolicies(entry)
 	a.applyIngress("later", middlewaresAnnotation+": shop-vpn@kubernetescrd")
@@ -151,27 +156,31 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	closed := []string{"old/=closed", "later/=closed", "public/=", "route/=closed"}
 	a.expectRoutes(open...)
 
+	// Changing the allow-list closes the routes until the entry has the new fingerprint.
 	a.Spec(middleware+"shop/vpn", "ipAllowList: {sourceRange: [10.1.0.0/16]}")
 	a.expectRoutes(closed...)
 	fingerprint := a.suggestedFix(`have changed; .* write (fingerprint: \S+)`)
 	a.restartWithPolicies("{use: shop/office, replaces: [{object: Middleware/shop/vpn, " + fingerprint + "}]}")
 	a.expectRoutes(open...)
 
+	// setReadError simulates that headgate cannot list Middlewares, for the given cause.
 	setReadError := func(cause snapshot.Cause) {
-		a.Snapshot = new(*a.Snapshot)
+		a.Snapshot = new(*a.Snapshot) // modify a copy
 		a.Snapshot.Unread = []snapshot.Unread{{Kind: strings.TrimSpace(middleware), Cause: cause, Message: "why"}}
 	}
 	setReadError(snapshot.Failed) // the last version that was read stays in use
 	a.expectRoutes(open...)
-	setReadError(snapshot.Forbidden)
+	setReadError(snapshot.Forbidden) // without permission, headgate would miss changes of the Middleware
 	a.expectRoutes(closed...)
 	a.Put(middleware+"shop/vpn", nil)
-	setReadError(snapshot.Failed)
+	setReadError(snapshot.Failed) // this time, there is no earlier version to use
 	a.expectRoutes(closed...)
-	setReadError(snapshot.NotInstalled)
+	setReadError(snapshot.NotInstalled) // Traefik's CRD is gone, so the EdgePolicy alone protects the routes
 	a.expectRoutes(open...)
 }
 
+// The chain shop/all contains zip, a Middleware that does not exist yet, and the chain edge/inner. That inner chain contains edge/vpn
+// and refers back to shop/all. Changing the access rules anywhere in the chains must close the route.
 func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"shop/all", "chain: {middlewares: [{name: zip}, {name: inner, namespace: edge}, {name: missing}]}")
@@ -205,11 +214,16 @@ func TestEveryNameInAnAnnotationNeedsAnEntry(t *testing.T) {
 	a.Spec(middleware+"shop/zip", "compress: {}")
 	a.Spec(middleware+"shop/a-vpn", officeOnly)
 	a.applyIngress("web", middlewaresAnnotation+": 'shop-zip@kubernetescrd, shop-a-vpn@kubernetescrd,sso@file'")
+	// Add one entry at a time. The route stays closed until all three Middlewares have an entry.
 	var entries []string
-	for _, entry := range [][2]string{{"", "shop/zip"}, {"use: shop/office,", "shop/a-vpn"}, {"use: shop/second,", "sso@file"}} {
+	for _, entry := range []struct{ object, fields string }{
+		{"Middleware/shop/zip", ""}, // compression needs no policy
+		{"Middleware/shop/a-vpn", "use: shop/office,"},
+		{"Middleware/sso@file", "use: shop/second,"},
+	} {
 		a.restartWithPolicies(entries...)
 		a.expectRoutes("web/=closed")
-		entries = append(entries, a.replacementEntry(entry[0], "Middleware/"+entry[1]))
+		entries = append(entries, a.replacementEntry(entry.fields, entry.object))
 	}
 	a.restartWithPolicies(entries...)
 	a.expectRoutes("web/=office+second")
@@ -230,15 +244,19 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	applySecurityPolicy(admin, "cors: {}")
 	a.applyRoute("web", "{name: admin, matches: [{path: {value: /admin}}], "+toWeb+"}", "{"+toWeb+"}")
 	a.applyRoute("other", "{"+toWeb+"}")
+	// An entry without targets opens nothing.
 	a.restartWithPolicies(a.replacementEntry("use: shop/office,", "SecurityPolicy/shop/login"))
 	a.expectRoutes("web/admin=closed", "web/=", "other/=")
 
+	// The suggested entry targets the rule "admin". A target that is added later is closed, while a change of CORS is harmless.
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	applySecurityPolicy(admin+", {kind: HTTPRoute, name: other}", "cors: {maxAge: 1h}")
 	a.expectRoutes("web/admin=office", "web/=", "other/=closed")
+	// New access rules change the fingerprint.
 	applySecurityPolicy(admin, "authorization: {defaultAction: Deny}")
 	a.expectRoutes("web/admin=closed", "web/=", "other/=")
 
+	// The EdgePolicy still applies after the other controller is uninstalled.
 	a.Put(securityPolicy+"shop/login", nil)
 	a.Put("GatewayClass them", nil)
 	a.expectRoutes("web/admin=office", "web/=", "other/=")
@@ -283,12 +301,12 @@ func TestPolicyTargets(t *testing.T) {
 		"Ingress/shop/ingress":      "ingress/",
 		"HTTPRoute/shop/route":      "route/ route/api",
 		"HTTPRoute/shop/route#api":  "route/api",
-		"HTTPRoute/shop/route#1":    "route/",
+		"HTTPRoute/shop/route#1":    "route/", // a rule's index, counted from 0
 		"Service/shop/web":          "ingress/ route/",
 		"Gateway/shop/public":       "route/ route/api",
 		"Gateway/shop/public#web":   "route/ route/api",
-		"Gateway/shop/public#admin": "",
-		"Gateway/shop/public#gone":  "route/ route/api",
+		"Gateway/shop/public#admin": "",                 // no route uses this listener
+		"Gateway/shop/public#gone":  "route/ route/api", // an unknown listener selects the whole Gateway
 		"GatewayClass/them":         "route/ route/api",
 		"GatewayClass/us":           "",
 	} {
@@ -322,9 +340,14 @@ func TestOnlyTheNamedGatewayIsServed(t *testing.T) {
 	a.expectRoutes("public/=")
 	r := a.Build()
 	gateways := gatewayapi.StatusesOf(r.Report).Gateways
-	if len(gateways) != 1 || len(gateways[0].Status.Addresses) != 1 || gateways[0].Status.Addresses[0].Value != "192.0.2.2" {
-		t.Fatalf("the Gateways are %+v; problems: %v", gateways, r.Problems)
+	if len(gateways) != 1 {
+		t.Fatalf("want a status for one Gateway, got %+v; problems: %v", gateways, r.Problems)
 	}
+	addresses := gateways[0].Status.Addresses
+	if len(addresses) != 1 || addresses[0].Value != "192.0.2.2" {
+		t.Fatalf("want only the configured address 192.0.2.2, got %+v; problems: %v", addresses, r.Problems)
+	}
+	// With "shadow: true", headgate serves the objects while the other controller still owns them.
 	for _, kind := range []string{"Gateway", "HTTPRoute"} {
 		if !r.IsShadowed(problem.Object{Kind: kind, Namespace: "shop", Name: "public"}) {
 			t.Errorf("the %s is not among %v", kind, r.Shadowed)
@@ -339,6 +362,7 @@ func TestAnAdoptedClass(t *testing.T) {
 	a.settings = "ingressClasses: [{name: us, shadow: true, policies: [" + a.replacementEntry("use: shop/second,", "Middleware/edge/sso") +
 		"]}]\n"
 	a.applyIngress("public", "traefik.ingress.kubernetes.io/router.entrypoints: websecure")
+	// A custom Traefik entry point may be a private port, so it counts as access control and needs its own entry.
 	a.applyIngress("private", "traefik.ingress.kubernetes.io/router.entrypoints: internal")
 	a.restartWithPolicies()
 	a.expectRoutes("public/=second", "private/=closed")
@@ -347,6 +371,7 @@ func TestAnAdoptedClass(t *testing.T) {
 	a.Spec(middleware+"edge/sso", "basicAuth: {secret: users}")
 	a.expectRoutes("public/=closed", "private/=closed")
 
+	// The admission webhook must not reject an Ingress that the old controller can serve.
 	webhook := admission.New(admission.Config{Options: a.Options})
 	state := admission.State{Objects: a.Snapshot, Served: a.Build()}
 	webhook.Sync(t.Context(), state, composetest.Now())
