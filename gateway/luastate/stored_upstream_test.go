@@ -39,10 +39,9 @@ func TestStoredUpstreamWithFewerPeers(t *testing.T) {
 		built := original
 		built.Peers = peers
 		var got, want any
-		if err := json.Unmarshal(stored[0].WithPeers(peers).Body, &got); err != nil {
-			t.Fatal(err)
-		}
-		if err := json.Unmarshal(encodeUpstream(&built), &want); err != nil {
+		gotErr := json.Unmarshal(stored[0].WithPeers(peers).Body, &got)
+		wantErr := json.Unmarshal(encodeUpstream(&built), &want)
+		if err := errors.Join(gotErr, wantErr); err != nil {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
