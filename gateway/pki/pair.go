@@ -87,15 +87,17 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 	case len(data) > maxChainBytes:
 		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}
-	chain, err := certListRules{
-		maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only",
-	}.parse(data)
-	for i, c := range chain { // the chain is empty after an error
+	rules := certListRules{maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only"}
+	chain, err := rules.parse(data)
+	if err != nil {
+		return nil, err
+	}
+	for i, c := range chain {
 		if err := checkStrength(c); err != nil {
 			return nil, fmt.Errorf("holds a certificate (number %d) that OpenSSL refuses: %w", i+1, err)
 		}
 	}
-	return chain, err
+	return chain, nil
 }
 
 // checkStrength rejects certificates that are too weak for OpenSSL's security level 2 (see SSL_CTX_set_security_level).

@@ -28,7 +28,8 @@ func selfSigned(t *testing.T) (certificate, key []byte) {
 // Each case has the content of ca.crt, and the expected output of the strict and the lenient parser. nil means an error.
 func TestParseCABundle(t *testing.T) {
 	cert, key := selfSigned(t)
-	atLimit, tooMany := bytes.Repeat(cert, maxAuthorities), bytes.Repeat(cert, maxAuthorities+1)
+	atLimit := bytes.Repeat(cert, maxAuthorities)
+	tooMany := bytes.Repeat(cert, maxAuthorities+1)
 	for name, c := range map[string]struct{ text, strict, lenient []byte }{
 		"with a comment": {append([]byte("# ours\n"), cert...), cert, cert},
 		"at the limit":   {atLimit, atLimit, atLimit},
@@ -38,12 +39,17 @@ func TestParseCABundle(t *testing.T) {
 		"damaged":        {CertificatesPEM([][]byte{{1}}), nil, nil},
 		"empty":          {nil, nil, nil},
 	} {
-		if got, err := ParseCABundle(c.text); !bytes.Equal(got, c.strict) || (err == nil) != (got != nil) {
-			t.Errorf("%s: the strict parser returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.strict))
+		check := func(parser string, parse func([]byte) ([]byte, error), want []byte) {
+			got, err := parse(c.text)
+			if !bytes.Equal(got, want) {
+				t.Errorf("%s: the %s parser returns %d bytes and %v, want %d bytes", name, parser, len(got), err, len(want))
+			}
+			if hasResult, hasError := got != nil, err != nil; hasResult == hasError {
+				t.Errorf("%s: the %s parser returns %d bytes and %v, want either a result or an error", name, parser, len(got), err)
+			}
 		}
-		if got, err := ParseLenientCABundle(c.text); !bytes.Equal(got, c.lenient) || (err == nil) != (got != nil) {
-			t.Errorf("%s: the lenient parser returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.lenient))
-		}
+		check("strict", ParseCABundle, c.strict)
+		check("lenient", ParseLenientCABundle, c.lenient)
 	}
 }
 

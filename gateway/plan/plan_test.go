@@ -38,8 +38,9 @@ func baseApplied() Applied {
 	return Applied{
 		Config:   baseConfig(),
 		Pointers: map[string]string{"host/a": "hash-a", "upstream/u": "hash-u"},
-		Bodies:   map[string]int{"hash-a": 1, "hash-u": 1},
-		Known:    true, Revision: 7, LuaBuild: "lua1", Schema: luastate.Schema, BootID: "boot", StateBytes: 1 << 20,
+		Bodies:   map[string]int{"hash-a": 1, "hash-u": 1}, // the length of each body
+		Known:    true,                                     // the daemon is sure of the dict's contents
+		Revision: 7, LuaBuild: "lua1", Schema: luastate.Schema, BootID: "boot", StateBytes: 1 << 20,
 	}
 }
 
@@ -52,7 +53,8 @@ func baseDesired() Desired {
 
 // putObject adds an object to the desired state, replacing any object with the same pointer.
 func putObject(d *Desired, o *luastate.Object) {
-	objects := append(slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Pointer == o.Pointer }), o)
+	objects := slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Pointer == o.Pointer })
+	objects = append(objects, o)
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
 	d.State = luastate.NewState(objects...)
 }
@@ -66,13 +68,14 @@ func TestReloadReasons(t *testing.T) {
 	}{
 		"nothing changed": {func(*Applied, *Desired) {}, nil},
 		"first start":     {func(a *Applied, _ *Desired) { *a = Applied{} }, []Reason{FirstStart}},
-		"running, and nobody knows what": {
+		"nginx runs an unknown configuration": {
 			func(a *Applied, _ *Desired) { a.Config = nginxconf.Config{} }, []Reason{FirstStart}},
 		"new profile": {
 			func(_ *Applied, d *Desired) {
-				d.Config.Generation, d.Config.Profiles["p3"] = "g2", "h3"
+				d.Config.Generation = "g2"
+				d.Config.Profiles["p3"] = "h3"
 			}, []Reason{NewProfile}},
-		"profile with other text": {
+		"profile changed": {
 			func(_ *Applied, d *Desired) { d.Config.Profiles["p2"] = "h2'" }, []Reason{NewProfile}},
 		"new identity": {
 			func(_ *Applied, d *Desired) { addProfile(&d.Config, model.Profile{Identity: "a"}) }, []Reason{NewIdentity}},
@@ -89,20 +92,21 @@ func TestReloadReasons(t *testing.T) {
 			}, []Reason{NewProfile, NewIdentity}},
 		"identity no longer used": {
 			func(a *Applied, _ *Desired) { addProfile(&a.Config, model.Profile{Identity: "a"}) }, nil},
-		"the first limit":          {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
-		"the last limit is gone":   {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
-		"log phase":                {func(_ *Applied, d *Desired) { d.Config.LogPhase = true }, []Reason{LogPhase}},
-		"log phase is there":       {func(a *Applied, d *Desired) { a.Config.LogPhase, d.Config.LogPhase = true, true }, nil},
-		"log phase needed no more": {func(a *Applied, _ *Desired) { a.Config.LogPhase = true }, nil},
+		// Limited is set while any Service has a concurrency limit.
+		"first limit added":   {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
+		"last limit removed":  {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
+		"log phase added":     {func(_ *Applied, d *Desired) { d.Config.LogPhase = true }, []Reason{LogPhase}},
+		"log phase unchanged": {func(a *Applied, d *Desired) { a.Config.LogPhase, d.Config.LogPhase = true, true }, nil},
+		"log phase removed":   {func(a *Applied, _ *Desired) { a.Config.LogPhase = true }, nil},
 		"profile no longer used": {
 			func(_ *Applied, d *Desired) {
 				d.Config.Generation = "g2"
 				delete(d.Config.Profiles, "p2")
 			}, nil},
-		"listener came": {
+		"listener added": {
 			func(_ *Applied, d *Desired) { d.Config.Listeners = append(d.Config.Listeners, "https 0.0.0.0:443") },
 			[]Reason{Listener}},
-		"listener went": {func(_ *Applied, d *Desired) { d.Config.Listeners = nil }, []Reason{Listener}},
+		"listener removed": {func(_ *Applied, d *Desired) { d.Config.Listeners = nil }, []Reason{Listener}},
 		"global setting": {
 			func(_ *Applied, d *Desired) { d.Config.Globals = "other" }, []Reason{GlobalSetting}},
 		"Lua upgraded":       {func(_ *Applied, d *Desired) { d.LuaBuild = "lua2" }, []Reason{LuaVersion}},
@@ -111,7 +115,9 @@ func TestReloadReasons(t *testing.T) {
 		"less memory wanted": {func(_ *Applied, d *Desired) { d.StateBytes /= 2 }, nil},
 		"several": {
 			func(_ *Applied, d *Desired) {
-				d.Config.Profiles["p3"], d.Config.Globals, d.LuaBuild = "h3", "other", "lua2"
+				d.Config.Profiles["p3"] = "h3"
+				d.Config.Globals = "other"
+				d.LuaBuild = "lua2"
 			}, []Reason{LuaVersion, NewProfile, GlobalSetting}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -138,44 +144,45 @@ func TestDelta(t *testing.T) {
 		want   Delta
 		push   bool
 	}{
-		"nothing": {func(*Applied, *Desired) {}, Delta{}, false},
-		"unknown, and the same": {
+		"nothing changed": {func(*Applied, *Desired) {}, Delta{}, false},
+		"uncertain dict contents force a push": {
 			func(a *Applied, _ *Desired) { a.Known = false }, Delta{}, true},
-		"an endpoint": {
+		"an upstream changed": {
 			func(_ *Applied, d *Desired) { putObject(d, newObject("upstream/u", "hash-v", "v")) },
 			Delta{Add: []Body{{"hash-v", []byte("v")}}, Set: []Pointer{{"upstream/u", "hash-v"}}, Drop: []string{"hash-u"}}, true},
-		"contract order": {
+		"an empty dict gets upstreams before hosts": {
 			func(a *Applied, _ *Desired) { a.Pointers, a.Bodies = nil, nil },
 			Delta{Add: []Body{{"hash-a", []byte("a")}, {"hash-u", []byte("u")}},
 				Set: []Pointer{{"upstream/u", "hash-u"}, {"host/a", "hash-a"}}}, true},
-		"all gone, hosts first": {
+		"hosts are deleted before upstreams": {
 			func(_ *Applied, d *Desired) { d.State = luastate.State{} },
 			Delta{Delete: []string{"host/a", "upstream/u"}, Drop: []string{"hash-a", "hash-u"}}, true},
-		"a shared body is sent once and stays while one names it": {
+		"a shared body is sent once and stays while a pointer references it": {
 			func(_ *Applied, d *Desired) {
 				d.State = luastate.NewState(newObject("host/b", "hash-a", "a"), newObject("host/c", "hash-n", "n"),
 					newObject("host/d", "hash-n", "n"), newObject("upstream/u", "hash-u", "u"))
 			},
 			Delta{Add: []Body{{"hash-n", []byte("n")}}, Set: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
 				Delete: []string{"host/a"}}, true},
-		"bodies of a push that broke off": {
+		"a body left by an aborted push is dropped": {
 			func(a *Applied, _ *Desired) { a.Bodies["orphan"] = 0 }, Delta{Drop: []string{"orphan"}}, true},
 		"a pointer without its body": {
 			func(a *Applied, _ *Desired) { delete(a.Bodies, "hash-a") }, Delta{Add: []Body{{"hash-a", []byte("a")}}}, true},
-		"keep, there": {
+		"Keep with an existing value": {
 			func(a *Applied, d *Desired) {
-				a.Pointers["cert/c"], a.Bodies["hash-c"] = "hash-c", 5
+				a.Pointers["cert/c"] = "hash-c"
+				a.Bodies["hash-c"] = 5
 				putObject(d, &luastate.Object{Pointer: "cert/c", Keep: true})
 			}, Delta{}, false},
-		"keep, not there": {
+		"Keep without an existing value": {
 			func(_ *Applied, d *Desired) {
 				putObject(d, &luastate.Object{Pointer: "cert/c", Keep: true})
 			}, Delta{}, false},
-		"too large: what was there stays": {
+		"an oversized body does not replace the existing one": {
 			func(_ *Applied, d *Desired) {
 				putObject(d, newObject("host/a", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
 			}, Delta{TooLarge: []string{"host/a"}}, false},
-		"too large, not there": {
+		"an oversized body is not added": {
 			func(_ *Applied, d *Desired) {
 				putObject(d, newObject("upstream/w", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
 			}, Delta{TooLarge: []string{"upstream/w"}}, false},
@@ -188,10 +195,10 @@ func TestDelta(t *testing.T) {
 				t.Error(diff)
 			}
 			if p.Push != tc.push {
-				t.Errorf("push %v", p.Push)
+				t.Errorf("Push is %v, want %v", p.Push, tc.push)
 			}
-			if p.IsEmpty() == tc.push {
-				t.Errorf("nothing %v", p.IsEmpty())
+			if wantEmpty := !tc.push; p.IsEmpty() != wantEmpty {
+				t.Errorf("IsEmpty is %v, want %v", p.IsEmpty(), wantEmpty)
 			}
 		})
 	}
@@ -229,13 +236,22 @@ func TestStateBytes(t *testing.T) {
 		want   int64
 		resize bool
 	}{
-		"fits":                   {func(*Applied, *Desired) {}, 1 << 20, false},
-		"grows by doubling":      {func(_ *Applied, d *Desired) { d.State = largeState(30) }, 4 << 20, true},
-		"at the first start":     {func(a *Applied, d *Desired) { *a, d.State = Applied{}, largeState(30) }, 4 << 20, false},
-		"never shrinks":          {func(a *Applied, _ *Desired) { a.StateBytes = 8 << 20 }, 8 << 20, false},
-		"old and new beside":     {func(a *Applied, _ *Desired) { a.Bodies["old"] = 1 << 20 }, 2 << 20, true},
-		"refused, near the need": {func(a *Applied, d *Desired) { a.MemoryRefused, d.State = true, largeState(10) }, 2 << 20, true},
-		"refused, far from it":   {func(a *Applied, _ *Desired) { a.MemoryRefused = true }, 1 << 20, false},
+		"fits": {func(*Applied, *Desired) {}, 1 << 20, false},
+		// 30 hosts take 1.9 MiB, and a quarter is added for fragmentation.
+		"grows by doubling": {func(_ *Applied, d *Desired) { d.State = largeState(30) }, 4 << 20, true},
+		"the first start needs no resize": {
+			func(a *Applied, d *Desired) {
+				*a = Applied{}
+				d.State = largeState(30)
+			}, 4 << 20, false},
+		"never shrinks": {func(a *Applied, _ *Desired) { a.StateBytes = 8 << 20 }, 8 << 20, false},
+		"an old body must fit until it is dropped": {func(a *Applied, _ *Desired) { a.Bodies["old"] = 1 << 20 }, 2 << 20, true},
+		"push refused by a nearly full dict": {
+			func(a *Applied, d *Desired) {
+				a.MemoryRefused = true
+				d.State = largeState(10)
+			}, 2 << 20, true},
+		"push refused by a nearly empty dict": {func(a *Applied, _ *Desired) { a.MemoryRefused = true }, 1 << 20, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, d := baseApplied(), baseDesired()
@@ -259,7 +275,7 @@ func TestDictSizeFor(t *testing.T) {
 	}{
 		"as configured": {map[string]int{"1": 100, "2": 100}, 1 << 20, 1 << 20},
 		"needs more":    {map[string]int{"1": 900_000, "2": 900_000}, 1 << 20, 4 << 20},
-		"nothing held":  {nil, 0, luastate.SlabPageBytes},
+		"no bodies":     {nil, 0, luastate.SlabPageBytes},
 	} {
 		if got := DictSizeFor(pointers, tc.bodies, tc.minBytes); got != tc.want {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
@@ -274,8 +290,8 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 		pointers, bodies := map[string]string{}, map[string]int{}
 		var last luastate.State
 		for range rapid.IntRange(1, 8).Draw(t, "pushes") {
-			names := rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"cert/a", "host/", "host/a", "host/b", "setting/s",
-				"sni/a", "upstream/a", "upstream/b"}), 0, 8, rapid.ID[string]).Draw(t, "names")
+			anyName := rapid.SampledFrom([]string{"cert/a", "host/", "host/a", "host/b", "setting/s", "sni/a", "upstream/a", "upstream/b"})
+			names := rapid.SliceOfNDistinct(anyName, 0, 8, rapid.ID[string]).Draw(t, "names")
 			slices.Sort(names)
 			var objects []*luastate.Object
 			for _, n := range names {
@@ -294,7 +310,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			d := Changes(pointers, bodies, state)
 			fast := Applied{Pointers: pointers, Bodies: bodies, Known: true, State: last}.changes(state)
 			if diff := cmp.Diff(d, fast); diff != "" {
-				t.Fatalf("looking only at what differs from the last state (-all +fast):\n%s", diff)
+				t.Fatalf("the two diffs differ (-full +incremental):\n%s", diff)
 			}
 			last = state
 			checkNoDanglingPointer := func(step string) {
@@ -346,7 +362,8 @@ func BenchmarkDiff(b *testing.B) {
 	var objects []*luastate.Object
 	for i := range 40_000 {
 		o := newObject(fmt.Sprintf("upstream/%06d", i), fmt.Sprintf("%032x", i), "body")
-		a.Pointers[o.Pointer], a.Bodies[o.Hash] = o.Hash, 4
+		a.Pointers[o.Pointer] = o.Hash
+		a.Bodies[o.Hash] = len(o.Body)
 		objects = append(objects, o)
 	}
 	objects[7].Hash = "other"

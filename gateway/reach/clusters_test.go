@@ -19,6 +19,8 @@ import (
 //
 // w.expect(routes, peers) runs the planner until it is stable, and then compares; expectNow only compares. The prefixes "10.244." and
 // "10.50.0." are left out, so "1.0/24>21" is a route to 10.244.1.0/24 via 10.50.0.21. allRoutes and allPods are blue's.
+// w.settle also runs until the planner is stable, and w.step runs one round. w.web is the home cluster's backend, and w.others holds
+// the backends of the other clusters.
 const greenNodePorts = "21:31000 22:31000 23:31000"
 
 // withGreen starts with blue alone, and then adds green with the same node names and the pod network 10.<network>.0.0/16. So 244
@@ -168,8 +170,11 @@ func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 			w.settle()
 			w.deadNodes = []string{"n1", "n2", "n3"}
 			w.settle()
-			if w.planner.Frozen() != frozen || w.choice().AllDown == frozen {
-				t.Errorf("frozen is %t and blue's peers are down is %t, want frozen %t", w.planner.Frozen(), w.choice().AllDown, frozen)
+			if got := w.planner.Frozen(); got != frozen {
+				t.Errorf("frozen is %t, want %t", got, frozen)
+			}
+			if got, want := w.choice().AllDown, !frozen; got != want {
+				t.Errorf("all of blue's endpoints are down: %t, want %t", got, want)
 			}
 		})
 	}

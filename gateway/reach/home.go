@@ -115,12 +115,18 @@ func (p *Planner) updateOtherNodes() {
 	for _, l := range p.leftovers { // the routes that are draining before their removal
 		others[l.route.Via] = p.otherNodes[l.route.Via]
 	}
-	for _, home := range []bool{false, true} { // the home cluster comes last, so it wins a shared address
-		for _, n := range p.nodeList {
-			if n.cluster.isHome() == home {
-				for _, a := range n.addresses {
-					others[a] = !home
-				}
+	for _, n := range p.nodeList {
+		if !n.cluster.isHome() {
+			for _, a := range n.addresses {
+				others[a] = true
+			}
+		}
+	}
+	// The home cluster comes last, so it wins a shared address.
+	for _, n := range p.nodeList {
+		if n.cluster.isHome() {
+			for _, a := range n.addresses {
+				others[a] = false
 			}
 		}
 	}

@@ -90,23 +90,26 @@ func (p CheckedPath) String() string {
 
 // CheckedPaths lists the paths of the routes for which wanted returns true. A path that is identical on several listeners appears once.
 func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths []CheckedPath) {
-	seen := map[[3]string]bool{}
+	type pathKey struct{ kind, object, description string }
+	seen := map[pathKey]bool{}
 	checksByPolicy := map[string][]Check{}
 	for _, host := range built.Model.Hosts {
 		for _, route := range host.Routes {
 			if !wanted(route) {
 				continue
 			}
+			hostAndPath := cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/")
+			conditions := redact.Hider(redact.Blank).Conditions(route.Match.When).String() // without secret values
 			p := CheckedPath{
 				// The append makes Checks non-nil, so that its JSON is [] rather than null.
 				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
-				Path: strings.TrimSpace(cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/") + " " +
-					redact.Hider(redact.Blank).Conditions(route.Match.When).String()),
+				Path: strings.TrimSpace(hostAndPath + " " + conditions),
 			}
 			if p.Closed != "" {
 				p.Checks = declaredChecks(built.Policies, route.Policies, checksByPolicy)
 			}
-			if key := [3]string{p.Kind, p.Object, p.String()}; !seen[key] {
+			key := pathKey{p.Kind, p.Object, p.String()}
+			if !seen[key] {
 				seen[key] = true
 				paths = append(paths, p)
 			}
