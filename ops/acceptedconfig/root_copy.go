@@ -79,7 +79,10 @@ func (l Loader) isWorthSaving(file string) bool {
 		return c.HasSource() || c.SharesAddresses()
 	}
 	// A file that has lost its source was probably emptied by accident.
-	return (c.HasSource() || !saved.HasSource()) && CheckNewPaths(file, saved, c) == nil
+	if saved.HasSource() && !c.HasSource() {
+		return false
+	}
+	return CheckNewPaths(file, saved, c) == nil
 }
 
 // TrustedByVIP returns the last accepted configuration, with the VIP process's keys taken from root's copy. Without that copy, the
@@ -88,8 +91,11 @@ func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, fault str
 	var differing []string
 	if saved, err := l.loadRootCopy(); err != nil {
 		c, differing = accepted.WithoutHooks()
-	} else if c, differing = accepted.WithVIPKeysOf(saved); c.Check() != nil {
-		c = saved // the two copies do not fit together, as when bgp.advertisements names a VIP that only one of them has
+	} else {
+		c, differing = accepted.WithVIPKeysOf(saved)
+		if c.Check() != nil {
+			c = saved // the two copies do not fit together, as when bgp.advertisements names a VIP that only one of them has
+		}
 	}
 	if len(differing) == 0 {
 		return c, ""

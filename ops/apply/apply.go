@@ -60,7 +60,9 @@ type Service struct {
 }
 
 // New makes a Service.
-func New(c Config) Service { return Service{c, make(contextLock, 1), make(contextLock, 1)} }
+func New(c Config) Service {
+	return Service{Config: c, changeLock: make(contextLock, 1), previewLock: make(contextLock, 1)}
+}
 
 // contextLock is a mutex for which a caller stops waiting when its context ends.
 type contextLock chan struct{}
@@ -114,9 +116,11 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 // validateAndCommit checks that a drafted change can be served, and stores it unless this is a dry run.
 func (s *Service) validateAndCommit(ctx context.Context, in changeInput, pending *manifeststore.Draft) (*diffreport.Report, error) {
 	if pending.Plugin != nil {
-		if mistake, responded := pluginfile.TryLoad(ctx, s.Proxy, pending.Plugin); mistake != nil {
+		mistake, responded := pluginfile.TryLoad(ctx, s.Proxy, pending.Plugin)
+		if mistake != nil {
 			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{mistake.Error()})
-		} else if !responded {
+		}
+		if !responded {
 			return nil, api.Errorf(http.StatusServiceUnavailable,
 				"nothing is changed: the proxy is not running, or too old to check a plugin: see `headgate status`")
 		}

@@ -79,7 +79,7 @@ func PeersOf(ctx context.Context, proxy Proxy, known []*model.Upstream, name str
 		return luapush.UpstreamPeers{}, err
 	}
 	view, err := proxy.View(ctx, id)
-	if refused := (*luapush.ResponseError)(nil); errors.As(err, &refused) && refused.Status == http.StatusNotFound {
+	if refused, ok := errors.AsType[*luapush.ResponseError](err); ok && refused.Status == http.StatusNotFound {
 		return view, fmt.Errorf("%w in the proxy: %s is not pushed yet; ask again", ErrUnknown, id)
 	}
 	return view, err
@@ -130,7 +130,7 @@ func resolveName(known []*model.Upstream, name string) (string, error) {
 		if id == name {
 			return id, nil
 		}
-		if rest, ok := strings.CutPrefix(id, name); ok && (rest[0] == '/' || rest[0] == '#') {
+		if strings.HasPrefix(id, name+"/") || strings.HasPrefix(id, name+"#") {
 			matches = append(matches, id)
 		}
 	}

@@ -162,7 +162,8 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 			p.Why = "it fails its health check"
 		case p.Peer != nil && p.Peer.EjectedMs > 0:
 			left := (time.Duration(p.Peer.EjectedMs) * time.Millisecond).Round(time.Second)
-			p.State, p.Why = Ejected, fmt.Sprintf("several requests in a row failed; it is tried again in %s", left)
+			p.State = Ejected
+			p.Why = fmt.Sprintf("several requests in a row failed; it is tried again in %s", left)
 		case peer.Draining && e.Terminating:
 			p.State = Draining
 			p.Why = "it is terminating, and keeps only its sticky sessions"

@@ -47,7 +47,10 @@ func TestPodsHaveStateAndReason(t *testing.T) {
 	_, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
 	var got []string
 	for _, p := range pods {
-		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == backends.Up) {
+		got = append(got, p.Name+" "+string(p.State))
+		hasReason := p.Why != ""
+		wantReason := p.State != backends.Up
+		if hasReason != wantReason {
 			t.Errorf("exactly the pods that are not up must have a reason: %+v", p)
 		}
 	}
@@ -63,7 +66,7 @@ func TestWorstUpstreamsComeFirstEvenIfProxyIsDown(t *testing.T) {
 		{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"},
 	})
 	if len(got) != 3 || got[0].Upstream != "c" || got[1].Upstream != "b" {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want the order c, b, a", got)
 	}
 }
 
@@ -84,7 +87,7 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},
 		})}
 	}
-	s := withPod("", "old")
+	s := withPod("", "old") // The home cluster, blue, has the empty qualifier.
 	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}
 	service, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, s, "shop/web")
 	var got []string
@@ -95,6 +98,6 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 		t.Errorf("%q, %v; want %q", got, err, want)
 	}
 	if len(service.Clusters) != 2 || service.Clusters[1].Percent != 25 {
-		t.Errorf("the shares are %+v", service.Clusters)
+		t.Errorf("the shares are %+v, want a quarter for green", service.Clusters)
 	}
 }

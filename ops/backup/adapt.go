@@ -78,7 +78,8 @@ func (d *adapter) adapt(text []byte) ([]byte, error) {
 	})
 	// The member name differs from the host name, so it must be written into gossip.host.
 	if d.config.Gossip.Host == "" && d.member != d.hostname {
-		name := mappingValue(mappingValue(root, "gossip", yaml.MappingNode), "host", yaml.ScalarNode)
+		gossipSection := mappingValue(root, "gossip", yaml.MappingNode)
+		name := mappingValue(gossipSection, "host", yaml.ScalarNode)
 		name.SetString("") // the walk below fills it in
 	}
 	walkScalars(root, "", func(key string, node *yaml.Node) {
@@ -103,7 +104,8 @@ func walkScalars(node *yaml.Node, key string, visit func(key string, node *yaml.
 	switch {
 	case node.Kind == yaml.MappingNode:
 		for i := 0; i+1 < len(node.Content); i += 2 {
-			walkScalars(node.Content[i+1], strings.TrimPrefix(key+"."+node.Content[i].Value, "."), visit)
+			name, value := node.Content[i].Value, node.Content[i+1]
+			walkScalars(value, strings.TrimPrefix(key+"."+name, "."), visit)
 		}
 	case node.Kind == yaml.SequenceNode:
 		for _, entry := range node.Content {
@@ -142,7 +144,8 @@ func (d *adapter) valueFor(key, value string) string {
 			return "" // two members must not share an ID, and an empty one is derived from the host's address
 		}
 		return adapted
-	case key == "gossip.members" || key == "gossip.peers": // they list all hosts; see reviewGroup
+	case key == "gossip.members" || key == "gossip.peers":
+		return value // These keys list all hosts; see reviewGroup.
 	case d.mentionsOldAddress(value):
 		d.addTodo("check %s in the configuration: it has an address of %s", key, d.archive.Member)
 	case d.fromPartner && slices.Contains(keysToReview(), key):

@@ -203,7 +203,9 @@ func (t tree) stage(e Entry) (temporary string, err error) {
 		file := os.NewFile(uintptr(fd), e.Path)
 		_, err = file.Write(e.Content)
 		modified := unix.NsecToTimeval(e.Modified.UnixNano())
-		err = errors.Join(err, setOwnerAndMode(file, e), unix.Futimes(fd, []unix.Timeval{modified, modified}), file.Sync(), file.Close())
+		ownerErr := setOwnerAndMode(file, e)
+		timesErr := unix.Futimes(fd, []unix.Timeval{modified, modified})
+		err = errors.Join(err, ownerErr, timesErr, file.Sync(), file.Close())
 		if err != nil {
 			_ = unix.Unlinkat(folder, temporary, 0) // the first error is the one to report
 		}

@@ -134,14 +134,19 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	defer h.mu.Unlock()
 	r.glossary = h.glossaryOf(p)
 	// Look for a successful reload of this pass that has no push yet. The push takes over its entry.
-	if reload := h.others.takeLast(func(r *record) bool { return r.pass == pass && r.Revision == 0 && r.Error == "" }); reload != nil {
-		r.ID, r.Time, r.Reload, r.TookMs = reload.ID, reload.Time, reload.Reload, milliseconds(p.Time.Add(p.Took).Sub(reload.Time))
+	reload := h.others.takeLast(func(last *record) bool { return last.pass == pass && last.Revision == 0 && last.Error == "" })
+	if reload != nil {
+		r.ID = reload.ID
+		r.Time = reload.Time
+		r.Reload = reload.Reload
+		pushEnded := p.Time.Add(p.Took)
+		r.TookMs = milliseconds(pushEnded.Sub(reload.Time))
 	} else {
 		h.lastID++
 		r.ID = h.lastID
 	}
-	// Only upstreams have changed.
-	if r.Reload == nil && !slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) }) {
+	onlyUpstreams := !slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) })
+	if r.Reload == nil && onlyUpstreams {
 		h.upstreams.add(r)
 	} else {
 		h.others.add(r)
@@ -160,8 +165,10 @@ func (r *record) addEdit(e reconcile.Edit) {
 	case e.After == nil:
 		action = diffreport.Remove
 	}
+	tooLarge := r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes
+	oldBodyUnknown := e.Existed && e.Before == nil
 	switch {
-	case r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes, e.Existed && e.Before == nil:
+	case tooLarge || oldBodyUnknown:
 		e.Before, e.After = nil, nil
 	// Upstreams are redacted only when they are read, because they are large, change often and hold no private key.
 	case !isUpstream(e):
@@ -257,13 +264,13 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 // body returns the new body of an object in this push, or its old body if the push removed it.
 func (r *record) body(pointer string) []byte {
 	for _, e := range r.edits {
-		switch {
-		case e.Pointer != pointer:
-		case e.After != nil:
-			return e.After
-		default:
-			return e.Before
+		if e.Pointer != pointer {
+			continue
 		}
+		if e.After != nil {
+			return e.After
+		}
+		return e.Before
 	}
 	return nil
 }

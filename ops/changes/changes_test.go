@@ -39,7 +39,7 @@ func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	h := newTestHistory()
 	reasons := []plan.Reason{plan.NewProfile}
 	for pass := range uint64(3) {
-		h.Reloaded(pass, reconcile.Reload{Reasons: reasons, Err: errors.New("no")})
+		h.Reloaded(pass, reconcile.Reload{Reasons: reasons, Err: errors.New("failed")})
 	}
 	h.Reloaded(3, reconcile.Reload{Reasons: reasons})
 	h.Pushed(3, editPush("host/a", `{}`, `{"hsts":true}`))
@@ -47,16 +47,16 @@ func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	h.Pushed(5, editPush("host/a", `{"hsts":true}`, `{}`))
 	var got []string
 	for _, e := range h.List(All) {
-		got = append(got, fmt.Sprint(e.ID, e.Reload, e.Objects, e.Error))
+		got = append(got, strings.TrimSpace(fmt.Sprintln(e.ID, e.Reload, e.Objects, e.Error)))
 	}
-	if want := []string{"6 [] 1", "5 [new-profile] 0", "4 [new-profile] 1", "3 [new-profile] 0no"}; !slices.Equal(got, want) {
+	if want := []string{"6 [] 1", "5 [new-profile] 0", "4 [new-profile] 1", "3 [new-profile] 0 failed"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if got := details(t, h, 4); got != "~ Strict-Transport-Security: off -> on" {
-		t.Error(got)
+		t.Errorf("the merged entry has the details %q, want HSTS to be turned on", got)
 	}
 	if got := h.List(Reloads); len(got) != 3 {
-		t.Error(got)
+		t.Errorf("got %v, want three reloads", got)
 	}
 }
 
@@ -69,12 +69,15 @@ func TestUpstreamChangesDoNotEvictOtherChanges(t *testing.T) {
 		h.Pushed(1, large)
 	}
 	all := h.List(All)
-	if len(all) != maxEntries+1 || len(h.List(Routing)) != 1 || details(t, h, 1) == "" {
-		t.Errorf("%d entries, of routing %v", len(all), h.List(Routing))
+	if len(all) != maxEntries+1 {
+		t.Errorf("got %d entries, want %d for upstreams and one for the host", len(all), maxEntries)
+	}
+	if routing := h.List(Routing); len(routing) != 1 || details(t, h, 1) == "" {
+		t.Errorf("got %v, want the host's change with its details", routing)
 	}
 	newest, oldest := details(t, h, all[0].ID), details(t, h, all[maxEntries-1].ID)
 	if !strings.Contains(newest, "10.0.0.1:80") || oldest != "" {
-		t.Errorf("details of the newest %q, of the oldest %q", newest, oldest)
+		t.Errorf("details of the newest %q, of the oldest %q; want only the newest to have any", newest, oldest)
 	}
 	kept := 0
 	for _, r := range h.upstreams.records {
@@ -93,7 +96,7 @@ func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
 	h.Pushed(2, editPush("upstream/a/b/80", `{"cookie":{"key":"SECRET1"}}`, `{"cookie":{"key":"SECRET2"}}`))
 	for _, got := range []string{details(t, h, 1), details(t, h, 2)} {
 		if strings.Contains(got, "SECRET") || !strings.Contains(got, "changed") {
-			t.Error(got)
+			t.Errorf("got %q, want a change without the secret's value", got)
 		}
 	}
 	if e := h.others.records[0].edits[0]; strings.Contains(string(e.Before)+string(e.After), "SECRET") {
@@ -103,11 +106,12 @@ func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
 
 // The first call sets the baseline and the second changes nothing. Only the third, which enables retries on the TCP port, adds an entry.
 func TestOnlyChangedPortsAreRecorded(t *testing.T) {
-	h, unchanged := newTestHistory(), &model.Stream{Transport: model.UDP}
+	h := newTestHistory()
+	unchanged := &model.Stream{Transport: model.UDP}
 	for _, retry := range []bool{false, false, true} {
 		h.RecordPorts(time.Time{}, []*model.Stream{unchanged, {Transport: model.TCP, Retry: retry}})
 	}
 	if all := h.List(Routing); len(all) != 1 || all[0].Objects != 1 || !strings.Contains(details(t, h, 1), "+ tries another endpoint") {
-		t.Errorf("%+v", all)
+		t.Errorf("got %+v, want one entry for the retries of one port", all)
 	}
 }

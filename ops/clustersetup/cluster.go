@@ -55,7 +55,7 @@ type Cluster struct {
 func New(admin *rest.Config, w io.Writer) (*Cluster, error) {
 	c := &Cluster{admin: rest.CopyConfig(admin), report: w}
 	c.admin.Timeout = requestTimeout
-	c.admin.QPS = -1 // the requests are sent one at a time
+	c.admin.QPS = -1 // No rate limit is needed, because the requests are sent one at a time.
 	var err error
 	if c.client, err = kubernetes.NewForConfig(c.admin); err != nil {
 		return nil, fmt.Errorf("use the kubeconfig: %w", err)
@@ -99,9 +99,12 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 			return err
 		}
 	}
-	// An additional cluster that only supplies endpoints needs no CRD and no classes.
-	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil || plan.Roles.EndpointsOnly {
+	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil {
 		return err
+	}
+	// An additional cluster that only supplies endpoints needs no CRD and no classes.
+	if plan.Roles.EndpointsOnly {
+		return nil
 	}
 	if err := c.applyCRD(ctx); err != nil {
 		return err
@@ -124,9 +127,8 @@ func (p Plan) Manifest(command string) ([]byte, error) {
 			return nil, fmt.Errorf("encode %s: %w", describe(class), err)
 		}
 		if class.GetKind() == "GatewayClass" { // Print it as a comment, because kubectl would fail if the CRD is not installed.
-			text = []byte("# If the CRDs of Gateway API are installed, also apply:\n# " +
-				strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n# ") + "\n")
-			documents[len(documents)-1] += string(text)
+			commented := "# " + strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n# ")
+			documents[len(documents)-1] += "# If the CRDs of Gateway API are installed, also apply:\n" + commented + "\n"
 			continue
 		}
 		documents = append(documents, string(text))

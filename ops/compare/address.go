@@ -50,11 +50,24 @@ func ParseAddress(text string) (Address, error) {
 		return Address{host, 80, 443}, nil
 	case !hasScheme && n == 2:
 		return Address{host, ports[0], ports[1]}, nil
-	case n > 1: // any other list of ports is invalid
-	case scheme == schemeHTTPS || !hasScheme && ports[0] == 443:
-		return Address{Host: host, HTTPS: append(ports, 443)[0]}, nil // the given port, or else 443
-	case scheme == schemeHTTP || !hasScheme:
-		return Address{Host: host, HTTP: append(ports, 80)[0]}, nil
+	case n > 1:
+		return Address{}, invalid
+	case !hasScheme && ports[0] == 443:
+		return Address{Host: host, HTTPS: 443}, nil
+	case !hasScheme:
+		return Address{Host: host, HTTP: ports[0]}, nil
+	}
+	portOr := func(defaultPort uint16) uint16 {
+		if len(ports) == 0 {
+			return defaultPort
+		}
+		return ports[0]
+	}
+	switch scheme {
+	case schemeHTTPS:
+		return Address{Host: host, HTTPS: portOr(443)}, nil
+	case schemeHTTP:
+		return Address{Host: host, HTTP: portOr(80)}, nil
 	}
 	return Address{}, invalid
 }
