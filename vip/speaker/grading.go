@@ -46,7 +46,10 @@ func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 
 // SetImpeded replaces Config.Impeded, the names of the VIPs that this host cannot fully serve.
 func (s *Speaker) SetImpeded(ctx context.Context, vips []string) error {
-	return s.runInLoop(ctx, func(time.Time) error { s.machine.setImpeded(vips); return nil })
+	return s.runInLoop(ctx, func(time.Time) error {
+		s.machine.setImpeded(vips)
+		return nil
+	})
 }
 
 func (m *machine) setImpeded(vips []string) {
@@ -180,9 +183,10 @@ func (m *machine) level(vip *vipState) int {
 // host is stale or impaired, such a member is assumed to have the same fault. Otherwise an outage of the API server would move all
 // VIPs to the hosts with the older release.
 func (m *machine) levelOf(peer *member, e *entry) int {
+	// The lowest priority means "down" if it comes from an older release, or from a member that reports impeded VIPs.
+	signalsByPriority := !peer.lastMessage.Graded || peer.lastMessage.Impeded
 	switch {
-	case e.Priority == election.MinPriority && (!peer.lastMessage.Graded || peer.lastMessage.Impeded):
-		// The lowest priority means "down" if it comes from an older release, or from a member that reports impeded VIPs.
+	case e.Priority == election.MinPriority && signalsByPriority:
 		return grade.Down.Level()
 	case e.independent:
 		return grade.Current.Level()
@@ -195,20 +199,31 @@ func (m *machine) levelOf(peer *member, e *entry) int {
 // lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
 // understand, and keeps them from handing the VIP to this host.
 func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
-	if vip.impeded || vip.Independent {
-		return vip.impeded
+	if vip.impeded {
+		return true
+	}
+	if vip.Independent {
+		return false
 	}
 	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
-	// This host does not own the VIP and does not want it, because it is unhealthy or still recovering.
-	unwillingBackup := vip.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))
+	unhealthyOrRecovering := m.grade.Grade != grade.Current || m.holdsBack(now)
+	unwillingBackup := vip.state != Active && unhealthyOrRecovering // This host does not own the VIP, and does not want it.
 	for _, peer := range m.members {
-		e := peer.lastMessage.find(vip.id) // nil if the member is not configured for the VIP
+		e := peer.lastMessage.find(vip.id)
+		if e == nil { // The member is not configured for the VIP.
+			continue
+		}
 		// This host's configuration does not match the group's, but the member's release is too old to compare configurations.
-		if e != nil && !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
+		if !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
-		// The member's release knows no grades. If this host is merely unwilling, it stays available to a member that is itself down.
-		if e != nil && !peer.lastMessage.Graded && (isDown || unwillingBackup && e.Priority != election.MinPriority) {
+		if peer.lastMessage.Graded { // The member's release understands grades, and needs no other signal.
+			continue
+		}
+		// If this host is merely unwilling, it stays available to a member that is itself down.
+		memberIsDown := e.Priority == election.MinPriority
+		leavesToMember := unwillingBackup && !memberIsDown
+		if isDown || leavesToMember {
 			return true
 		}
 	}
@@ -219,8 +234,12 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 // offer only because it has not yet received this host's lowered priority.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	mustLeave := !owner.lastMessage.Ready || owner.lastMessage.Draining || owner.lastMessage.Leaving || !offer.Able
-	return vip.priorityLowered && !owner.lastMessage.Graded && !offer.Manual && !mustLeave
+	ownerCanServe := owner.lastMessage.Ready && offer.Able
+	ownerIsLeaving := owner.lastMessage.Draining || owner.lastMessage.Leaving
+	if !ownerCanServe || ownerIsLeaving || offer.Manual {
+		return false
+	}
+	return vip.priorityLowered && !owner.lastMessage.Graded
 }
 
 // pin keeps a VIP that the administrator has moved here, until the health of this host gets worse than it is now.

@@ -17,7 +17,10 @@ func (m *machine) healthFor(vip *vipState) Health {
 // Each host publishes one flag Ready for its proxy, and one flag Able per VIP. Normally a host needs both to own a VIP. For an
 // independent VIP, the other hosts ignore Ready, so Able must also include the result of healthFor.
 func (m *machine) canOwn(vip *vipState, obstacle string) bool {
-	return obstacle == "" && (!vip.Independent || m.healthFor(vip).Ready)
+	if vip.Independent && !m.healthFor(vip).Ready {
+		return false
+	}
+	return obstacle == ""
 }
 
 // markIndependent marks the entries of independent VIPs in a message from another host. The wire format has no such flag, so it is
@@ -34,4 +37,9 @@ func (m *machine) markIndependent(state *message) {
 }
 
 // readyFor is the counterpart of healthFor for another host. e is the entry that this other host has published for the VIP.
-func (p *member) readyFor(e *entry) bool { return p.lastMessage.Ready || e.independent && e.Able }
+func (p *member) readyFor(e *entry) bool {
+	if p.lastMessage.Ready {
+		return true
+	}
+	return e.independent && e.Able
+}

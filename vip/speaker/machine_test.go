@@ -19,6 +19,9 @@ import (
 //   - heartbeatsTo[i] = false blocks a host's heartbeats to host i. l2To[i] = false blocks all its traffic to host i, including ARP.
 //   - newSimulation takes a seed, the number of hosts and the VIPs.
 //   - runUntil takes a description, a timeout and a condition, and returns the elapsed time.
+//   - A host's machine is its speaker's state machine, or nil while the speaker is not running. step lets it react to a change.
+//   - An address expires 2 s after its last refresh if another host could take over, and otherwise after a minute.
+//   - A transition is one change of a VIP's state (Init, Backup or Active) on one host.
 
 // newVIP returns a VIP with one address on eth0.
 func newVIP(ip string, options ...func(*VIP)) VIP {
@@ -47,7 +50,9 @@ func startGroupWithSeed(t *testing.T, seed uint64, hosts int, vips ...VIP) *simu
 	}
 	sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
 	sim.run(2 * time.Second)
-	sim.longestOutage, sim.outageStart = map[string]time.Duration{}, map[string]time.Duration{}
+	// The time before the first election does not count as an outage.
+	sim.longestOutage = map[string]time.Duration{}
+	sim.outageStart = map[string]time.Duration{}
 	return sim
 }
 
@@ -240,7 +245,8 @@ func TestPlannedMoves(t *testing.T) {
 func TestMoveFromAThirdHost(t *testing.T) {
 	sim := startGroup(t, 3, newVIP("192.0.2.10", preemptAfter(time.Second)))
 	old := sim.owner()
-	third, to := sim.hostAfter(old), sim.hostAfter(sim.hostAfter(old))
+	third := sim.hostAfter(old)
+	to := sim.hostAfter(third)
 	if err := third.machine.move(third.clock(), "192.0.2.10", to.name); err != nil {
 		t.Fatal(err)
 	}
@@ -248,21 +254,22 @@ func TestMoveFromAThirdHost(t *testing.T) {
 	sim.runUntil("moved", time.Second, sim.ownedBy(to))
 	sim.wantStable(time.Minute)
 	sim.wantNoOutage()
-	if err := to.machine.move(to.clock(), "192.0.2.10", "edge9"); err == nil || err.Error() !=
-		fmt.Sprintf("192.0.2.10 cannot be moved to edge9: no host of that name is known: write one of [%q %q %q]",
-			min(old.name, third.name), max(old.name, third.name), to.name) {
-		t.Error(err)
+
+	// Impossible moves are rejected with an explanation.
+	wantRejected := func(orderedOn *simHost, vipName string, target election.Host, want string) {
+		t.Helper()
+		err := orderedOn.machine.move(orderedOn.clock(), vipName, target)
+		if err == nil || err.Error() != want {
+			t.Errorf("got the error %v, want %q", err, want)
+		}
 	}
-	if err := to.machine.move(to.clock(), "192.0.2.99", old.name); err == nil ||
-		err.Error() != `no VIP is called "192.0.2.99": write one of ["192.0.2.10"]` {
-		t.Error(err)
-	}
+	// The message lists the other hosts in sorted order, and then the host itself.
+	knownHosts := fmt.Sprintf("[%q %q %q]", min(old.name, third.name), max(old.name, third.name), to.name)
+	wantRejected(to, "192.0.2.10", "edge9", "192.0.2.10 cannot be moved to edge9: no host of that name is known: write one of "+knownHosts)
+	wantRejected(to, "192.0.2.99", old.name, `no VIP is called "192.0.2.99": write one of ["192.0.2.10"]`)
 	old.proxyUp = false
 	sim.run(time.Second)
-	if err := third.machine.move(third.clock(), "192.0.2.10", old.name); err == nil ||
-		err.Error() != "192.0.2.10 cannot be moved to "+string(old.name)+": its proxy is not ready" {
-		t.Error(err)
-	}
+	wantRejected(third, "192.0.2.10", old.name, "192.0.2.10 cannot be moved to "+string(old.name)+": its proxy is not ready")
 }
 
 // A released VIP comes back to a host when it is moved there.
@@ -356,7 +363,11 @@ func TestHostDies(t *testing.T) {
 	for name, die := range map[string]func(h *simHost){
 		"power off": func(h *simHost) { h.powerOff() },
 		"vanishes":  func(h *simHost) { h.freeze() },
-		"link down": func(h *simHost) { h.linkUp = false; h.machine.kernelChanged(); h.step() },
+		"link down": func(h *simHost) {
+			h.linkUp = false
+			h.machine.kernelChanged()
+			h.step()
+		},
 		"cut off": func(h *simHost) {
 			for _, o := range h.sim.hosts {
 				h.l2To[o.index], o.l2To[h.index] = false, false
@@ -464,8 +475,9 @@ func TestBlockedHeartbeatsMoveNothing(t *testing.T) {
 	sim.wantNoOutage()
 	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = true, true
 	sim.wantStable(time.Minute)
-	if other.machine.lifetime != 0 && sim.owner() != old || old.machine.lifetime != 2*time.Second {
-		t.Errorf("lifetime %s once the peer is back", old.machine.lifetime)
+	sim.wantOwner(old)
+	if old.machine.lifetime != 2*time.Second {
+		t.Errorf("the lifetime is %s once the other host is back, want the short one", old.machine.lifetime)
 	}
 	sim.wantNoOutage()
 }
@@ -489,7 +501,8 @@ func TestProxyDies(t *testing.T) {
 		t.Errorf("the address lasts %s while no peer could take over", lasts)
 	}
 	old.proxyUp = true
-	if took := sim.runUntil("owned again", time.Second, sim.ownedBy(old)); took > 100*time.Millisecond {
+	took = sim.runUntil("owned again", time.Second, sim.ownedBy(old))
+	if took > 100*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
 }
@@ -507,14 +520,16 @@ func TestProxyHangs(t *testing.T) {
 	old := sim.owner()
 	other := sim.hostAfter(old)
 	old.proxyHangs = true
-	if took := sim.runUntil("another owner", time.Second, sim.ownedBy(other)); took > 100*time.Millisecond {
+	took := sim.runUntil("another owner", time.Second, sim.ownedBy(other))
+	if took > 100*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
 	other.proxyHangs = true
 	sim.wantStableAfter(100*time.Millisecond, 2*time.Minute)
 	sim.wantOwner(other)
 	old.proxyHangs = false
-	if took := sim.runUntil("owned by the one that is ready", time.Second, sim.ownedBy(old)); took > 350*time.Millisecond {
+	took = sim.runUntil("owned by the one that is ready", time.Second, sim.ownedBy(old))
+	if took > 350*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
 }
@@ -578,7 +593,9 @@ func TestProxyFailsWhileHeartbeatsAreBlocked(t *testing.T) {
 
 // The owner's proxy fails, but the owner receives no heartbeats, so it offers the VIP to nobody. The other host must take it anyway.
 func TestDeafOwnerWithoutProxy(t *testing.T) {
-	for _, fault := range []func(h *simHost){func(h *simHost) { h.proxyHangs = true }, func(h *simHost) { h.proxyUp = false }} {
+	hang := func(h *simHost) { h.proxyHangs = true }
+	die := func(h *simHost) { h.proxyUp = false }
+	for _, fault := range []func(h *simHost){hang, die} {
 		for seed := range uint64(10) {
 			sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10"))
 			old := sim.owner()
@@ -751,7 +768,7 @@ func TestShortPauseMovesNothing(t *testing.T) {
 
 func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
 	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"), newVIP("192.0.2.11"))
-	sim.foreign[sim.vips[0].Addresses[0].IP] = true
+	sim.foreign[sim.vips[0].Addresses[0].IP] = true // A machine with the MAC address aa:00:00:00:00:01 uses this IP.
 	for _, h := range sim.hosts {
 		h.start()
 	}
@@ -865,6 +882,7 @@ func TestSpreadAndPinned(t *testing.T) {
 	sim.hosts[0].off = false
 	sim.hosts[0].start()
 	sim.run(5 * time.Second)
+	// All 20 VIPs go from Init to Backup on the restarted host. Each VIP that moves back then changes its state on both hosts.
 	if got, want := sim.transitions-before, 20+2*count["edge1"]; got != want {
 		t.Errorf("%d transitions, want %d", got, want)
 	}

@@ -43,8 +43,12 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
 		e := peer.lastMessage.find(vip.id)
-		// This host owns the VIP, and the member, alive until now, is either the chosen successor or still reports owning the VIP.
-		if vip.state == Active && peer.alive && (vip.offer.to == peer.host || e != nil && e.Claim == claimActive) {
+		if vip.state != Active || !peer.alive { // This host must own the VIP, and the member must have been alive until now.
+			continue
+		}
+		isSuccessor := vip.offer.to == peer.host
+		stillClaimsOwnership := e != nil && e.Claim == claimActive
+		if isSuccessor || stillClaimsOwnership {
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
 		}
 	}
@@ -53,9 +57,12 @@ func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 // vipLastOwnedBy returns a VIP whose last known owner is the member, or nil.
 func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 	for _, vip := range m.vipStates {
-		// The member must have claimed the VIP with the highest term, a counter that rises with each change of owner. A VIP that all hosts
-		// announce (ByAll) has no owner.
-		if e := peer.lastMessage.find(vip.id); e != nil && vip.Mode != ByAll && e.Claim == claimActive && e.Term >= vip.highestMemberTerm {
+		if vip.Mode == ByAll { // A VIP that all hosts announce has no owner.
+			continue
+		}
+		// The member must have claimed the VIP with the highest term, a counter that rises with each change of owner.
+		e := peer.lastMessage.find(vip.id)
+		if e != nil && e.Claim == claimActive && e.Term >= vip.highestMemberTerm {
 			return vip
 		}
 	}
@@ -77,6 +84,7 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		// The member was wrongly declared dead. Process its unchanged state again, because markDead has cleared the timers derived from it.
 		if revived && peer.lastMessage != nil {
 			m.handleClaimChanges(now, peer, peer.lastMessage)
+			// Restart the timers that measure for how long the member has been able to own each VIP.
 			for _, e := range peer.lastMessage.Entries {
 				trackSince(peer.ableSince, e.ID, now, func() bool { return peer.canOwn(&e) })
 			}
@@ -117,15 +125,16 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		gaveUp := before != nil && before.Claim == claimActive && after.Claim != claimActive
 		// If the latest owner has given the VIP up, record that, so that the VIP can be taken without first probing it with ARP.
 		if gaveUp && after.Claim != claimAdopting && before.Term >= vip.highestTerm() {
-			vip.lastRelease = releaseNotice{before.Term, now, peer.host}
+			vip.lastRelease = releaseNotice{term: before.Term, at: now, host: peer.host}
 		}
 		vip.highestMemberTerm = max(vip.highestMemberTerm, after.Term)
 		wasAdopting := before != nil && before.Claim == claimAdopting
+		abandonedAdoption := wasAdopting && after.Claim == claimNone
 		switch {
 		case vip.state != Active: // only the owner announces the VIP
 		case after.Claim == claimAdopting && !wasAdopting: // the member's previous process may have announced the VIP
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
-		case gaveUp, wasAdopting && after.Claim == claimNone:
+		case gaveUp || abandonedAdoption:
 			vip.scheduleAnnounces(now, 0) // the other host has removed the addresses: tell the neighbours at once
 		}
 	}

@@ -24,6 +24,7 @@ func drawMessage(t *rapid.T) *message {
 	for range rapid.IntRange(0, maxHardware).Draw(t, "hardware") {
 		m.MACAddresses = append(m.MACAddresses, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
 	}
+	// An entry may offer its VIP to one of these host IDs, or to 0, which means no offer.
 	hosts := rapid.SliceOfNDistinct(rapid.Uint32Min(1), 1, maxSuccessors, rapid.ID[uint32]).Draw(t, "hosts")
 	for range rapid.IntRange(0, MaxVIPs).Draw(t, "vips") {
 		m.Entries = append(m.Entries, entry{
@@ -36,7 +37,8 @@ func drawMessage(t *rapid.T) *message {
 		vip := rapid.Uint32Min(1).Draw(t, "vip")
 		m.Requests = append(m.Requests, request{rapid.Uint32().Draw(t, "nonce"), vip, rapid.Uint32().Draw(t, "to")})
 	}
-	if m.Graded = rapid.Bool().Draw(t, "graded"); m.Graded {
+	m.Graded = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
+	if m.Graded {
 		m.Level = rapid.IntRange(0, gradeLevelMask).Draw(t, "level")
 		m.Facts = rapid.Uint32().Draw(t, "facts")
 		m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
@@ -88,9 +90,9 @@ func TestLargestMessageFits(t *testing.T) {
 
 func TestOtherVersion(t *testing.T) {
 	_, err := decode([]byte{version + 1, 0, 0})
-	if !errors.Is(err, errInvalidMessage) ||
-		err.Error() != "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate" {
-		t.Error(err)
+	const want = "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate"
+	if !errors.Is(err, errInvalidMessage) || err.Error() != want {
+		t.Errorf("got the error %v, want %q", err, want)
 	}
 }
 
@@ -106,16 +108,19 @@ func TestTooManySuccessors(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, e := range got.Entries {
-		if want := uint32(100 + i); i < maxSuccessors && e.OfferedTo != want || i >= maxSuccessors && e.OfferedTo != 0 {
-			t.Errorf("entry %d offered to %d", i, e.OfferedTo)
+		want := m.Entries[i].OfferedTo
+		if i >= maxSuccessors {
+			want = 0 // no offer
+		}
+		if e.OfferedTo != want {
+			t.Errorf("entry %d is offered to %d, want %d", i, e.OfferedTo, want)
 		}
 	}
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add((&message{
-		BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}},
-	}).encode())
+	seed := &message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}}}
+	f.Add(seed.encode())
 	f.Add([]byte{version})
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		m, err := decode(encoded)
@@ -136,6 +141,7 @@ func FuzzDecode(f *testing.F) {
 // summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{Graded: true, Level: 2, Facts: 8}
+	// The values are arbitrary. AsOf and Shift use both halves of their 64 bits.
 	sent.LoadedConfig = served.Summary{
 		Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2,
 	}

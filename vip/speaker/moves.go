@@ -45,7 +45,8 @@ func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) s
 	// Do not move the VIP to a member that may only seem better. A third host cannot reach the cluster's nodes, and this member does not
 	// probe them (it is "blind"), so it may have the same fault. It could also pass the VIP on to the third host, which would pass it
 	// back here.
-	if verdict > served.Preferred && other.Blind() && !own.Blind() && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
+	mayOnlySeemBetter := verdict > served.Preferred && other.Blind() && !own.Blind()
+	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
 	}
 	return verdict
@@ -103,11 +104,14 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 	if vip.lessSteadySince.IsZero() {
 		return false
 	}
-	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
 	if now.Sub(vip.lessSteadySince) >= steadierHandoverDelay {
 		return true
 	}
-	return !vip.outrankedSince.IsZero() && (vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip)))
+	if vip.outrankedSince.IsZero() { // The timer for the short delay is not running.
+		return false
+	}
+	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
+	return vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip))
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
@@ -116,7 +120,8 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
 	// Health is not compared if this host is draining, or if the administrator has moved the VIP here and this host's health has not
 	// become worse since.
-	if pinned := vip.pinned && m.level(vip) == vip.pinnedLevel; pinned || m.draining {
+	pinned := vip.pinned && m.level(vip) == vip.pinnedLevel
+	if pinned || m.draining {
 		m.updateHandoverTimers(vip, served.Equal, now)
 		return election.Owner(policy, candidates, m.Host)
 	}
@@ -125,8 +130,10 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	var healthier, rivals []election.Candidate
 	for _, c := range candidates {
 		if peer := m.members[c.Host]; peer != nil { // nil for this host's own candidate
-			// Skip members that cannot serve or are drained, and those whose configuration has not been compared with this host's yet.
-			if !c.Ready || c.Draining || !vip.Independent && awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
+			if !c.Ready || c.Draining {
+				continue
+			}
+			if !vip.Independent && awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
 				continue
 			}
 			peerEntry := peer.lastMessage.find(vip.id)
@@ -156,7 +163,13 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 // mayPreempt reports whether a member that serves no worse may get the VIP by its priority. The member must be healthy (level 0), so
 // nothing moves between faulty hosts. It must also not hold back, which it does while it is preparing or recovering from a fault.
 func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
-	return !vip.impeded && !peer.lastMessage.HoldsBack && (level == 0 || !vip.Independent && m.bothWithoutDaemon(peer))
+	if vip.impeded || peer.lastMessage.HoldsBack {
+		return false
+	}
+	if level == 0 {
+		return true
+	}
+	return !vip.Independent && m.bothWithoutDaemon(peer)
 }
 
 // bothWithoutDaemon reports whether both hosts run only the VIP process, without the headgate daemon. Such hosts never reach the best
@@ -186,7 +199,8 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		}
 		view.hosts++
 		verdict := m.compareMember(vip, peer, peerEntry)
-		if verdict > served.Equal || verdict == served.Equal && peer.host < m.Host {
+		winsTie := verdict == served.Equal && peer.host < m.Host
+		if verdict > served.Equal || winsTie {
 			view.ahead++
 		}
 		if peerEntry.Claim != claimActive { // the member does not announce the VIP
@@ -198,8 +212,9 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		}
 		// The member may have a better configuration: it is not comparable, it is better for a reason other than a partial fault of this
 		// host, or this host has not compared their configurations yet.
-		if verdict == served.Unrelated || verdict > served.Equal && verdict != served.LessImpaired ||
-			awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig) {
+		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
+		notComparedYet := awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig)
+		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
 			view.risky = true
 		}
 		// Do not leave the VIP to a member whose own configuration is still unchecked.
@@ -209,7 +224,8 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 	}
 	// An impaired host withdraws only if it is in the worse half of the group, and the better half announces. All hosts compute the
 	// same order, so they cannot withdraw too many at the same moment.
-	if view.best == served.LessImpaired && (view.ahead < view.half() || view.asGood < view.half()) {
+	canBeSpared := view.ahead >= view.half() && view.asGood >= view.half()
+	if view.best == served.LessImpaired && !canBeSpared {
 		view.best = served.Equal
 	}
 	return view
@@ -227,9 +243,15 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	if vip.Independent {
 		return view.best > served.Equal
 	}
+	if view.risky || view.best > served.Equal {
+		return true
+	}
+	if view.announcing > 0 && m.mismatchesGroup() {
+		return true
+	}
 	// A host that is recovering, starting or still faulty may have an older configuration than the others, even if their health level is
 	// as bad. It joins only if fewer than half of the hosts announce the VIP and serve at least as well.
-	mayBeOutdated := m.holdsBack(now) || m.isBooting() || vip.bgp.withdrawnForHealth && m.level(vip) > 0
-	// Also stay out if joining is risky, if this host does not match a group that already serves the VIP, or if a better host announces it.
-	return view.risky || view.announcing > 0 && m.mismatchesGroup() || view.best > served.Equal || mayBeOutdated && view.asGood >= view.half()
+	stillFaulty := vip.bgp.withdrawnForHealth && m.level(vip) > 0
+	mayBeOutdated := m.holdsBack(now) || m.isBooting() || stillFaulty
+	return mayBeOutdated && view.asGood >= view.half()
 }

@@ -10,7 +10,8 @@ import (
 
 // When a virtual IP (VIP) is handed over, the old owner keeps its open connections until they end (it drains them), but their packets
 // now arrive at the new owner. So all hosts that may hold connections of the VIP form a ring, and each host forwards packets of unknown
-// connections to the next host. This file works out which hosts are in the ring.
+// connections to the next host. For example, after a VIP has moved from A to B to C, C forwards to A, and A forwards to B. This file
+// works out which hosts are in the ring.
 
 // Holder is another host that may hold connections of a VIP.
 type Holder struct {
@@ -49,21 +50,29 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
 		// A host that is no longer alive may still drain connections for KeepFlows, the configured draining time.
-		if peer.lacksRingSupport && (peer.alive || now.Sub(peer.aliveChangedAt) < m.KeepFlows) {
+		mayHaveConnections := peer.alive || now.Sub(peer.aliveChangedAt) < m.KeepFlows
+		if peer.lacksRingSupport && mayHaveConnections {
 			return nil
 		}
 		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
 		draining = draining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
 		// The host owns the VIP, or still has it in its kernel after a restart (claimAdopting).
-		owns := peerEntry != nil && peer.lastMessage.RingEnabled && (peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting)
+		owns := false
+		if peerEntry != nil && peer.lastMessage.RingEnabled {
+			owns = peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting
+		}
 		gracePeriod := silentHolderGrace
 		// If only the VIP process has ended, the host's proxy keeps serving its connections for the whole draining time.
 		if peer.crashed {
 			gracePeriod = m.KeepFlows
 		}
 		// A live host is in the ring if it owns or drains the VIP. Any other host stays only if it was draining, and only for the grace period.
-		if peer.alive && (draining || owns) || !peer.alive && draining && now.Sub(peer.aliveChangedAt) < gracePeriod {
+		inRing := draining || owns
+		if !peer.alive {
+			inRing = draining && now.Sub(peer.aliveChangedAt) < gracePeriod
+		}
+		if inRing {
 			holders = append(holders, Holder{Host: peer.host, Owner: !draining, Ended: !peer.alive})
 		}
 	}
@@ -74,8 +83,11 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 // endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
 // higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
 func (p *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
-	return p.crashed && peerEntry != nil && p.lastMessage.RingEnabled && peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0 &&
-		highestTerm > peerEntry.Term
+	if !p.crashed || peerEntry == nil || !p.lastMessage.RingEnabled {
+		return false
+	}
+	wasOffering := peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0
+	return wasOffering && highestTerm > peerEntry.Term
 }
 
 // isDraining reports whether the host drains connections of the entry's VIP. It signals that by offering the VIP to itself.
@@ -86,12 +98,15 @@ func (p *member) isDraining(peerEntry *entry) bool {
 // updateRing calls Config.OnHoldersChange if the holders of a VIP have changed.
 func (m *machine) updateRing(vip *vipState, now time.Time) {
 	// There is no ring if draining is turned off, and BGP VIPs use a tunnel instead. During the start-up wait, the list may be incomplete.
-	if m.OnHoldersChange == nil || m.KeepFlows == 0 || vip.Mode.BGP() || !m.startupWaitOver {
+	hasRing := m.KeepFlows != 0 && !vip.Mode.BGP()
+	if m.OnHoldersChange == nil || !hasRing || !m.startupWaitOver {
 		return
 	}
 	holders := m.ringHolders(vip, now)
 	// Compare for nil separately, because nil (no ring is possible) and an empty list mean different things.
-	if vip.holdersReported && (holders == nil) == (vip.lastHolders == nil) && slices.Equal(holders, vip.lastHolders) {
+	isPossible := holders != nil
+	wasPossible := vip.lastHolders != nil
+	if vip.holdersReported && isPossible == wasPossible && slices.Equal(holders, vip.lastHolders) {
 		return
 	}
 	vip.lastHolders = holders

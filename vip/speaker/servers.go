@@ -84,13 +84,20 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	for _, peer := range m.members {
 		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
+		var announces, isAboutToAnnounce bool
+		if peer.alive && peerEntry != nil {
+			announces = peerEntry.Claim == claimActive
+			isAboutToAnnounce = peerEntry.Claim == claimProbing || successor == peer.id
+		}
+		// A host whose VIP process has ended keeps draining for the configured time, KeepFlows.
+		endedRecently := peer.crashed && now.Sub(peer.aliveChangedAt) < m.KeepFlows
+		mayHaveConnections := peer.alive || endedRecently
 		switch {
-		case peer.alive && peerEntry != nil && peerEntry.Claim == claimActive:
+		case announces:
 			list = append(list, Server{Host: peer.host, Role: Serving})
-		case peer.alive && peerEntry != nil && (peerEntry.Claim == claimProbing || successor == peer.id):
+		case isAboutToAnnounce:
 			list = append(list, Server{Host: peer.host, Role: Joining})
-		case draining && (peer.alive || peer.crashed && now.Sub(peer.aliveChangedAt) < m.KeepFlows):
-			// A host whose VIP process has ended keeps draining for the configured time, KeepFlows.
+		case draining && mayHaveConnections:
 			list = append(list, Server{Host: peer.host, Role: Draining, Ended: !peer.alive})
 		}
 	}

@@ -29,9 +29,8 @@ func (m *machine) start(now time.Time) {
 			vip.drainUntil = now.Add(m.KeepFlows)
 		}
 		// A VIP can be adopted if the kernel still has all of its addresses. Addresses that are only routed via the VIP do not count.
-		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, func(a Address) bool {
-			return !a.Routed && isMissing(a)
-		})
+		isLost := func(a Address) bool { return !a.Routed && isMissing(a) }
+		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, isLost)
 	}
 }
 
@@ -47,7 +46,8 @@ func (m *machine) beginStartupWait(now time.Time) {
 	if m.ExpectedMembers > 0 {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(m.Host)) // documented never to fail
-		m.startupWaitEnd = now.Add(m.Timing.Settle + time.Duration(h.Sum32()%maxJitter)*time.Millisecond)
+		jitter := time.Duration(h.Sum32()%maxJitter) * time.Millisecond
+		m.startupWaitEnd = now.Add(m.Timing.Settle + jitter)
 	}
 }
 
@@ -66,7 +66,8 @@ func (m *machine) endStartupWaitIfDue(now time.Time) {
 		}
 	}
 	// Keep waiting while members are missing and the timeout has not passed, and during the grace period after a stall.
-	if ready < m.ExpectedMembers && now.Before(m.startupWaitEnd) || now.Before(m.stallGraceUntil) {
+	waitsForMembers := ready < m.ExpectedMembers && now.Before(m.startupWaitEnd)
+	if waitsForMembers || now.Before(m.stallGraceUntil) {
 		return
 	}
 	m.startupWaitOver = true
@@ -80,13 +81,23 @@ func (m *machine) endStartupWaitIfDue(now time.Time) {
 // chooseInitialState adopts a VIP that is still in the kernel, if no member owns it and this host may keep it. Otherwise this host
 // becomes a backup.
 func (m *machine) chooseInitialState(vip *vipState, now time.Time) {
-	rival, _ := m.strongestLiveOwner(vip)
-	if vip.adoptable && rival == nil && m.stoppingSince.IsZero() && m.obstacle(vip, now) == "" &&
-		(m.healthFor(vip).Ready || m.isLastResort(vip, now)) {
+	if m.mayAdoptAtStartup(vip, now) {
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: Adopted})
 		return
 	}
 	m.changeState(vip, now, stateChange{to: Backup, reason: Started})
+}
+
+func (m *machine) mayAdoptAtStartup(vip *vipState, now time.Time) bool {
+	otherOwner, _ := m.strongestLiveOwner(vip)
+	if !vip.adoptable || otherOwner != nil {
+		return false
+	}
+	isStopping := !m.stoppingSince.IsZero()
+	if isStopping || m.obstacle(vip, now) != "" { // An obstacle is, for example, an interface that is down.
+		return false
+	}
+	return m.healthFor(vip).Ready || m.isLastResort(vip, now)
 }
 
 // isLastResort reports whether this host may adopt a VIP although its proxy is not ready. It may if all expected members are alive,
@@ -98,9 +109,11 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 			alive++
 		}
 	}
-	// Rank lists only the hosts that can serve the VIP.
-	return m.proxyHealthKnown && m.proxyHealth.Why != MustNotServe && alive >= m.ExpectedMembers &&
-		len(election.Rank(vip.Name, m.candidates(vip, now))) == 0
+	if !m.proxyHealthKnown || m.proxyHealth.Why == MustNotServe || alive < m.ExpectedMembers {
+		return false
+	}
+	ableHosts := election.Rank(vip.Name, m.candidates(vip, now)) // Rank lists only the hosts that can serve the VIP.
+	return len(ableHosts) == 0
 }
 
 // handleStall detects that this process has not run for a while, for example because it was starved of CPU. It then starts a grace
