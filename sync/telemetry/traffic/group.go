@@ -20,7 +20,8 @@ import (
 const (
 	// fetchTimeout is the longest that an unresponsive host can delay the result.
 	fetchTimeout = 1500 * time.Millisecond
-	// stepsPerResponse limits a response to half an hour of 10-second steps, which leaves more than half of the message for routes.
+	// stepsPerResponse limits a response to half of hostStats.hour, or about 30 minutes. That leaves more than half of the message for
+	// routes.
 	stepsPerResponse = (hourSteps + 2) / 2
 	// spareRoutes is the number of extra routes to request from each host, because a top route of the group may rank lower on one host.
 	spareRoutes = 20
@@ -90,14 +91,16 @@ type statsHeader struct {
 func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	// m.now is the time at which the proxy was last polled, and m.err is the error of that poll.
+	// Before the first poll of the proxy, use the current time.
 	currentStep := stepOf(cmp.Or(m.now, time.Now()))
-	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.seconds), Window: ring(m.hour[:]).window(currentStep)}}
+	hour := ring(m.hour[:])
+	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.seconds), Window: hour.window(currentStep)}}
 	if m.err != nil {
 		response.Head.Unavailable = m.err.Error()
 	}
-	for number := max(request.Since, currentStep-hourSteps); number <= currentStep && response.Head.Steps < stepsPerResponse; number++ {
-		if c, found := ring(m.hour[:]).find(number); found {
+	firstStep := max(request.Since, currentStep-hourSteps)
+	for number := firstStep; number <= currentStep && response.Head.Steps < stepsPerResponse; number++ {
+		if c, found := hour.find(number); found {
 			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{number, *c}) // cannot fail for a fixed-size type
 			response.Head.Steps++
 		}
@@ -111,13 +114,15 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 			if i >= len(ranked) || slices.Contains(response.Head.Labels, ranked[i].label) {
 				continue
 			}
+			label := ranked[i].label
 			// In JSON, a label also needs quotes, a comma, and escapes for up to four newlines.
-			if headBytes += len(ranked[i].label) + len(`"\n\n\n\n",`); len(response.Body)+headBytes > group.MaxBodyBytes {
+			headBytes += len(label) + len(`"\n\n\n\n",`)
+			if len(response.Body)+headBytes > group.MaxBodyBytes {
 				return response
 			}
-			response.Head.Labels = append(response.Head.Labels, ranked[i].label)
-			// cannot fail
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, ring(m.routes[ranked[i].label][:]).window(currentStep))
+			response.Head.Labels = append(response.Head.Labels, label)
+			window := ring(m.routes[label][:]).window(currentStep)
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window) // cannot fail
 		}
 	}
 	return response
@@ -126,7 +131,8 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 // update calls fetch repeatedly until it has received the newest step. It starts a few steps before the newest known step, because
 // those steps were still incomplete at the last update.
 func (s *hostStats) update(routes int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
-	for since := max(s.newestStep, windowSteps) - windowSteps; ; since = s.newestStep + 1 { // max prevents an unsigned underflow
+	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
+	for {
 		response, err := fetch(statsRequest{since, routes})
 		if err == nil {
 			err = s.applyResponse(response)
@@ -139,6 +145,7 @@ func (s *hostStats) update(routes int, fetch func(statsRequest) (group.Message[s
 		if s.Steps < stepsPerResponse || s.newestStep < since {
 			return
 		}
+		since = s.newestStep + 1
 	}
 }
 
@@ -153,7 +160,8 @@ func (s *hostStats) applyResponse(response group.Message[statsHeader]) error {
 	s.statsHeader = response.Head
 	s.routes = map[string]counts{}
 	for _, received := range steps {
-		*ring(s.hour[:]).getOrReset(received.Number) = received.Counts
+		slot := ring(s.hour[:]).getOrReset(received.Number)
+		*slot = received.Counts
 		s.newestStep = received.Number
 	}
 	for i, label := range response.Head.Labels {
@@ -256,8 +264,10 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 	routes := map[string]*total{}
 	for _, s := range hosts {
 		for i := range s.hour {
-			if hostStep := &s.hour[i]; stepOf(sum.now)-hostStep.Number <= hourSteps {
-				ring(sum.hour[:]).getOrReset(hostStep.Number).add(&hostStep.Counts)
+			hostStep := &s.hour[i]
+			if age := stepOf(sum.now) - hostStep.Number; age <= hourSteps {
+				slot := ring(sum.hour[:]).getOrReset(hostStep.Number)
+				slot.add(&hostStep.Counts)
 			}
 		}
 		window.add(s.Window, s.Seconds)

@@ -122,7 +122,8 @@ func (m *Meter) Add(now time.Time, report []byte) {
 		ring(steps[:]).getOrReset(number).add(c)
 	})
 	windowStart := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
-	m.seconds = max(1, min(m.now.Sub(windowStart), m.now.Sub(m.began)).Seconds())
+	measured := min(m.now.Sub(windowStart), m.now.Sub(m.began))
+	m.seconds = max(1, measured.Seconds())
 }
 
 // recordFetchError records that fetching a report from the proxy has failed.
@@ -142,8 +143,10 @@ func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	defer m.mu.RUnlock()
 	var sum counts
 	for _, source := range sources {
-		if steps := m.routes[string(AppendLabel(buffer[:0], host, source))]; steps != nil {
-			sum.add(new(ring(steps[:]).window(stepOf(m.now))))
+		label := AppendLabel(buffer[:0], host, source)
+		if steps := m.routes[string(label)]; steps != nil {
+			window := ring(steps[:]).window(stepOf(m.now))
+			sum.add(&window)
 		}
 	}
 	if sum == (counts{}) {
@@ -184,8 +187,9 @@ func (m *Meter) Traffic(top int) Traffic {
 	currentStep := stepOf(m.now)
 	busiest, failing := m.rank(top)
 	sum := ring(m.hour[:]).window(currentStep)
+	windowSeconds := round(m.seconds, 10) // to one decimal
 	t := Traffic{
-		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(),
+		WindowSeconds: windowSeconds, Now: sum.figures(m.seconds), Hour: m.series(),
 		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf), Failures: m.summarizeFailures(listedFailures),
 	}
 	if m.err != nil {
@@ -206,7 +210,8 @@ func (m *Meter) Failing(top int) []RouteFigures {
 }
 
 func (m *Meter) figuresOf(label string) Figures {
-	return new(ring(m.routes[label][:]).window(stepOf(m.now))).figures(m.seconds)
+	window := ring(m.routes[label][:]).window(stepOf(m.now))
+	return window.figures(m.seconds)
 }
 
 // rank returns the top routes of the current window, by number of requests and by number of errors.
@@ -270,8 +275,11 @@ type ranking struct {
 }
 
 func (r *ranking) add(route routeCount) {
-	// If the list is already full, also skip a route that ranks below its last entry.
-	if route.count == 0 || r.limit <= 0 || len(r.best) == r.limit && route.compare(r.best[r.limit-1]) > 0 {
+	if route.count == 0 || r.limit <= 0 {
+		return
+	}
+	isFull := len(r.best) == r.limit
+	if isFull && route.compare(r.best[r.limit-1]) > 0 { // the route ranks below the last entry
 		return
 	}
 	at, _ := slices.BinarySearchFunc(r.best, route, routeCount.compare)

@@ -128,8 +128,9 @@ func TestImports(t *testing.T) {
 // importViolation returns the reason why importer must not import the package, or "" if the import is allowed.
 func importViolation(importer, imported string) string {
 	path, inModule := strings.CutPrefix(imported, module+"/")
+	isOwnSubpackage := inFolder(path, importer)
 	for folder, forbidden := range forbiddenImports {
-		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !inFolder(path, importer) {
+		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !isOwnSubpackage {
 			return fmt.Sprintf("%s is kept apart from %s", folder, forbidden)
 		}
 	}
@@ -163,7 +164,8 @@ func importViolation(importer, imported string) string {
 func layerIndex(path string) int {
 	found := -1
 	for i, folder := range layerOrder {
-		if inFolder(path, folder) && (found < 0 || len(folder) > len(layerOrder[found])) {
+		moreSpecific := found < 0 || len(folder) > len(layerOrder[found])
+		if moreSpecific && inFolder(path, folder) {
 			found = i
 		}
 	}
@@ -174,10 +176,9 @@ func layerIndex(path string) int {
 // package, which is a package in test/ that imports no product code.
 func TestImportsOfTests(t *testing.T) {
 	standalone := map[string]bool{}
+	isProductCode := func(imported string) bool { return inFolder(imported, module) && !inFolder(imported, module+"/test") }
 	for _, p := range listPackages(t) {
-		standalone[p.ImportPath] = inFolder(p.path(), "test") && !slices.ContainsFunc(p.Imports, func(imported string) bool {
-			return inFolder(imported, module) && !inFolder(imported, module+"/test")
-		})
+		standalone[p.ImportPath] = inFolder(p.path(), "test") && !slices.ContainsFunc(p.Imports, isProductCode)
 	}
 	for _, p := range listPackages(t) {
 		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {

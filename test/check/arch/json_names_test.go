@@ -42,6 +42,7 @@ func TestEncodedFieldsHaveExplicitJSONNames(t *testing.T) {
 
 func TestFieldsWithoutJSONName(t *testing.T) {
 	const header = `package x; import "encoding/json"; type plain struct{ Name, private string }; `
+	// Each source maps to the number of reported fields: 1 if it encodes plain.Name.
 	for source, want := range map[string]int{
 		"func f(p plain) { print(p) }":                             0,
 		"func f(p []*plain) { json.Marshal(p) }":                   1,
@@ -171,8 +172,10 @@ func fieldsWithoutJSONName(roots []types.Type) []*types.Var {
 		case *types.Struct:
 			for i := range current.NumFields() {
 				field := current.Field(i)
-				name, _, _ := strings.Cut(reflect.StructTag(current.Tag(i)).Get("json"), ",")
-				if name == "-" || !field.Exported() && !field.Embedded() {
+				tag := reflect.StructTag(current.Tag(i)).Get("json")
+				name, _, _ := strings.Cut(tag, ",")
+				isVisible := field.Exported() || field.Embedded()
+				if name == "-" || !isVisible {
 					continue
 				}
 				if name == "" && !field.Embedded() {

@@ -17,8 +17,10 @@ func TestOnlyCommandsPrint(t *testing.T) {
 	// init`, and the second reports each object that `headgate bootstrap` applies.
 	const interactive = "ops/setup/terminal.go ops/clustersetup/cluster.go"
 	mustNotPrint := func(path string) bool {
-		return isGo(path) && !strings.HasSuffix(path, "_test.go") && !inAnyFolder(path, interactive) &&
-			inAnyFolder(path, "daemon ops component sync api group config vip gateway internal")
+		if !isGo(path) || strings.HasSuffix(path, "_test.go") || inAnyFolder(path, interactive) {
+			return false
+		}
+		return inAnyFolder(path, "daemon ops component sync api group config vip gateway internal")
 	}
 	for _, f := range readMatchingFiles(t, mustNotPrint) {
 		for _, name := range findPrintingCode(t, f.text) {

@@ -82,7 +82,8 @@ func findViolations(fset *token.FileSet, f *ast.File) []conventionViolation {
 			if needsReason(called) && !commented[line] && !commented[line-1] {
 				report(n, called+" without its reason in a comment beside it")
 			}
-			if mustBePure && (called == "time.Now" || called == "time.Since" || strings.HasPrefix(called, "retry.Sleep")) {
+			usesClock := called == "time.Now" || called == "time.Since" || strings.HasPrefix(called, "retry.Sleep")
+			if mustBePure && usesClock {
 				report(n, called+" in a pure package: take the time as an argument")
 			}
 		}

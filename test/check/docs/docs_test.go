@@ -122,7 +122,8 @@ func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 		var lines []string
 		for _, b := range blocks {
 			if b.Language == "sh" || b.Language == "console" {
-				lines = append(lines, strings.Split(strings.ReplaceAll(b.Text, "\\\n", " "), "\n")...)
+				joined := strings.ReplaceAll(b.Text, "\\\n", " ") // joins lines that end in a backslash
+				lines = append(lines, strings.Split(joined, "\n")...)
 			}
 		}
 		for _, s := range inlineCode.FindAllStringSubmatch(prose, -1) {
@@ -163,8 +164,9 @@ func (c *commandValidator) helpFor(words []string) string {
 	// For an unknown subcommand, the binary prints the parent's help. The command therefore exists only if the text lists it as an alias,
 	// or has a usage line for it. In a usage line, the command is followed by "[flags]", by nothing, or by an upper-case ARGUMENT.
 	isAlias := regexp.MustCompile(`\nAliases:\n.*, ` + regexp.QuoteMeta(key) + `\n`).MatchString(text)
-	if err != nil || !isAlias && !strings.Contains(text, "\n  headgate "+key+" [") && !strings.Contains(text, "\n  headgate "+key+"\n") &&
-		!regexp.MustCompile(`\n  headgate `+regexp.QuoteMeta(key)+` [A-Z]`).MatchString(text) {
+	hasUsageLine := regexp.MustCompile(`\n  headgate ` + regexp.QuoteMeta(key) + `( \[|\n| [A-Z])`).MatchString(text)
+	exists := isAlias || hasUsageLine
+	if err != nil || !exists {
 		text = ""
 	}
 	c.help[key] = text
@@ -187,12 +189,15 @@ func (c *commandValidator) validate(words []string) error {
 			break
 		}
 		commandPath = append(slices.Clone(commandPath), next)
-		if helpText = c.helpFor(commandPath); helpText == "" {
+		helpText = c.helpFor(commandPath)
+		if helpText == "" {
 			return fmt.Errorf("there is no command %q", strings.Join(commandPath, " "))
 		}
 	}
 	for _, word := range words[len(commandPath):] {
-		if name, _, _ := strings.Cut(word, "="); strings.HasPrefix(name, "-") && name != "-" && !helpListsFlag(helpText, name) {
+		name, _, _ := strings.Cut(word, "=")
+		isFlag := strings.HasPrefix(name, "-") && name != "-"
+		if isFlag && !helpListsFlag(helpText, name) {
 			return fmt.Errorf("%s has no flag %s", strings.Join(commandPath, " "), name)
 		}
 	}
@@ -211,7 +216,8 @@ func TestMistakesInCommandsAreFound(t *testing.T) {
 	for words, valid := range map[string]bool{
 		"status": true, "vip status --watch": true, "vip move 192.0.2.10 edge2": true, "peers shop/web -o json": true,
 		"explain -X POST http://x/": true,
-		"stat":                      false, "vip jump": false, "status --colour": false, "drain -x": false, "gossip rotate": false,
+
+		"stat": false, "vip jump": false, "status --colour": false, "drain -x": false, "gossip rotate": false,
 	} {
 		if err := validator.validate(strings.Fields(words)); (err == nil) != valid {
 			t.Errorf("%s: %v", words, err)
@@ -238,7 +244,7 @@ func TestEveryConfigurationIsAccepted(t *testing.T) {
 	if count < 5 {
 		t.Errorf("only %d configurations were found: is the pattern still right?", count)
 	}
-	if _, err := validateConfig(t, "# headgate.yaml\nkubeConfig: /x\n"); err == nil {
+	if _, err := validateConfig(t, "# headgate.yaml\nkubeConfig: /x\n"); err == nil { // the key is spelled kubeconfig
 		t.Error("a mistake was accepted")
 	}
 }
@@ -278,7 +284,10 @@ func TestLinksLeadToPagesAndHeadings(t *testing.T) {
 			}
 			if _, err := os.Stat(filepath.Join("../../..", filepath.FromSlash(targetPath))); err != nil {
 				t.Errorf("%s: the link to %s leads nowhere", name, m[1])
-			} else if targetText, isPage := textByPath[targetPath]; isPage && anchor != "" && !slices.Contains(headingAnchors(targetText), anchor) {
+				continue
+			}
+			targetText, isPage := textByPath[targetPath]
+			if isPage && anchor != "" && !slices.Contains(headingAnchors(targetText), anchor) {
 				t.Errorf("%s: %s has no heading #%s", name, targetPath, anchor)
 			}
 		}
@@ -315,7 +324,8 @@ func TestAnIndexListsEveryPage(t *testing.T) {
 		if textByPath[index] == "" || index == name {
 			index = "docs/README.md"
 		}
-		if !strings.Contains(textByPath[index], "("+strings.TrimPrefix(name, path.Dir(index)+"/")+")") {
+		relative := strings.TrimPrefix(name, path.Dir(index)+"/")
+		if !strings.Contains(textByPath[index], "("+relative+")") {
 			t.Errorf("%s does not name %s", index, name)
 		}
 	}
