@@ -56,10 +56,12 @@ func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 // With ByStatus, a Gateway is served only after its status records its address. A Gateway whose status already has the hosts' shared
 // VIP, from before address pools were configured, stays there.
 func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
-	w, vip := composetest.NewWorld(), netip.MustParseAddr("192.0.2.10")
-	w.Options.Addresses.ByStatus, w.Options.VIPs = true, []netip.Addr{vip}
+	vip := netip.MustParseAddr("192.0.2.10")
+	w := composetest.NewWorld()
+	w.Options.Addresses.ByStatus = true
+	w.Options.VIPs = []netip.Addr{vip}
 	putGateway(w, "a/new", "", onPort80)
-	wantPorts(t, w)
+	wantPorts(t, w) // No port is open yet.
 	offered := w.Build().Leases[0].Assigned[0].Address
 	putGateway(w, "a/new", "", onPort80).Status.Addresses = []netip.Addr{offered}
 	putGateway(w, "a/before-pools", "", onPort80).Status = snapshot.AddressStatus{WrittenByHeadgate: true, Addresses: []netip.Addr{vip}}
@@ -83,7 +85,8 @@ func TestAGatewayWithoutItsAddressIsNotServedOnTheHosts(t *testing.T) {
 // Without an address pool, all Gateways use the hosts' addresses. The older Gateway wins a conflict, and the SSH port is reserved.
 func TestGatewaysShareTheHostsAddresses(t *testing.T) {
 	w := composetest.NewWorld()
-	w.Options.Addresses.Pools, w.Options.VIPs = nil, []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	w.Options.Addresses.Pools = nil
+	w.Options.VIPs = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 	w.Options.HostPorts = []compose.HostPort{{Port: 22}}
 	putGateway(w, "a/old", "", onPort80, "{name: more, port: 81, protocol: HTTP}")
 	putGateway(w, "b/young", "192.0.2.1", onPort80, "{name: named, port: 80, protocol: HTTP, hostname: x.example}",
@@ -125,6 +128,7 @@ func TestHostConflictIsReportedOnTheYoungerObject(t *testing.T) {
 	w.Spec("Ingress a/shop", "ingressClassName: headgate",
 		"rules: [{host: a.shop.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]")
 	wantPorts(t, w, port, "Ingress a/shop spec.rules HostConflict")
+	// Deleting and recreating the route makes it the younger object.
 	w.Put("HTTPRoute a/shop", nil)
 	w.Spec("HTTPRoute a/shop", route)
 	wantPorts(t, w, port, "HTTPRoute a/shop spec.hostnames HostConflict")
@@ -140,16 +144,23 @@ func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
 	putGateway(w, "b/late", "", "{name: web, port: 2000, protocol: HTTP}")
 	r := w.Build()
 	// Expect the configured listener, the limit of 64 listeners for the namespace a, and one for b. Six Gateways exceed the limit.
-	l := r.Model.Listeners
-	if len(l) != 1+64+1 || len(r.Problems) != 6 || !slices.ContainsFunc(l, func(l model.Listener) bool { return l.OpenedBy == "b" }) {
-		t.Errorf("%d listeners\n%s", len(l), composetest.Problems(r))
+	listeners := r.Model.Listeners
+	if want := 1 + 64 + 1; len(listeners) != want {
+		t.Errorf("got %d listeners, want %d", len(listeners), want)
+	}
+	if len(r.Problems) != 70-64 {
+		t.Errorf("want one problem for each Gateway above the limit, got\n%s", composetest.Problems(r))
+	}
+	if !slices.ContainsFunc(listeners, func(l model.Listener) bool { return l.OpenedBy == "b" }) {
+		t.Error("the namespace b must still get its listener")
 	}
 }
 
 // If the edge host is also a Kubernetes node, Gateways cannot use the TCP ports of Kubernetes, such as those of the API server and etcd.
 func TestKubernetesPortsAreReservedOnANode(t *testing.T) {
 	w := composetest.NewWorld()
-	w.Options.OwnAddresses, w.Options.Addresses.Pools = []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
+	w.Options.OwnAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.2")}
+	w.Options.Addresses.Pools = nil
 	putGateway(w, "a/edge", "", "{name: api, port: 6443, protocol: HTTP}", "{name: etcd, port: 2379, protocol: TCP}",
 		"{name: udp, port: 10250, protocol: UDP}")
 	const port = "0.0.0.0:6443 shared=false map[(any host):a/edge/api]"

@@ -31,9 +31,9 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 		annotations []string // annotations of the Ingress a/api
 		wantRoot    string   // the Ingress that must serve "/", or "503"
 	}{
-		"certificates": {[]string{"auth-tls-secret", "a/ca"}, "503"},
-		"who has none": {[]string{"auth-tls-secret", "a/ca", "auth-tls-verify-client", "optional"}, "a/site"},
-		"a login":      {[]string{"auth-url", "http://missing.a.svc/"}, "a/site"},
+		"certificates are required":               {[]string{"auth-tls-secret", "a/ca"}, "503"},
+		"certificates are optional":               {[]string{"auth-tls-secret", "a/ca", "auth-tls-verify-client", "optional"}, "a/site"},
+		"a login applies only to its own Ingress": {[]string{"auth-url", "http://missing.a.svc/"}, "a/site"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := buildIngresses(New(options),
@@ -52,8 +52,9 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 				return p.Object.Name == "site" && p.Reason == problem.HostConflict &&
 					strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
 			})
-			if reported != (c.wantRoot == "503") {
-				t.Errorf("conflict reported on a/site: %t; %v", reported, r.Problems)
+			wantReported := c.wantRoot == "503"
+			if reported != wantReported {
+				t.Errorf("conflict reported on a/site: %t, want %t; %v", reported, wantReported, r.Problems)
 			}
 		})
 	}

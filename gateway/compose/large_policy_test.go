@@ -16,7 +16,7 @@ func TestALargePolicyIsPushedOnce(t *testing.T) {
 	for claim := range 16 {
 		var values []string
 		for value := range 256 {
-			values = append(values, fmt.Sprintf("value-%02d-%091d", claim, value))
+			values = append(values, fmt.Sprintf("value-%02d-%091d", claim, value)) // 100 bytes
 		}
 		claims = append(claims, fmt.Sprintf("c%d: [%s]", claim, strings.Join(values, ", ")))
 	}
@@ -33,7 +33,13 @@ func TestALargePolicyIsPushedOnce(t *testing.T) {
 		copies += bytes.Count(object.Body, fmt.Appendf(nil, "value-00-%091d", 0))
 		references += bytes.Count(object.Body, []byte(`"stored":"check-allow-`))
 	}
-	if copies != 1 || references != 1000 || size > 1<<20 {
-		t.Errorf("the state has %d copies, %d references and %d bytes; want 1, 1000 and at most 1 MiB", copies, references, size)
+	if copies != 1 {
+		t.Errorf("the state has %d copies of the first value, want 1", copies)
+	}
+	if references != len(rules) {
+		t.Errorf("the state has %d references, want one for each of the %d hosts", references, len(rules))
+	}
+	if size > 1<<20 {
+		t.Errorf("the state has %d bytes, want at most 1 MiB", size)
 	}
 }

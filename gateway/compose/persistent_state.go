@@ -43,8 +43,11 @@ type (
 
 // Equal reports whether the two states are the same. It compares objects by pointer.
 func (k PersistentState) Equal(other PersistentState) bool {
-	return k.Kept.Equal(other.Kept) && slices.Equal(k.Services, other.Services) && sorted.EqualSlices(k.PeerSecrets, other.PeerSecrets) &&
-		slices.Equal(k.Certificates, other.Certificates) && slices.EqualFunc(k.Leases, other.Leases, ipam.Lease.Equal) &&
+	return k.Kept.Equal(other.Kept) &&
+		slices.Equal(k.Services, other.Services) &&
+		sorted.EqualSlices(k.PeerSecrets, other.PeerSecrets) &&
+		slices.Equal(k.Certificates, other.Certificates) &&
+		slices.EqualFunc(k.Leases, other.Leases, ipam.Lease.Equal) &&
 		sorted.EqualSlices(k.Freed, other.Freed)
 }
 

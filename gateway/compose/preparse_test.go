@@ -50,15 +50,19 @@ func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 // Many new Secrets in one build are parsed in parallel. The result must be the same as when they arrive one by one.
 func TestManySecretsAtOnceEqualOneByOne(t *testing.T) {
 	s := clusterWithTLS(t, 200)
-	s.Secrets[7].Data = snapshot.SecretData{"tls.crt": []byte("broken")}
+	s.Secrets[7].Data = snapshot.SecretData{"tls.crt": []byte("broken")} // Any one Secret will do.
 	b := compose.New(composetest.Defaults())
 	for n := range s.Secrets {
 		part := *s
 		part.Secrets = s.Secrets[:n]
 		b.Build(&part, composetest.Now())
 	}
-	got, want := compose.New(composetest.Defaults()).Build(s, composetest.Now()), b.Build(s, composetest.Now())
-	if !reflect.DeepEqual(got.Model, want.Model) || len(got.Model.Certificates) != len(s.Secrets) {
+	got := compose.New(composetest.Defaults()).Build(s, composetest.Now())
+	want := b.Build(s, composetest.Now())
+	if len(got.Model.Certificates) != len(s.Secrets) {
+		t.Errorf("got %d certificates, want one for each of the %d Secrets", len(got.Model.Certificates), len(s.Secrets))
+	}
+	if !reflect.DeepEqual(got.Model, want.Model) {
 		t.Errorf("all at once:\n%s\none by one:\n%s", composetest.Dump(got), composetest.Dump(want))
 	}
 	if !slices.Equal(got.Problems, want.Problems) || len(got.Problems) != 2 {

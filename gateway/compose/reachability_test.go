@@ -71,23 +71,32 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		b := compose.New(o)
 		before := b.Build(s, composetest.Now())
 		table := &reach.Table{Nodes: map[string]*reach.NodeState{"n1": {
-			Pods:      []reach.PrefixState{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
+			Pods: []reach.PrefixState{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
+			// Both arrays have one element for IPv4 and one for IPv6.
 			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePorts: [2]reach.State{reach.Up, reach.Down},
 		}}}
 		b.UseWays(table, nil)
 		r := b.Build(s, composetest.Now())
-		u, peer := r.Model.Upstreams.Slice()[0], r.Services()[0].Peers[0]
+		u := r.Model.Upstreams.Slice()[0]
+		peer := r.Services()[0].Peers[0]
 		got := fmt.Sprintf("%s %s %s", peer.Way, peer.Address, u.Reconnect)
 		if u.Check != nil {
 			got += fmt.Sprintf(" %d%s", u.Check.Port, u.Check.Path)
 		}
-		if got != c.want || (len(r.Problems) == 0) != (c.problem == "") || !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
-			t.Errorf("%v: got %s, %v", c, got, r.Problems)
+		if got != c.want {
+			t.Errorf("%v: got %s, want %s", c, got, c.want)
+		}
+		if c.problem == "" && len(r.Problems) > 0 {
+			t.Errorf("%v: want no problem, got %v", c, r.Problems)
+		}
+		if !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
+			t.Errorf("%v: want a problem with %q, got %v", c, c.problem, r.Problems)
 		}
 		// A planner computes the table from Result.Backends. If the table changed those backends in turn, the two would loop forever.
 		planned := *r.Backends.Slice()[0]
 		planned.NeedsCompanion = false // This field may depend on the table, because the planner does not read it.
-		if !planned.Equal(before.Backends.Slice()[0]) || b.UseWays(table, nil) {
+		needsRebuild := b.UseWays(table, nil)
+		if needsRebuild || !planned.Equal(before.Backends.Slice()[0]) {
 			t.Errorf("%v: builds and plans would never converge", c)
 		}
 	}
@@ -102,8 +111,10 @@ func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := compose.New(composetest.Defaults()).Build(s, composetest.Now()).Backends.Slice()[0].Endpoints[0].ByHand; got != want {
-			t.Errorf("selector %s: ByHand is %t", selector, got)
+		result := compose.New(composetest.Defaults()).Build(s, composetest.Now())
+		endpoint := result.Backends.Slice()[0].Endpoints[0]
+		if endpoint.ByHand != want {
+			t.Errorf("selector %s: ByHand is %t, want %t", selector, endpoint.ByHand, want)
 		}
 	}
 }

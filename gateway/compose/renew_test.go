@@ -48,10 +48,13 @@ func TestRenew(t *testing.T) {
 	options.Settings.WorkerConnections = 99
 	next := old.Renew(options).Build(broken, composetest.Now())
 	if next.Model.Settings.WorkerConnections != 99 {
-		t.Errorf("settings %+v", next.Model.Settings)
+		t.Errorf("want the new option WorkerConnections in the settings, got %+v", next.Model.Settings)
 	}
 	dump := string(composetest.Dump(next))
-	if !strings.Contains(dump, "1m17s") || string(composetest.Problems(before)) != string(composetest.Problems(next)) {
+	if string(composetest.Problems(before)) != string(composetest.Problems(next)) {
+		t.Errorf("want the same problems as before, got\n%s", composetest.Problems(next))
+	}
+	if !strings.Contains(dump, "1m17s") {
 		t.Errorf("the last good version is not served:\n%s\n%s", dump, composetest.Problems(next))
 	}
 	fresh := compose.New(options).Build(broken, composetest.Now())

@@ -49,10 +49,12 @@ func largestRoutes() map[string]largestRoute {
 	}
 	all := map[string]largestRoute{}
 	for name, r := range contents {
-		r.gateways, r.listeners, r.hostnames, r.matches, r.backends = 32, 2, 16, 1, 1
-		all["1024 pairs with "+name] = r
-		r.gateways, r.listeners, r.hostnames, r.matches, r.backends = 1, 1, 8, 8, 16
-		all["8 pairs with "+name] = r
+		all["1024 pairs with "+name] = largestRoute{
+			gateways: 32, listeners: 2, hostnames: 16, matches: 1, backends: 1, match: r.match, filters: r.filters,
+		}
+		all["8 pairs with "+name] = largestRoute{
+			gateways: 1, listeners: 1, hostnames: 8, matches: 8, backends: 16, match: r.match, filters: r.filters,
+		}
 	}
 	return all
 }
@@ -152,8 +154,9 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 			for i, host := range got.Model.Hosts {
 				checkHostDecodes(t, state, i, host)
 			}
-			all, apart := countEncodedRoutes(t, got.Model.Hosts), got.Model.Hosts
-			if all != countEncodedRoutes(t, apart[:1])+countEncodedRoutes(t, apart[1:]) {
+			hosts := got.Model.Hosts
+			all := countEncodedRoutes(t, hosts)
+			if all != countEncodedRoutes(t, hosts[:1])+countEncodedRoutes(t, hosts[1:]) {
 				t.Errorf("%d matches, step %d: the %d routes of the state are not the sum of its hosts", matches, step, all)
 			}
 		}
@@ -165,7 +168,8 @@ func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(&model.Model{Hosts: hosts}).Objects() {
-		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+		pointers[o.Pointer] = o.Hash
+		bodies[o.Hash] = o.Body
 	}
 	held, err := luastate.Summarize(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
 	if err != nil {
@@ -189,6 +193,7 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 		hosts := fixture.build(compose.New(fixture.options)).Model.Hosts
 		var got []string
 		for _, host := range hosts {
+			// The filter for basic authentication also holds the settings of auth-url.
 			auth, found := model.FilterOf[basicauth.Filter](host.Routes[0].Filters)
 			if !found {
 				t.Fatalf("%s: the route of %s is %+v", url, host.Name, host.Routes[0])
@@ -199,8 +204,13 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 				got = append(got, server.Host)
 			}
 		}
-		if shared := hosts[0].Routes[0] == hosts[1].Routes[0]; !slices.Equal(got, want) || shared != (want[0] == want[1]) {
-			t.Errorf("%s: the hosts ask %q, want %q; shared: %t", url, got, want, shared)
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: the hosts call %q, want %q", url, got, want)
+		}
+		shared := hosts[0].Routes[0] == hosts[1].Routes[0]
+		wantShared := want[0] == want[1]
+		if shared != wantShared {
+			t.Errorf("%s: the hosts share their route: %t, want %t", url, shared, wantShared)
 		}
 	}
 }
@@ -210,7 +220,8 @@ func BenchmarkLargestHTTPRoute(b *testing.B) {
 	for name, largest := range largestRoutes() {
 		b.Run(name, func(b *testing.B) {
 			fixture := largest.newFixture(b)
-			versions, reconcile := []*snapshot.HTTPRoute{largest.newRoute(fixture, "b"), largest.newRoute(fixture, "a")}, fixture.newReconciler()
+			versions := []*snapshot.HTTPRoute{largest.newRoute(fixture, "b"), largest.newRoute(fixture, "a")}
+			reconcile := fixture.newReconciler()
 			fixture.put(versions[1])
 			if r, _ := reconcile(); len(r.Problems) > 0 {
 				b.Fatal(r.Problems[0])

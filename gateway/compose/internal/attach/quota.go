@@ -50,9 +50,11 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 		var quotaProblem problem.Problem
 		// PolicyBytes is the quota. A policy without such values needs no memory, so it is served even after the quota is used up.
 		if totalBytes > st.PolicyBytes && len(p.shared)+len(p.clients) > 0 {
-			quotaProblem = problem.New(problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta), "spec", problem.TooManySettings, fmt.Sprintf(
+			message := fmt.Sprintf(
 				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer",
-				namespace, units.FormatSize(st.PolicyBytes))).Until(problem.PolicyClosed)
+				namespace, units.FormatSize(st.PolicyBytes))
+			subject := problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta)
+			quotaProblem = problem.New(subject, "spec", problem.TooManySettings, message).Until(problem.PolicyClosed)
 			problems = append(problems, quotaProblem)
 		}
 		if p.quotaProblem != quotaProblem {
