@@ -45,7 +45,8 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 	known := false
 	for _, sess := range s.sessions() {
 		// Also tell a session that is still starting, so that it has the Secrets when it replaces the current session.
-		if done := sess.named.want(secrets); sess == current {
+		done := sess.named.want(secrets)
+		if sess == current {
 			known = done
 		}
 	}
@@ -177,7 +178,8 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overL
 		counts[key.Namespace]++
 	}
 	// share is the most that one namespace may have, so that the total stays within the limit.
-	share := fairshare.ShareLimit(slices.Collect(maps.Values(counts)), maxNamed)
+	demands := slices.Collect(maps.Values(counts))
+	share := fairshare.ShareLimit(demands, maxNamed)
 	watched = make(map[snapshot.Key]struct{})
 	given := make(map[string]int64)
 	for _, key := range keys {

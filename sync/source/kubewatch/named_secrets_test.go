@@ -45,13 +45,15 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 			t.Errorf("%s: %s, want %s", step, got, want)
 		}
 	}
-	first, second, third := tlsSecret("u1"), opaqueSecret("peers", "u2"), tlsSecret("u3")
+	first := tlsSecret("u1")
+	second := opaqueSecret("peers", "u2")
+	third := tlsSecret("u3")
 	tables.put(first)
 	tables.put(opaqueSecret("zone", "u9"))
 	tables.put(opaqueSecret("alpha", "u8"))
 	want("sorted", "alpha u8, peers u1, zone u9")
 	tables.put(second)
-	want("both", "alpha u8, peers u1, zone u9")
+	want("the TLS Secret wins while both exist", "alpha u8, peers u1, zone u9")
 	tables.remove(first.id)
 	want("the old one is gone", "alpha u8, peers u2, zone u9")
 	tables.put(third)
@@ -94,16 +96,22 @@ func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	reference("aaa", 3000)
 	reference("aab", 3000)
 	reference("shop", 20)
-	if read, faults := applyLimit(); read["shop"] != 20 || read["aaa"] != 290 || read["aab"] != 290 || faults["shop"] != 0 ||
-		faults["aaa"] != 2710 {
-		t.Errorf("read %v, faults %v", read, faults)
+	const largeShare = (maxNamed - 20) / 2
+	read, faults := applyLimit()
+	if want := map[string]int{"shop": 20, "aaa": largeShare, "aab": largeShare}; !maps.Equal(read, want) {
+		t.Errorf("read %v, want %v", read, want)
 	}
+	if faults["shop"] != 0 || faults["aaa"] != 3000-largeShare {
+		t.Errorf("got the faults %v, want none for shop and %d for aaa", faults, 3000-largeShare)
+	}
+
 	secrets.wanted = nil
 	reference("aaa", 500)
-	if read, faults := applyLimit(); read["aaa"] != 500 || len(faults) != 0 {
-		t.Errorf("with enough for all: read %v, faults %v", read, faults)
+	read, faults = applyLimit()
+	if read["aaa"] != 500 || len(faults) != 0 {
+		t.Errorf("below the limit: read %v with the faults %v, want all 500 without faults", read, faults)
 	}
-	applyLimit()
+	applyLimit() // changes nothing, and so must not signal
 	if changes != 2 {
 		t.Errorf("%d changes were signaled, want 2", changes)
 	}

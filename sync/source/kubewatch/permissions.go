@@ -44,7 +44,8 @@ func (p Permission) String() string {
 
 // Allowed asks the API server whether the client has the permission. Every authenticated user may ask that.
 func (p Permission) Allowed(ctx context.Context, client authorizationclient.SelfSubjectAccessReviewsGetter) (bool, error) {
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), reviewTimeout)
+	ctx = context.WithValue(ctx, optionalRequest{}, true) // a failure does not count as a fault of the connection
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
 	resource, subresource, _ := strings.Cut(p.Resource, "/")
 	review, err := client.SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
@@ -65,7 +66,8 @@ func watchPermission(kind snapshot.Kind, scope snapshot.Key) Permission {
 // reviewPermissions checks the permissions periodically until ctx ends. It is started after the initial lists are complete.
 func (s *session) reviewPermissions(ctx context.Context) {
 	for {
-		pause := s.recheck * time.Duration(rechecksPerReview*(1+len(s.permissionsInUse())/permissionsPerReview))
+		periods := 1 + len(s.permissionsInUse())/permissionsPerReview
+		pause := s.recheck * time.Duration(rechecksPerReview*periods)
 		select {
 		case <-ctx.Done():
 			return
@@ -139,7 +141,7 @@ func (h *healthMonitor) setMissing(missing []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case slices.Equal(missing, h.missing):
+	case slices.Equal(missing, h.missing): // no change, so nothing to log
 	case len(missing) == 0:
 		h.log.Info("the roles grant all permissions in use again")
 	default:

@@ -62,7 +62,11 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	// Begin with the namespaces in which the previous session had Secrets, the Secrets that are requested now, and the likely ones.
 	g.want(slices.Concat(s.previousSecrets, s.named.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
 	// Check again and again until every scope is either watched or forbidden.
-	for g.check(ctx, g.undecided()); len(g.undecided()) > 0; g.check(ctx, g.undecided()) {
+	for {
+		g.check(ctx, g.undecided())
+		if len(g.undecided()) == 0 {
+			break
+		}
 		select {
 		case <-ctx.Done():
 			return g
@@ -108,12 +112,15 @@ func (g *secretGrants) want(secrets []snapshot.Key) (readable []snapshot.Key, kn
 		scope := namespaceScope(key)
 		if !g.needsGrant(key.Namespace) {
 			readable = append(readable, key)
-			// Accept only valid names, because the namespace later appears in a shell command that an administrator copies.
-		} else if len(validation.IsDNS1123Label(key.Namespace)) == 0 {
-			g.wanted[scope] = true
-			if g.watched[scope] != nil {
-				readable = append(readable, key)
-			}
+			continue
+		}
+		// Accept only valid names, because the namespace later appears in a shell command that an administrator copies.
+		if nameErrors := validation.IsDNS1123Label(key.Namespace); len(nameErrors) > 0 {
+			continue
+		}
+		g.wanted[scope] = true
+		if g.watched[scope] != nil {
+			readable = append(readable, key)
 		}
 	}
 	g.mu.Unlock()
@@ -183,7 +190,8 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	if err := checks.Wait(); err != nil && ctx.Err() == nil {
 		g.session.log.Debug("a grant for Secrets cannot be checked", "err", err)
 	}
-	if g.publish() || slices.Contains(changed, true) {
+	forbiddenChanged := g.publish()
+	if forbiddenChanged || slices.Contains(changed, true) {
 		// Update the watches of the Secrets that are read by name, which depend on the same grants.
 		g.session.named.refresh() //nolint:contextcheck // its watches live as long as the session
 		g.session.changed()
@@ -246,17 +254,21 @@ func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (chang
 	alreadyForbidden := g.forbidden[scope]
 	stop := g.watched[scope]
 	g.mu.Unlock()
-	if alreadyForbidden || stop != nil && !deliberate() {
+	if alreadyForbidden {
 		return false
 	}
-	if stop != nil {
+	wasWatched := stop != nil
+	if wasWatched {
+		if !deliberate() {
+			return false
+		}
 		stop()
 		g.session.log.Warn("a grant for Secrets was withdrawn: they count as missing", "namespace", scope.Namespace)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.forbidden[scope] = true
-	if stop != nil {
+	if wasWatched {
 		delete(g.watched, scope)
 		g.forgetSecrets(scope)
 	}

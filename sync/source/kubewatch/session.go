@@ -38,7 +38,7 @@ type session struct {
 
 	host      string // the server URL in the kubeconfig, which identifies the cluster
 	log       *slog.Logger
-	cluster   *rest.Config // the client configuration
+	cluster   *rest.Config
 	objects   *objectCache // the converted objects; shared with other sessions
 	client    kubernetes.Interface
 	http      *http.Client
@@ -287,7 +287,8 @@ func (s *session) awaitSync(ctx context.Context) {
 		}
 	}
 	identified := make(chan struct{})
-	s.running.Go(func() { s.followIdentity(ctx, sync.OnceFunc(func() { close(identified) })) })
+	markIdentified := sync.OnceFunc(func() { close(identified) })
+	s.running.Go(func() { s.followIdentity(ctx, markIdentified) })
 	s.awaitOptionals(ctx, s.optionals)
 	s.startNeededWatches() // A GatewayClass event usually triggers this, but Gateways adopted from another controller need no class.
 	if s.readsGateways() {
@@ -297,7 +298,8 @@ func (s *session) awaitSync(ctx context.Context) {
 		s.awaitOptionals(ctx, s.filters.kinds)
 	}
 	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it.
-	s.named.start(ctx, s.startGrants(ctx))
+	grants := s.startGrants(ctx)
+	s.named.start(ctx, grants)
 	s.configMaps.start(ctx)
 	leaseRead := make(chan struct{})
 	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(leaseRead) }) })

@@ -55,8 +55,9 @@ func (s *Source) applyKubeconfigPath() (changed bool) {
 // host.
 func (s *session) isPlannedSwitch(current *session) bool {
 	h := s.health.condition()
-	return s.kubeconfig.path != current.kubeconfig.path && h.LastError == "" && len(h.Forbidden) == 0 &&
-		time.Since(s.began) < switchGracePeriod
+	usesOtherKubeconfig := s.kubeconfig.path != current.kubeconfig.path
+	healthy := h.LastError == "" && len(h.Forbidden) == 0
+	return usesOtherKubeconfig && healthy && time.Since(s.began) < switchGracePeriod
 }
 
 // SetKubeconfigValidator sets a function that checks each new version of the kubeconfig, given its absolute path and server URL. If

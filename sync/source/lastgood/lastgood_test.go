@@ -18,7 +18,8 @@ import (
 )
 
 func ingress(name string) *snapshot.Ingress {
-	class, pathType := "headgate", networkingv1.PathTypePrefix
+	class := "headgate"
+	pathType := networkingv1.PathTypePrefix
 	return &snapshot.Ingress{
 		Meta: snapshot.Meta{
 			Key: snapshot.Key{Namespace: "shop", Name: name}, UID: "u-" + name, Generation: 3,
@@ -67,7 +68,8 @@ func TestVersionsSurviveARestart(t *testing.T) {
 		t.Errorf("without a file: %v", got)
 	}
 	want := sampleVersions()
-	save(t, path, compose.PersistentState{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}, want)
+	outdated := compose.PersistentState{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}
+	save(t, path, outdated, want)
 	got := New(path, nil).Load()
 	parts := func(k compose.PersistentState) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
 	if diff := cmp.Diff(parts(want), parts(got)); diff != "" {
@@ -122,8 +124,10 @@ func TestLoadRenamesDamagedFileButReadDoesNot(t *testing.T) {
 			t.Errorf("%q: Read changed something: %v", text, err)
 		}
 		var log strings.Builder
-		if got := New(path, slog.New(slog.NewTextHandler(&log, nil))).Load(); !got.Equal(compose.PersistentState{}) {
-			t.Errorf("%q: %v", text, got)
+		store := New(path, slog.New(slog.NewTextHandler(&log, nil)))
+		got := store.Load()
+		if !got.Equal(compose.PersistentState{}) {
+			t.Errorf("%q: loaded %v, want an empty state", text, got)
 		}
 		if aside, err := os.ReadFile(path + ".refused"); err != nil || string(aside) != text {
 			t.Errorf("%q set aside: %q, %v", text, aside, err)

@@ -66,7 +66,9 @@ func withGuard(t *testing.T, config Config, test func(guard *Guard, source *fake
 		c := newCluster(40)
 		source := &fakeSource{changed: make(chan struct{}, 1), snap: c.snapshot(), complete: true}
 		source.health = SourceHealth{Healthy: true, Listed: time.Now()}
-		config.Source, config.Health, config.Relist = source, source.Health, source.Relist
+		config.Source = source
+		config.Health = source.Health
+		config.Relist = source.Relist
 		guard := New(config)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
@@ -79,7 +81,8 @@ func withGuard(t *testing.T, config Config, test func(guard *Guard, source *fake
 	})
 }
 
-// servedRoutes returns the number of Ingresses that the guard serves, or -1 if it has no complete snapshot.
+// servedRoutes returns the number of Ingresses that the guard serves, or -1 if it has no complete snapshot. Tests also call it to make
+// the guard read its first snapshot.
 func servedRoutes(t *testing.T, guard *Guard) int {
 	t.Helper()
 	s, complete := guard.Snapshot()
@@ -99,6 +102,18 @@ func takeSignal(guard *Guard) bool {
 	}
 }
 
+// expectSignalAndRoutes checks that the guard has signaled a change, and now serves the given number of routes.
+func expectSignalAndRoutes(t *testing.T, guard *Guard, want int) {
+	t.Helper()
+	signaled := takeSignal(guard)
+	if !signaled {
+		t.Error("the guard has not signaled a change")
+	}
+	if got := servedRoutes(t, guard); got != want {
+		t.Errorf("%d routes are served, want %d", got, want)
+	}
+}
+
 func advanceClock(d time.Duration) {
 	time.Sleep(d) // Under synctest, this takes no real time.
 	synctest.Wait()
@@ -114,13 +129,13 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 		advanceClock(time.Hour)
 		c.removeApps(0, 30)
 		source.edit(func() {
-			source.snap, source.health.LastFault, source.health.FaultReason = c.snapshot(), time.Now(), "a watch broke off"
+			source.snap = c.snapshot()
+			source.health.LastFault = time.Now()
+			source.health.FaultReason = "a watch broke off"
 		})
-		if !takeSignal(guard) || servedRoutes(t, guard) != 40 {
-			t.Errorf("%d routes", servedRoutes(t, guard))
-		}
+		expectSignalAndRoutes(t, guard, 40)
 		if got := guard.Condition(); got.Held().Routes != 30 || got.Holds != 1 || got.Age != 0 {
-			t.Errorf("condition %+v", got)
+			t.Errorf("condition %+v, want one new hold of 30 routes", got)
 		}
 		advanceClock(20 * time.Second)
 		if source.relists != 0 {
@@ -130,9 +145,10 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 			t.Errorf("age %s", got)
 		}
 		advanceClock(15 * time.Second)
-		if source.relists != 1 || !takeSignal(guard) || servedRoutes(t, guard) != 10 {
-			t.Errorf("%d relists, %d routes", source.relists, servedRoutes(t, guard))
+		if source.relists != 1 {
+			t.Errorf("%d relists, want 1", source.relists)
 		}
+		expectSignalAndRoutes(t, guard, 10)
 		advanceClock(time.Hour)
 		if source.relists != 1 || takeSignal(guard) {
 			t.Error("the guard relists or signals although nothing is held")
@@ -163,9 +179,7 @@ func TestFaultReportedAfterTheLossStartsAHold(t *testing.T) {
 		source.health.Healthy = false
 		source.mu.Unlock()
 		advanceClock(2 * time.Second)
-		if !takeSignal(guard) || servedRoutes(t, guard) != 40 {
-			t.Errorf("%d routes", servedRoutes(t, guard))
-		}
+		expectSignalAndRoutes(t, guard, 40)
 	})
 }
 
@@ -173,10 +187,13 @@ func TestAcceptReleasesHeldObjects(t *testing.T) {
 	withGuard(t, Config{}, func(guard *Guard, source *fakeSource, c *fakeCluster) {
 		servedRoutes(t, guard)
 		if got := guard.Accept(); !got.Since.IsZero() {
-			t.Errorf("accepted %+v", got)
+			t.Errorf("accepted %+v, although nothing is held", got)
 		}
 		c.removeApps(0, 40)
-		source.edit(func() { source.snap, source.health.Healthy = c.snapshot(), false })
+		source.edit(func() {
+			source.snap = c.snapshot()
+			source.health.Healthy = false
+		})
 		if got := servedRoutes(t, guard); got != 40 {
 			t.Fatalf("%d routes", got)
 		}
@@ -184,8 +201,9 @@ func TestAcceptReleasesHeldObjects(t *testing.T) {
 		if got := guard.Accept(); got.Before.Routes != 40 || got.Now.Routes != 0 {
 			t.Errorf("accepted %+v", got)
 		}
-		if !takeSignal(guard) || servedRoutes(t, guard) != 0 || !guard.Condition().Since.IsZero() {
-			t.Errorf("%d routes, %+v", servedRoutes(t, guard), guard.Condition())
+		expectSignalAndRoutes(t, guard, 0)
+		if got := guard.Condition(); !got.Since.IsZero() {
+			t.Errorf("the hold continues after Accept: %+v", got)
 		}
 	})
 }
@@ -203,8 +221,10 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 	}
 	emptyWithFault := func(source *fakeSource) {
 		source.edit(func() {
-			source.snap, source.complete = &snapshot.Snapshot{}, true
-			source.health.LastFault, source.health.FaultReason = time.Now(), "the start"
+			source.snap = &snapshot.Snapshot{}
+			source.complete = true
+			source.health.LastFault = time.Now()
+			source.health.FaultReason = "the start"
 		})
 	}
 	run("b", func(guard *Guard, source *fakeSource, _ *fakeCluster) { // The saved counts do not apply to another source.
@@ -294,7 +314,10 @@ func TestSetLimitsTakesEffect(t *testing.T) {
 	withGuard(t, Config{Limits: Limits{Minimum: 1000}}, func(guard *Guard, source *fakeSource, c *fakeCluster) {
 		before := servedRoutes(t, guard)
 		c.removeApps(0, 10)
-		source.edit(func() { source.snap, source.health.Healthy = c.snapshot(), false })
+		source.edit(func() {
+			source.snap = c.snapshot()
+			source.health.Healthy = false
+		})
 		if got := servedRoutes(t, guard); got != before-10 {
 			t.Fatalf("%d routes of %d: a loss below the minimum must not be held", got, before)
 		}

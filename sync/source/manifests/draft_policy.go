@@ -24,7 +24,9 @@ func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 		if i == 0 {
 			policy.TargetNamespace = ref.Namespace
 		}
-		if cmp.Or(ref.Namespace, policy.Namespace) == cmp.Or(policy.TargetNamespace, policy.Namespace) {
+		refNamespace := cmp.Or(ref.Namespace, policy.Namespace)
+		firstNamespace := cmp.Or(policy.TargetNamespace, policy.Namespace)
+		if refNamespace == firstNamespace {
 			ref.Group = ""
 			ref.Kind = "Service"
 			policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, ref.LocalPolicyTargetReferenceWithSectionName)
@@ -51,10 +53,13 @@ func findServiceRefs(raw []byte) []policyTarget {
 		var single policyTarget
 		var list []policyTarget
 		// The field may hold one reference or a list, so try both.
-		_, _ = json.Unmarshal(policy.Spec[field], &single), json.Unmarshal(policy.Spec[field], &list)
-		refs = append(append(refs, single), list...)
+		_ = json.Unmarshal(policy.Spec[field], &single)
+		_ = json.Unmarshal(policy.Spec[field], &list)
+		refs = append(refs, single)
+		refs = append(refs, list...)
 	}
 	return slices.DeleteFunc(refs, func(t policyTarget) bool {
-		return t.Name == "" || t.Kind != "" && !strings.EqualFold(string(t.Kind), "Service")
+		mayBeService := t.Kind == "" || strings.EqualFold(string(t.Kind), "Service")
+		return t.Name == "" || !mayBeService
 	})
 }

@@ -24,16 +24,22 @@ func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	}
 	s := env.scan()
 	env.write("a.yaml", service)
-	if env.scan() != s || env.changed() {
+	next := env.scan()
+	if next != s || env.changed() {
 		t.Error("rewriting the same content must not signal a change")
 	}
 	env.write("a.yaml", service+"\n# a comment\n")
-	if env.scan() != s || env.changed() {
+	next = env.scan()
+	if next != s || env.changed() {
 		t.Error("adding a comment must not signal a change")
 	}
 	env.write("b.yaml", ingress("a", "a.test"))
-	if next := env.scan(); next == s || !env.changed() || next.Services[0] != s.Services[0] {
-		t.Error("a new file must signal a change, and existing objects must keep their pointers")
+	next = env.scan()
+	if next == s || !env.changed() {
+		t.Error("a new file must signal a change")
+	}
+	if next.Services[0] != s.Services[0] {
+		t.Error("existing objects must keep their pointers")
 	}
 }
 

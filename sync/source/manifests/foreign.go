@@ -19,9 +19,12 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	}
 	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, _ := strings.Cut(apiVersion, "/")
+	if len(name) > maxNameLength || len(group) > maxNameLength {
+		return snapshot.Kind{}, false
+	}
+	const maxGroupTypos, maxKindTypos = 2, 1
 	for _, k := range snapshot.Kinds() {
-		if k.Foreign() && max(len(name), len(group)) <= maxNameLength && spelling.Distance(group, k.Group) <= 2 &&
-			spelling.Distance(name, k.BareName()) <= 1 {
+		if k.Foreign() && spelling.Distance(group, k.Group) <= maxGroupTypos && spelling.Distance(name, k.BareName()) <= maxKindTypos {
 			return k, true
 		}
 	}

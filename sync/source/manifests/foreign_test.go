@@ -19,7 +19,7 @@ spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: admin}]
   authorization: {defaultAction: Deny}
 `
-	for _, edit := range [][2]string{
+	for _, edit := range []struct{ from, to string }{
 		{"", ""}, {"v1alpha1", "v1"}, {"envoyproxy.io", "envoyproxy.com"}, {"envoyproxy", "envoyporxy"}, {"apiVersion", "version"},
 		{"SecurityPolicy", "securitypolicy"},
 		{"SecurityPolicy", "SecurityPolcy"}, {"{defaultAction: Deny}", "{defaultAction: Deny"}, {"  authorization", "\tauthorization"},
@@ -28,17 +28,22 @@ spec:
 		{"kind: HTTPRoute, ", ""}, {"name: admin", "name: admin, sectionName: 1"}, {"authorization", "authorisation"},
 		{"{defaultAction: Deny}", "7"},
 	} {
-		text := strings.Replace(policy, edit[0], edit[1], 1)
-		if strings.Contains(edit[1], "spec: {}") {
+		text := strings.Replace(policy, edit.from, edit.to, 1)
+		if strings.Contains(edit.to, "spec: {}") { // this edit moves targetRefs out of the spec, so move the next line too
 			text = strings.Replace(text, "  authorization", "authorization", 1)
 		}
 		s := snapshotOf(t, text)
 		found := s.ForeignPolicies["SecurityPolicy.gateway.envoyproxy.io"]
-		if len(found) != 1 || found[0].Namespace != "shop" || !found[0].Restricts ||
-			!slices.ContainsFunc(found[0].Targets, func(to snapshot.PolicyTarget) bool { return to.Name == "admin" }) {
-			t.Errorf("%s\nis read as %+v, with faults %v", text, found, s.Faults)
+		if len(found) != 1 {
+			t.Errorf("%s\ngives %d policies, want one; faults: %v", text, len(found), s.Faults)
+			continue
 		}
-		if edit[0] == "" && len(s.Faults) > 0 {
+		got := found[0]
+		targetsAdmin := slices.ContainsFunc(got.Targets, func(to snapshot.PolicyTarget) bool { return to.Name == "admin" })
+		if got.Namespace != "shop" || !got.Restricts || !targetsAdmin {
+			t.Errorf("%s\nis read as %+v, want it to restrict shop/admin", text, got)
+		}
+		if edit.from == "" && len(s.Faults) > 0 {
 			t.Errorf("a good policy has faults: %v", s.Faults)
 		}
 	}
