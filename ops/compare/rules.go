@@ -35,7 +35,10 @@ type rule struct {
 	query  url.Values
 }
 
-func (r *rule) setRegex() { r.isRegex, r.matcher = true, compilePathRegex(r.path) }
+func (r *rule) setRegex() {
+	r.isRegex = true
+	r.matcher = compilePathRegex(r.path)
+}
 
 func (r *rule) matches(path string) bool {
 	switch {
@@ -56,7 +59,9 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 	}
 	skippedByClass := map[string]int{}
 	for _, in := range s.Ingresses {
-		if class := cmp.Or(deref(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], "-"); p.wants(class) {
+		const noClass = "-"
+		class := cmp.Or(deref(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], noClass)
+		if p.wants(class) {
 			p.addIngress(in)
 		} else {
 			skippedByClass[class]++
@@ -110,7 +115,8 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 	annotation := func(name string) string { return in.Annotations[p.AnnotationPrefix+"/"+name] }
 	base := rule{object: "Ingress " + in.String(), path: "/"}
 	if name := annotation("canary-by-header"); name != "" {
-		base.header = http.Header{name: {cmp.Or(annotation("canary-by-header-value"), sample(annotation("canary-by-header-pattern")), "always")}}
+		value := cmp.Or(annotation("canary-by-header-value"), sample(annotation("canary-by-header-pattern")), "always")
+		base.header = http.Header{name: {value}}
 	}
 	// fallback stands for the default backend, which gets the requests that match no path.
 	fallback := base
@@ -119,10 +125,14 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 		p.addRule(fallback)
 	}
 	for _, r := range in.Spec.Rules {
-		hosts := append([]string{r.Host}, strings.Fields(strings.ReplaceAll(annotation("server-alias"), ",", " "))...)
+		aliases := strings.Fields(strings.ReplaceAll(annotation("server-alias"), ",", " "))
+		hosts := append([]string{r.Host}, aliases...)
 		if annotation("from-to-www-redirect") == "true" && r.Host != "" {
-			// Add "www." to the host, or remove it if the host already has it.
-			hosts = append(hosts, strings.TrimPrefix("www."+r.Host, "www.www."))
+			if bareHost, hasWWW := strings.CutPrefix(r.Host, "www."); hasWWW {
+				hosts = append(hosts, bareHost)
+			} else {
+				hosts = append(hosts, "www."+r.Host)
+			}
 		}
 		for _, host := range hosts {
 			base.host = host
@@ -146,7 +156,8 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 }
 
 func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
-	r.path, r.exact = cmp.Or(path.Path, "/"), deref(path.PathType) == networkingv1.PathTypeExact
+	r.path = cmp.Or(path.Path, "/")
+	r.exact = deref(path.PathType) == networkingv1.PathTypeExact
 	r.upstreams = upstreamsOf(namespace, &path.Backend)
 	// Detect a regular expression by its characters. The annotation use-regex is not reliable, because in ingress-nginx it also affects
 	// other Ingresses with the same host.
@@ -238,7 +249,9 @@ func (p *Plan) addHTTPRoute(route *snapshot.HTTPRoute, host string) {
 
 func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 	path := deref(match.Path)
-	r.path, r.exact, r.method = cmp.Or(deref(path.Value), "/"), deref(path.Type) == gatewayv1.PathMatchExact, string(deref(match.Method))
+	r.path = cmp.Or(deref(path.Value), "/")
+	r.exact = deref(path.Type) == gatewayv1.PathMatchExact
+	r.method = string(deref(match.Method))
 	if deref(path.Type) == gatewayv1.PathMatchRegularExpression {
 		r.setRegex()
 	}

@@ -50,15 +50,17 @@ func (r *checker) checkBGP(ctx context.Context) {
 // below, the text after the colon is a detail instead of a fix.
 func (r *checker) checkBGPSession(ctx context.Context, session bgpconfig.Session) {
 	message, fix, hasFix := strings.Cut(session.Problem(), ": ")
-	if !hasFix || session.Fault == bgpconfig.Lost || session.Fault == bgpconfig.ProtocolError || session.Fault == bgpconfig.LocalError {
+	endsWithDetail := session.Fault == bgpconfig.Lost || session.Fault == bgpconfig.ProtocolError || session.Fault == bgpconfig.LocalError
+	if !hasFix || endsWithDetail {
 		message = session.Problem()
 		fix = "headgate bgp status, and the log of the router"
 	}
+	hasFailed := !session.Established && session.Fault != ""
+	hasUnsentPrefixes := session.UnsentReason != ""
 	switch {
 	case message == "":
 		r.ok("BGP peer %s (AS %d) accepts this host as %s (AS %d)", session.Peer, session.ASN, session.Source, session.LocalASN)
-	// The session has failed, or it cannot send some prefixes (Unsent).
-	case !session.Established && session.Fault != "", session.UnsentReason != "":
+	case hasFailed || hasUnsentPrefixes:
 		r.fail(fix, "BGP peer %s: %s", session.Peer, message)
 	case session.Established: // The session works but has a problem, such as BFD being down.
 		r.warn(fix+r.bfdFirewallHint(ctx, session.Address, session.Source), "BGP peer %s: %s", session.Peer, message)

@@ -47,7 +47,8 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 		return
 	}
 	defer client.CloseIdleConnections()
-	if !r.checkAPIServer(ctx, config, client) {
+	serverIsUsable := r.checkAPIServer(ctx, config, client)
+	if !serverIsUsable {
 		return
 	}
 	clientset, err := kubernetes.NewForConfigAndClient(config, client)

@@ -64,8 +64,15 @@ func (r *checker) checkFolder(path string, wanted fs.FileMode) {
 // reportUntrustedSymlink adds a failure and returns true if root finds another user's symlink instead of a folder. The usual fixes
 // must not be suggested then, because chown and chmod would change the link's target.
 func (r *checker) reportUntrustedSymlink(path string) bool {
+	if r.Host.UID != 0 {
+		return false
+	}
 	var s unix.Stat_t
-	if r.Host.UID != 0 || unix.Lstat(path, &s) != nil || s.Mode&unix.S_IFMT != unix.S_IFLNK || s.Uid == 0 {
+	if err := unix.Lstat(path, &s); err != nil {
+		return false
+	}
+	isSymlink := s.Mode&unix.S_IFMT == unix.S_IFLNK
+	if !isSymlink || s.Uid == 0 {
 		return false
 	}
 	r.fail("rm "+shell.Quote(path), "%s is a link of user %d, and should be a folder", path, s.Uid)
@@ -151,8 +158,9 @@ func (r *checker) checkDiskSpace(path string) {
 	free := config.Size(s.Bavail) * config.Size(s.Bsize) // a disk has less than 2^63 bytes
 	wanted := logCopies * r.Config.Proxy.StateMemory
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
+	lacksInodes := s.Files > 0 && s.Ffree < minFreeInodes // A file system without a limit on inodes reports 0 files.
 	switch {
-	case free < minFreeSpace, s.Files > 0 && s.Ffree < minFreeInodes: // A file system without a limit on inodes reports 0 files.
+	case free < minFreeSpace || lacksInodes:
 		r.fail("make room on the file system of "+path, "%d MiB and %d files are left for %s: the state log cannot be written",
 			mib(free), s.Ffree, path)
 	case free < wanted:

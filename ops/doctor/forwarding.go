@@ -112,8 +112,10 @@ func (r *checker) checkBlockedPorts(ctx context.Context) {
 	ports, _ := nat.BlockedPorts() // if this fails, checkForwardChains has already warned that the firewall is unreadable
 	ports = slices.DeleteFunc(ports, func(at netip.AddrPort) bool {
 		return slices.ContainsFunc(r.portTest.Inbound, func(a vipclient.Attempt) bool {
-			// InProcess marks a test of a port that a local process serves. A blocked port has the address 0.0.0.0 or ::, for its family.
-			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == at.Port() && anyAddressOf(a.Address.Addr()) == at.Addr()
+			testedLocalProcess := a.Use == vipclient.InProcess && a.Tried()
+			// A blocked port has the address 0.0.0.0 or ::, for its family.
+			sameFamily := anyAddressOf(a.Address.Addr()) == at.Addr()
+			return testedLocalProcess && sameFamily && a.Address.Port() == at.Port()
 		})
 	})
 	if len(ports) > 0 {

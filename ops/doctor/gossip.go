@@ -128,7 +128,8 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 	if err == nil {
 		err = json.Unmarshal(text, &formerMembers)
 	}
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !slices.Contains(formerMembers, address) {
+	notListed := err == nil && !slices.Contains(formerMembers, address)
+	if notListed || errors.Is(err, fs.ErrNotExist) {
 		r.warn(fix, "%s; it has never joined this host, which is expected until it is set up", message)
 		return
 	}
@@ -153,7 +154,7 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer s
 		return "write another gossip.host on one of them"
 	case gossip.UDPBlocked:
 		return r.fixForOtherHosts(ctx)
-	case gossip.JoinFailed:
+	case gossip.JoinFailed: // It gets the general advice below.
 	}
 	return "headgate version on both hosts, and journalctl -u headgate-vip there"
 }
@@ -172,8 +173,8 @@ func (r *checker) checkGossipPorts() {
 			free = append(free, p.at.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
-			// holderOf finds the process that has the port. Its function recognizes headgate's own process, which is not running here.
-			if h := holderOf(p.at, held, func(string) bool { return false }); h != nil && h.pid != 0 {
+			isOwnProcess := func(string) bool { return false } // The VIP process is not running.
+			if h := holderOf(p.at, held, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
 			}
 			r.fail("stop it (ss -lntup), or write another port for "+p.key+" on all hosts", "%s %s is taken by %s", p.key, p.at, who)

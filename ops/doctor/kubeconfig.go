@@ -64,8 +64,9 @@ func (r *checker) replaceKubeconfigCommand() string {
 // read any file with a secret.
 func (r *checker) checkKubeconfigFiles(file string, client *rest.Config) {
 	named := r.filesReferencedBy(file)
-	// The kubeconfig itself is a secret if it embeds a token, a private key or a password.
-	if client.BearerToken != "" && client.BearerTokenFile == "" || len(client.KeyData) > 0 && named.key == "" || client.Password != "" {
+	embedsToken := client.BearerToken != "" && client.BearerTokenFile == ""
+	embedsKey := len(client.KeyData) > 0 && named.key == ""
+	if embedsToken || embedsKey || client.Password != "" { // The kubeconfig itself is a secret.
 		r.checkSecretFile(file, "credentials")
 	} else if daemon, ok := r.daemonAccount(); ok {
 		r.checkReadable(daemon, file, "the kubeconfig")
@@ -95,7 +96,10 @@ type referencedFiles struct {
 func (r *checker) filesReferencedBy(kubeconfig string) referencedFiles {
 	var files referencedFiles
 	c, err := kubewatch.ReadKubeconfig(kubeconfig)
-	if err != nil || api.MinifyConfig(c) != nil {
+	if err != nil {
+		return files
+	}
+	if err := api.MinifyConfig(c); err != nil { // keeps only the current context
 		return files
 	}
 	for _, u := range c.AuthInfos {

@@ -147,11 +147,11 @@ func (p *pinger) ping(ctx context.Context, size int) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if _, err := p.conn.Write(packet); errors.Is(err, unix.EMSGSIZE) {
+		_, err = p.conn.Write(packet)
+		if errors.Is(err, unix.EMSGSIZE) || errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.ENETUNREACH) {
 			return false, nil
-		} else if errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.ENETUNREACH) {
-			return false, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return false, fmt.Errorf("send a ping: %w", err)
 		}
 		if answered, err := p.awaitReply(ctx); answered || err != nil {
@@ -207,6 +207,10 @@ func (p *pinger) isReply(packet []byte) bool {
 	if p.to.Is6() {
 		kind = byte(ipv6.ICMPTypeEchoReply)
 	}
-	return len(packet) >= icmpHeader && packet[0] == kind &&
-		binary.BigEndian.Uint16(packet[4:]) == p.id && binary.BigEndian.Uint16(packet[6:]) == p.sequence
+	if len(packet) < icmpHeader || packet[0] != kind {
+		return false
+	}
+	id := binary.BigEndian.Uint16(packet[4:])
+	sequence := binary.BigEndian.Uint16(packet[6:])
+	return id == p.id && sequence == p.sequence
 }

@@ -54,17 +54,17 @@ func (r *checker) checkProxy(ctx context.Context) {
 	r.checkTempFolders()
 
 	err = r.testNginxConf(ctx, nginx)
-	var refused *nginxproc.ConfError
+	refused, isRefused := errors.AsType[*nginxproc.ConfError](err)
+	bindDenied := isRefused && strings.Contains(refused.Message, "bind()") && strings.Contains(refused.Message, "Permission denied")
 	switch {
 	case err == nil:
 		r.installed = &nginx
 		r.ok("nginx accepts the configuration that it would start with")
 		r.checkTestWorker(ctx, nginx)
-	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") &&
-		strings.Contains(refused.Message, "bind()"):
+	case bindDenied && r.Host.UID != 0:
 		// This may be harmless, because nginx may be started by another user. checkListeners looks into that.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
-	case errors.As(err, &refused):
+	case isRefused:
 		r.fail(r.fixForNginxError(refused.Message), "%v", err)
 	default:
 		r.fail("check whether there is room in "+os.TempDir()+" and "+nginx.Binary+" -V runs", "trying the configuration: %v", err)
@@ -151,7 +151,8 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	c.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(c)
 	// Put nginx's PID file and log into ProxyDir, which an unprivileged nginx user will own.
-	paths.PID, paths.ErrorLog = filepath.Join(paths.ProxyDir, "nginx.pid"), filepath.Join(paths.ProxyDir, "error.log")
+	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
+	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
 	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
 	nginxAccount, dropPrivileges := r.nginxUser()
 	if dropPrivileges {

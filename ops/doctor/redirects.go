@@ -16,7 +16,11 @@ func (r *checker) checkRedirects(context.Context) {
 	for _, family := range []string{"ipv4", "ipv6"} {
 		interfaces, _ := os.ReadDir(r.path("/proc/sys/net/" + family + "/conf")) // the host may lack IPv6
 		for _, entry := range interfaces {
-			if name := entry.Name(); name != "all" && name != "default" && name != "lo" && r.acceptsRedirects(family, name) {
+			name := entry.Name()
+			if name == "all" || name == "default" || name == "lo" {
+				continue
+			}
+			if r.acceptsRedirects(family, name) {
 				accepting = append(accepting, name+" ("+family+")")
 			}
 		}
