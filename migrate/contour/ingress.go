@@ -32,15 +32,19 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 		for _, rule := range r.Rules {
 			c.convertPath(rule, ingress)
 		}
-		switch allowHTTP := ingress.Annotation("kubernetes.io/ingress.allow-http"); {
-		case ingress.Annotation("ingress.kubernetes.io/force-ssl-redirect").Text() == "true":
+		if ingress.Annotation("ingress.kubernetes.io/force-ssl-redirect").Text() == "true" {
 			c.RedirectToHTTPS(r, httpsRedirectStatus)
-		case allowHTTP.Text() != "false": // HTTP stays allowed
-		case len(r.On) == 1: // HTTP is forbidden, but there is no HTTPS listener
-			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
-		default:
-			r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
+			return
 		}
+		allowHTTP := ingress.Annotation("kubernetes.io/ingress.allow-http")
+		if allowHTTP.Text() != "false" {
+			return
+		}
+		if len(r.On) == 1 { // HTTP is forbidden, but there is no HTTPS listener
+			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
+			return
+		}
+		r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
 	})
 }
 
@@ -54,8 +58,10 @@ func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object)
 	}
 	setRequestTimeout(rule, ingress.Annotation(annotationPrefix+"response-timeout"))
 	if retryOn := ingress.Annotation(annotationPrefix + "retry-on"); retryOn.Text() != "" {
-		setRetries(rule, ingress.Annotation(annotationPrefix+"num-retries"), ingress.Annotation(annotationPrefix+"per-try-timeout"),
-			retriedCodes(retryOn, splitList(retryOn.Text()), nil))
+		count := ingress.Annotation(annotationPrefix + "num-retries")
+		perTryTimeout := ingress.Annotation(annotationPrefix + "per-try-timeout")
+		codes := retriedCodes(retryOn, splitList(retryOn.Text()), nil)
+		setRetries(rule, count, perTryTimeout, codes)
 	}
 	if c.applyHeadersToIngresses {
 		// Contour's global header policies

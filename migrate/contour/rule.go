@@ -14,7 +14,7 @@ import (
 	"headgate/migrate/framework"
 )
 
-// convertRoute converts one route of an HTTPProxy (m) into a Gateway API rule. Reading a framework.Field marks it as converted.
+// convertRoute converts one route of an HTTPProxy into a Gateway API rule. Reading a framework.Field marks it as converted.
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
@@ -24,13 +24,15 @@ func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 	}
 	// In Contour, the prefix /app also matches /apple. StringPrefix preserves that, except for the prefix that is delegated to another
 	// namespace.
-	switch {
-	case r.kind != byPrefix && r.originalPrefix != r.path || strings.HasSuffix(r.path, "/"):
-		// Nothing to preserve: the path was not a prefix in Contour, or it ends with a slash.
-	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
-		// The path is exactly the prefix at which the root HTTPProxy includes another namespace.
+	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
+	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
+		return rule // there is nothing to preserve
+	}
+	// The root HTTPProxy delegates a prefix by including an HTTPProxy of another namespace there.
+	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == m.conditions.path
+	if isDelegatedPrefix {
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
-	default:
+	} else {
 		rule.StringPrefix = r.path
 	}
 	return rule
@@ -71,7 +73,8 @@ func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
 		// An exact match cannot replace a prefix, so compute the whole new path. r.originalPrefix is set if the route was a prefix match in
 		// Contour.
-		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.originalPrefix, r.path)))
+		replaced := cmp.Or(r.originalPrefix, r.path)
+		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, replaced))
 	}
 	return framework.ReplacePrefix(replacement)
 }
@@ -83,7 +86,9 @@ func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
 		replacements[item.Get("prefix").Text()] = item.Get("replacement").Text()
 	}
-	if replacement := cmp.Or(replacements[cmp.Or(r.originalPrefix, r.path, "/")], replacements[""]); replacement != "" {
+	fullPrefix := cmp.Or(r.originalPrefix, r.path, "/")
+	replacement := cmp.Or(replacements[fullPrefix], replacements[""])
+	if replacement != "" {
 		rule.Rewrite().Path = r.newPath(replacement)
 		// When the prefix "/" is replaced, Envoy drops the slash after the replacement, and headgate keeps it.
 		if cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
@@ -145,8 +150,8 @@ func (h *host) noteAffinityCookie(route framework.Field) {
 		"secure": h.virtualHost.Get("tls").Exists(),
 	}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
-		// Check that no attribute of the policy differs from the defaults.
-		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), defaults[key]) }) {
+		differsFromDefault := func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), defaults[key]) }
+		if !slices.ContainsFunc(policy.Keys(), differsFromDefault) {
 			policy.Note("the session cookie of headgate has these attributes")
 		}
 	}
@@ -154,8 +159,11 @@ func (h *host) noteAffinityCookie(route framework.Field) {
 
 // parseTimeout parses a Contour timeout. "infinity" gives (0, true). An empty value and "0s" count as not set.
 func parseTimeout(field framework.Field) (d time.Duration, set bool) {
-	if text := field.Text(); text == "" || text == "infinity" || text == "infinite" {
-		return 0, text != ""
+	switch field.Text() {
+	case "":
+		return 0, false
+	case "infinity", "infinite":
+		return 0, true
 	}
 	d = field.Duration()
 	return d, d > 0
@@ -198,7 +206,9 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		if whole := rule.Timeouts.Request; whole != nil {
 			limit, _ := time.ParseDuration(string(*whole)) // framework.Duration wrote it
-			d = min(d, cmp.Or(limit, d))                   // a limit of 0 means no timeout
+			if limit != 0 {                                // 0 means no timeout
+				d = min(d, limit)
+			}
 		}
 		rule.Timeouts.BackendRequest = framework.Duration(d)
 	}
@@ -212,8 +222,13 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 // These patterns match the CORS origins that Gateway API can express: a regex for any subdomain, such as https://.*\.example\.com, or
 // a literal origin.
 var (
-	anySubdomain = regexp.MustCompile(`^\^?(https?://)\(?(?:\.|\[[^\]]+\])[*+]\)?\\\.((?:[a-z0-9-]|\\\.)+(?::\d+)?)\$?$`)
-	plainOrigin  = regexp.MustCompile(`^(\*|https?://[\w.-]+(:\d+)?)$`)
+	anySubdomain = regexp.MustCompile(`^\^?` +
+		`(https?://)` + // group 1: the scheme
+		`\(?(?:\.|\[[^\]]+\])[*+]\)?` + // the subdomain, such as .* or ([a-z]+)
+		`\\\.` + // an escaped dot
+		`((?:[a-z0-9-]|\\\.)+(?::\d+)?)` + // group 2: the domain with escaped dots, and an optional port
+		`\$?$`)
+	plainOrigin = regexp.MustCompile(`^(\*|https?://[\w.-]+(:\d+)?)$`)
 )
 
 func (h *host) convertCORS(rule *framework.Rule) {

@@ -14,7 +14,7 @@ import (
 
 // This file converts the backends of Contour's HTTPProxies: weights, mirrors, protocols, load balancing and health checks. Field.Note
 // and Field.Differs add a line to the migration report, and Field.Close also makes the route fail closed.
-//
+
 // addBackends adds the services of a route to a Gateway API rule.
 func (h *host) addBackends(rule *framework.Rule, r *route) {
 	services := r.field.Get("services").Items()
@@ -37,7 +37,8 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 		scratch.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 		editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"),
 			variablesOf(r.namespace, scratch.BackendRefs))
-		backend.Filters, backend.Weight = scratch.Filters, weightOf(service, services)
+		backend.Filters = scratch.Filters
+		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
 	h.convertLoadBalancing(rule, r.field, "http")
@@ -53,9 +54,8 @@ func (c *converter) backend(service framework.Field) gatewayv1.HTTPBackendRef {
 func weightOf(service framework.Field, all []framework.Field) *int32 {
 	weight := framework.Weight(service, all) // scaled down if the weights are too large for Gateway API
 	// A single Service needs no weight. The weight of a mirror is a percentage, and does not count here.
-	if len(all) == 1 || !slices.ContainsFunc(all, func(s framework.Field) bool {
-		return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool()
-	}) {
+	hasWeight := func(s framework.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }
+	if len(all) == 1 || !slices.ContainsFunc(all, hasWeight) {
 		return nil
 	}
 	return weight
@@ -86,7 +86,12 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 			names = slices.Insert(names, 0, first)
 		}
 		c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
-		protocol = map[string]string{"h2": "h2c"}[protocol] // the BackendTLSPolicy adds TLS, so only HTTP/2 remains to be set
+		// That has added a BackendTLSPolicy, which turns TLS on. So only HTTP/2 remains to be set.
+		if protocol == "h2" {
+			protocol = "h2c"
+		} else {
+			protocol = ""
+		}
 	}
 	c.portsWithProtocol[portKey(namespace, backend)] = true // keeps readServices from applying the Service's annotation as well
 	c.setProtocol(section.Get("protocol"), namespace, name, port, protocol)
@@ -95,7 +100,7 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 // setProtocol adds a step to the migration plan that sets the appProtocol of a Service's port.
 func (c *converter) setProtocol(field framework.Field, namespace, name string, port int, protocol string) {
 	switch protocol {
-	case "":
+	case "": // plain HTTP needs no appProtocol
 	case "h2c":
 		c.AppProtocol(field, namespace, name, port, "kubernetes.io/h2c")
 	case "h2", "tls":
@@ -146,13 +151,15 @@ func (c *converter) readServices() {
 					continue
 				}
 				// The annotation only applies if no HTTPProxy has set the protocol of this port.
-				if protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port)); !c.portsWithProtocol[portKey(namespace, backend)] {
+				protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port))
+				if !c.portsWithProtocol[portKey(namespace, backend)] {
 					c.setProtocol(field, namespace, name, int(*backend.Port), protocol)
 				}
-				// Each pair is the name of an annotation in Contour and in headgate.
-				for _, pair := range [][2]string{{"max-requests", "max-requests"}, {"per-host-max-connections", "max-requests-per-peer"}} {
-					if field := service.Annotation(annotationPrefix + pair[0]); field.Int() > 0 {
-						c.AnnotateService(field, namespace, name, "headgate.io/"+pair[1], field.Text())
+				for _, annotation := range []struct{ contour, headgate string }{
+					{"max-requests", "max-requests"}, {"per-host-max-connections", "max-requests-per-peer"},
+				} {
+					if limit := service.Annotation(annotationPrefix + annotation.contour); limit.Int() > 0 {
+						c.AnnotateService(limit, namespace, name, "headgate.io/"+annotation.headgate, limit.Text())
 					}
 				}
 			}
@@ -180,7 +187,7 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 			"or sessionAffinity in the Service")
 	}
 	health := section.Get("healthCheckPolicy")
-	if health.Peek() == nil {
+	if !health.Exists() {
 		return
 	}
 	if checkType == "http" {
@@ -197,11 +204,15 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 	// The defaults are an interval of 10 s and a timeout of 2 s. The timeout is capped at the interval, and at 60 s.
 	interval := cmp.Or(health.Get("intervalSeconds").Int(), 10)
 	annotate(health, "health-check-interval", fmt.Sprint(interval, "s"))
-	annotate(health, "health-check-timeout", fmt.Sprint(min(cmp.Or(health.Get("timeoutSeconds").Int(), 2), interval, 60), "s"))
-	for _, pair := range [][2]string{{"unhealthyThresholdCount", "health-check-fall"}, {"healthyThresholdCount", "health-check-rise"}} {
-		if n := health.Get(pair[0]).Int(); n > 0 { // the defaults are the same
-			annotate(health, pair[1], strconv.Itoa(n))
-		}
+	timeout := cmp.Or(health.Get("timeoutSeconds").Int(), 2)
+	timeout = min(timeout, interval, 60)
+	annotate(health, "health-check-timeout", fmt.Sprint(timeout, "s"))
+	// The default thresholds are the same in Contour and in headgate.
+	if n := health.Get("unhealthyThresholdCount").Int(); n > 0 {
+		annotate(health, "health-check-fall", strconv.Itoa(n))
+	}
+	if n := health.Get("healthyThresholdCount").Int(); n > 0 {
+		annotate(health, "health-check-rise", strconv.Itoa(n))
 	}
 }
 

@@ -118,14 +118,17 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	buildOptions := assemble.BuildOptions(m.configFile.Config)
 	m.Result = framework.Convert(in, o.Products, framework.Options{
 		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass,
-		Controller: cmp.Or(m.configFile.ControllerNames...),
+		Controller: cmp.Or(m.configFile.ControllerNames...), // the first name
 		TakeOver:   o.TakeOver, WithSecrets: o.WithSecrets, Listeners: buildOptions.Listeners, HostPorts: buildOptions.HostPorts,
 		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
 		InPlace: o.InPlace,
 		// A converter may set a key of headgate.yaml, unless the user has set that key with --set.
 		Set: func(key, origin string, values ...string) bool {
-			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) ||
-				m.configFile.Derive(key, origin, values...)
+			setByUser := slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") })
+			if setByUser {
+				return true
+			}
+			return m.configFile.Derive(key, origin, values...)
 		},
 	})
 	m.reviewInput()
@@ -154,20 +157,25 @@ func (m *migration) addGeneralFinding(level report.Level, subject, format string
 
 // reviewInput reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that Helm charts generate.
 func (m *migration) reviewInput() {
+	isOfIngressNginx := func(o *framework.Object) bool {
+		if o.Kind != "Ingress" {
+			return false
+		}
+		return framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0
+	}
 	// m.Others holds the Ingresses and routes that none of the converted products serves.
-	if slices.ContainsFunc(m.Others, func(o *framework.Object) bool {
-		return o.Kind == "Ingress" && (framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
-	}) {
+	if slices.ContainsFunc(m.Others, isOfIngressNginx) {
 		m.addGeneralFinding(report.Alike,
 			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
 	m.findSharedHosts()
 	// Count the Helm releases in files (o.Origin is the file) whose values configure routes. Only a live cluster has those routes.
+	configuresRoutes := func(key string) bool {
+		return slices.Contains([]string{"ingress", "route", "routes", "httproute", "ingressroute"}, strings.ToLower(key))
+	}
 	charts := 0
 	for _, o := range m.in.Objects("HelmRelease") {
-		if o.Origin != "" && slices.ContainsFunc(o.Get("spec.values").Keys(), func(key string) bool {
-			return slices.Contains([]string{"ingress", "route", "routes", "httproute", "ingressroute"}, strings.ToLower(key))
-		}) {
+		if o.Origin != "" && slices.ContainsFunc(o.Get("spec.values").Keys(), configuresRoutes) {
 			charts++
 		}
 	}
@@ -180,17 +188,19 @@ func (m *migration) reviewInput() {
 // findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
 func (m *migration) findSharedHosts() {
-	mayConflict := map[string]bool{}
+	if m.WhyPool != "" { // each Gateway gets its own address from a pool, so there is no conflict
+		return
+	}
+	convertedHosts := map[string]bool{}
 	for _, v := range m.Verdicts {
 		for _, host := range v.Hosts {
-			// WhyPool is set if the Gateways need an address pool. Each then has its own address, so there is no conflict.
-			mayConflict[host] = m.WhyPool == ""
+			convertedHosts[host] = true
 		}
 	}
 	for _, o := range m.Others {
 		for _, rule := range o.Get("spec.rules").Items() {
 			host, _ := rule.Get("host").Peek().(string)
-			if mayConflict[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
+			if convertedHosts[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
 				m.addGeneralFinding(report.Different, o.String(),
 					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
 			}
@@ -219,9 +229,8 @@ func (m *migration) summarize() {
 		r.Products = append(r.Products, p.Name)
 	}
 	r.Routes = []report.Route{}
-	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *framework.Object) int {
-		return cmp.Compare(a.String(), b.String())
-	}) {
+	byName := func(a, b *framework.Object) int { return cmp.Compare(a.String(), b.String()) }
+	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), byName) {
 		v := m.Verdicts[source]
 		if !m.Uncounted[source] {
 			r.Routes = append(r.Routes, *v)
@@ -235,8 +244,10 @@ func (m *migration) summarize() {
 	// Apply --accept before counting. At the end, add a note for each accepted ID that matches no finding.
 	m.Accepted.ApplyToRoutes(r.Routes)
 	r.Summary = report.Summarize(r.Routes)
-	r.Summary.Others, r.ServedWhole = len(m.Others), 100*r.Summary.Alike/max(1, r.Summary.Total())
-	r.Findings = append(append([]report.Finding{}, m.in.Findings...), m.Findings...) // never nil, so that the JSON has a list
+	r.ServedWhole = 100 * r.Summary.Alike / max(1, r.Summary.Total())
+	r.Summary.Others = len(m.Others)
+	r.Findings = append([]report.Finding{}, m.in.Findings...) // never nil, so that the JSON has a list
+	r.Findings = append(r.Findings, m.Findings...)
 	m.Accepted.Apply(r.Findings)
 	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmatched()...))
 }
@@ -253,19 +264,22 @@ func (m *migration) renderOutput() (*Report, error) {
 	if err := json.Unmarshal([]byte(report.Compact(m.report)), &generic); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
-	if err := json.Unmarshal([]byte(report.Compact(mapStrings(generic, sanitize))), out); err != nil {
+	sanitizedJSON := report.Compact(mapStrings(generic, sanitize))
+	if err := json.Unmarshal([]byte(sanitizedJSON), out); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
 	config, err := m.configFile.Text("'headgate migrate' for " + strings.Join(out.Products, ", "))
 	if err != nil {
 		return nil, err
 	}
-	out.Config, out.Roles = []byte(sanitize(string(config))), m.rbacManifest()
+	out.Config = []byte(sanitize(string(config)))
+	out.Roles = m.rbacManifest()
 	if m.WhyPool != "" { // the Gateways need an address pool, which only the user can fill in
 		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
 			"# loadBalancer: {pools: [{name: "+framework.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
 	}
-	if out.Objects, err = encodeManifests(m.Manifests, sanitize); err != nil || !m.WithSecrets {
+	out.Objects, err = encodeManifests(m.Manifests, sanitize)
+	if err != nil || !m.WithSecrets {
 		return out, err
 	}
 	out.Secrets, err = encodeManifests(m.secretManifests(), restore) // secrets.yaml must not be redacted
@@ -290,12 +304,13 @@ func (m *migration) rbacManifest() []byte {
 	}
 	command := "headgate rbac --config headgate.yaml --gateway-api"
 	options.GatewayAPI = true
-	if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
+	isGatewayWithInfrastructure := func(o *framework.Manifest) bool {
 		spec, _ := o.Body["spec"].(framework.Map)
 		return o.Kind == "Gateway" && spec["infrastructure"] != nil
-	}) {
+	}
+	if slices.ContainsFunc(m.Manifests, isGatewayWithInfrastructure) {
 		options.GatewayServices = true
-		command = command + " --gateway-services"
+		command += " --gateway-services"
 	}
 	return rbac.YAML(options, command)
 }

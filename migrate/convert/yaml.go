@@ -46,13 +46,16 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 	case framework.Map:
 		n.Kind = yaml.MappingNode
 		order := strings.Fields(firstKeys)
-		// An unlisted key has index -1, which wraps around and sorts last.
-		rank := func(key string) uint { return uint(slices.Index(order, key)) }
-		for _, key := range slices.SortedFunc(maps.Keys(value), func(a, b string) int {
-			return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b))
-		}) {
+		rank := func(key string) int {
+			if at := slices.Index(order, key); at >= 0 {
+				return at
+			}
+			return len(order)
+		}
+		byRankAndName := func(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) }
+		for _, key := range slices.SortedFunc(maps.Keys(value), byRankAndName) {
 			inner := toYAMLNode(value[key], sanitize)
-			if key == "annotations" || key == "labels" || key == "spec" || key == "data" || key == "stringData" {
+			if slices.Contains([]string{"annotations", "labels", "spec", "data", "stringData"}, key) {
 				inner.Style &^= yaml.FlowStyle // these mappings are never written on one line
 			}
 			n.Content = append(n.Content, toYAMLNode(key, sanitize), inner)
@@ -63,7 +66,8 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 			n.Content = append(n.Content, toYAMLNode(item, sanitize))
 		}
 	case string:
-		n.Tag, n.Value = "!!str", sanitize(value)
+		n.Tag = "!!str"
+		n.Value = sanitize(value)
 		if needsQuotes.MatchString(n.Value) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
@@ -74,9 +78,10 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 	}
 	const maxFlowLength = 80
 	// Use one line (flow style) if the value is short, and has only scalars without braces or line breaks.
-	if len(report.Compact(value)) <= maxFlowLength && !slices.ContainsFunc(n.Content, func(inner *yaml.Node) bool {
+	needsOwnLine := func(inner *yaml.Node) bool {
 		return inner.Kind != yaml.ScalarNode || strings.ContainsAny(inner.Value, "{\n")
-	}) {
+	}
+	if len(report.Compact(value)) <= maxFlowLength && !slices.ContainsFunc(n.Content, needsOwnLine) {
 		n.Style = yaml.FlowStyle
 	}
 	return n

@@ -41,16 +41,21 @@ type Result struct {
 // withNewCause names the objects of the input, such as "IngressRoute shop/web", that fail closed for a cause that the last run did not
 // have. The files cannot show that, because a closed route looks the same for one cause as for two.
 func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Result, error) {
-	var files [3][]document
-	for i, text := range [][]byte{lastGenerated, edited, generated} {
-		var err error
-		if files[i], err = parseDocuments(text); err != nil {
-			return Result{}, err
-		}
+	baseDocuments, err := parseDocuments(lastGenerated)
+	if err != nil {
+		return Result{}, err
 	}
-	base, theirs, ours := byName(files[0]), byName(files[1]), byName(files[2])
+	theirDocuments, err := parseDocuments(edited)
+	if err != nil {
+		return Result{}, err
+	}
+	ourDocuments, err := parseDocuments(generated)
+	if err != nil {
+		return Result{}, err
+	}
+	base, theirs, ours := byName(baseDocuments), byName(theirDocuments), byName(ourDocuments)
 	var r Result
-	for _, name := range namesInOrder(files[1], files[2]) {
+	for _, name := range namesInOrder(theirDocuments, ourDocuments) {
 		// The user has reopened a route that now has a new reason to fail closed. Discard the edit.
 		if slices.Contains(withNewCause, ours[name].source()) && theirs[name].opens(base[name]) {
 			r.ClosedAgain = append(r.ClosedAgain, name)
@@ -65,13 +70,16 @@ func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Resu
 
 // merge appends the merged version of one object to r.Text. If a file lacks the object, its document is the zero value.
 func (r *Result) merge(name string, base, theirs, ours document) error {
-	text := ours.text
-	switch merged, clean := mergeValues(base.value, theirs.value, ours.value); {
+	var text []byte
+	merged, clean := mergeValues(base.value, theirs.value, ours.value)
+	switch {
 	case reflect.DeepEqual(theirs.value, ours.value):
 		text = theirs.text // it may have comments
 	case reflect.DeepEqual(theirs.value, base.value): // not edited
+		text = ours.text
 	case !clean: // a conflict, so this run's version wins
 		r.Lost = append(r.Lost, name)
+		text = ours.text
 	case reflect.DeepEqual(merged, theirs.value): // this run adds nothing to the edits
 		r.Kept = append(r.Kept, name)
 		text = theirs.text
@@ -150,13 +158,17 @@ func parseDocuments(file []byte) (all []document, err error) {
 			return all, nil
 		}
 		d := document{text: bytes.TrimPrefix(text, []byte("---\n"))}
-		if err != nil || yaml.UnmarshalStrict(text, &d.value) != nil { // the parser's error is dropped, because it may quote secrets
+		if err == nil {
+			err = yaml.UnmarshalStrict(text, &d.value)
+		}
+		if err != nil { // the parser's error is dropped, because it may quote secrets
 			return nil, fmt.Errorf("document %d is not valid YAML", number)
 		}
 		if d.value == nil { // an empty document, or only comments
 			continue
 		}
-		if d.name = nameOf(d.value); d.name == "" || seen[d.name] {
+		d.name = nameOf(d.value)
+		if d.name == "" || seen[d.name] {
 			return nil, fmt.Errorf("document %d lacks its kind or name, or repeats an earlier object", number)
 		}
 		seen[d.name] = true

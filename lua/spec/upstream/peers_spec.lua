@@ -5,10 +5,14 @@
 --   runtime:sync_health()             applies the changes that other workers and the passing of time have caused
 --   runtime:enter(peer)               counts a request in flight to a peer
 --   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry
+--   runtime:began(), runtime:retry()  count a request, and ask the retry budget for a retry
+--   worker:sweep(exists, yield)       does the periodic cleanup, and tells the other workers which upstreams were used
 --   unblocked(runtime)                lists the addresses of the peers that may be picked
 --
 -- The mark ($headgate_peer) says where a request is counted: "+" for the upstream's limit, or a peer's address.
 -- "-" means that a retry was refused. peer.ejected_until is the end of the peer's ejection.
+-- A header time of "-" or "- : " means that no response arrived. clock.at is the monotonic time in seconds, and clock.jumped is added
+-- to it for the wall clock. "u|b:1" is the shared key of the peer b:1 of the upstream u.
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
@@ -131,7 +135,7 @@ describe("peers", function()
             -- A worker that looks for the first time now sees the same.
             local later = new_worker()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(later:runtime("u", FOUR_PEERS)))
-            assert.same({ 1, 0 }, { later.ejections:history("u|b:1") })
+            assert.same({ 1, 0 }, { later.ejections:history("u|b:1") }) -- one recent ejection, and no failures since
             clock.at = clock.at + 4.9
             runtime:sync_health()
             assert.equal(3, #unblocked(runtime))
@@ -156,7 +160,7 @@ describe("peers", function()
         local worker = new_worker()
         assert.equal(1, worker.ejections:failure("u|b:1"))
         clock.jumped = -86400
-        clock.at = clock.at + 599
+        clock.at = clock.at + 599 -- failures are remembered for 600 seconds
         assert.equal(2, worker.ejections:failure("u|b:1"))
         clock.at = clock.at + 1
         assert.same({ 0, 0 }, { worker.ejections:history("u|b:1") })
@@ -165,7 +169,7 @@ describe("peers", function()
 
     it("are ejected for at most the maximum time plus jitter", function()
         local worker = new_worker()
-        worker.ejections.random = function() return 1 end
+        worker.ejections.random = function() return 1 end -- the largest jitter, which adds 20 %
         local back_off = function(times)
             return worker.ejections:back_off(times, { base = 5, max = 300 })
         end
@@ -194,6 +198,7 @@ describe("peers", function()
 
     it("may all be blocked if backup peers exist", function()
         local worker = new_worker()
+        -- With `reserve`, the peers in `draining` are the backups.
         local pushed = { peers = { "a:1" }, draining = { "b:1", "c:1" }, reserve = true }
         local runtime = worker:runtime("u", pushed)
         assert.same({ "a:1" }, unblocked(runtime))
@@ -224,8 +229,8 @@ describe("peers", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
         for _ = 1, 5 do
-            worker:finished("u", 502, response_from("a:1"))
-            worker:finished("u", 499, failed_at("a:1"))
+            worker:finished("u", 502, response_from("a:1")) -- the backend itself sent the 502
+            worker:finished("u", 499, failed_at("a:1")) -- the client closed the connection
         end
         assert.equal(4, #unblocked(runtime))
         runtime = worker:runtime("u", {
@@ -298,6 +303,7 @@ describe("peers", function()
         assert.same({ "a:1", "b:1", "c:1" }, unblocked(other_runtime))
     end)
 
+    -- A new peer's `share` of its normal traffic grows from 0.1 to 1 during slowStartMs. Afterwards, share is nil.
     describe("in slow start", function()
         local BEFORE_SCALE_UP = { peers = { "a:1", "b:1" }, slowStartMs = 10000 }
         local AFTER_SCALE_UP = { peers = { "a:1", "b:1", "c:1" }, slowStartMs = 10000 }
@@ -323,7 +329,7 @@ describe("peers", function()
             runtime:sync_health()
             assert.is_nil(c.share)
             assert.is_nil(runtime.ready[1].share)
-            assert.is_false(runtime.busy)
+            assert.is_false(runtime.busy) -- no periodic work is left
         end)
 
         it("include peers that return from an ejection", function()
@@ -433,11 +439,12 @@ describe("peers", function()
             assert.is_true(admit(runtime))
             assert.is_true(admit(other_runtime))
             assert.same({ false, 1 }, { admit(runtime) })
-            assert.equal(1, runtime.counts.broken)
+            assert.equal(1, runtime.counts.broken) -- requests rejected by the limit
             worker2:finished("u", 200, reader({ headgate_peer = "+" }))
             assert.is_true(admit(runtime))
         end)
 
+        -- room for two requests, and one more may wait
         local WITH_QUEUE = { peers = { "a:1", "b:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } }
 
         it("let requests wait for room", function()
@@ -481,9 +488,10 @@ describe("peers", function()
             })
             admit(runtime)
             local before = clock.at
-            assert.same({ false, 3 }, { admit(runtime) })
-            assert.is_true(clock.at - before >= 2.5 and clock.at - before < 2.6)
-            assert.equal(1, runtime.counts.overflowed)
+            assert.same({ false, 3 }, { admit(runtime) }) -- Retry-After is the queue timeout, rounded up
+            local waited = clock.at - before
+            assert.is_true(waited >= 2.5 and waited < 2.6, waited)
+            assert.equal(1, runtime.counts.overflowed) -- requests rejected by the queue
             assert.equal(0, runtime.admission:waiting())
         end)
 
@@ -581,7 +589,9 @@ describe("peers", function()
         end
         local granted = 0
         for _ = 1, 300 do
-            granted = granted + (runtime:retry() and 1 or 0)
+            if runtime:retry() then
+                granted = granted + 1
+            end
         end
         -- 20 % of one second's requests, plus the minimum of three.
         assert.is_true(granted >= 200 and granted <= 204, granted)
@@ -594,8 +604,8 @@ describe("peers", function()
         assert.same({ true, false }, { runtime:retry(), runtime:retry() })
         assert.equal(runtime, worker:runtime("u", FOUR_PEERS))
         clock.at = clock.at + 1
-        local now = { runtime:retry(), runtime:retry(), runtime:retry(), runtime:retry() }
-        assert.same({ true, true, true, false }, now)
+        local granted = { runtime:retry(), runtime:retry(), runtime:retry(), runtime:retry() }
+        assert.same({ true, true, true, false }, granted) -- the default minimum is three
     end)
 
     it("report an upstream as used only after recent requests", function()
@@ -620,7 +630,7 @@ describe("peers", function()
         end
         clock.at = clock.at + 61
         worker1:sweep(nil, function() yields = yields + 1 end)
-        assert.equal(20, yields)
+        assert.equal(20, yields) -- once for every 100 upstreams
         assert.equal(2000, #new_worker():used())
     end)
 
@@ -639,7 +649,7 @@ describe("peers", function()
             worker1:finished("u", 502, failed_at("b:1"))
         end
         assert.same({ "u", "v", "w" }, used_upstreams(worker1))
-        assert.same({ "u", "v" }, used_upstreams(new_worker()))
+        assert.same({ "u", "v" }, used_upstreams(new_worker())) -- worker1 has not swept, so only it knows that w was used
     end)
 
     for name, case in pairs({

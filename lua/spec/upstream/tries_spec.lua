@@ -17,7 +17,7 @@ local function outcome(method, bytes_sent)
     local handler = tries.new({
         ngx = { var = {} },
         get = function(name) return variables[name] end,
-        place = function() return 1 end,
+        place = function() return 1 end, -- identifies the current request
         now = function() return 0 end,
         random = function() return 0 end,
     })
@@ -29,7 +29,10 @@ local function outcome(method, bytes_sent)
     handler.begin(policy)
     handler.balance({ runtime = { failed = function() return "" end, note = noop } })
     local status = handler.retry()
-    return policy.retries == 0 and "retried" or status
+    if policy.retries == 0 then -- the one retry has been used
+        return "retried"
+    end
+    return status
 end
 
 describe("a request whose backend did not respond", function()
