@@ -29,7 +29,7 @@ type Paths struct {
 	StateLog    string // the state that was pushed to nginx; contains private keys
 	Applied     string // which nginx.conf was applied last
 	Streams     string // the routing table of the stream process
-	Quarantine  string // endpoints whose IP addresses may belong to other pods by now
+	Quarantine  string // backend endpoints that are not used, because their IP addresses may belong to other pods by now
 	Guard       string // object counts, from which the loss guard detects a mass deletion
 	LastGood    string // the last valid version of each object whose newest version is invalid
 	Providers   string // last good keys of identity providers
@@ -86,10 +86,18 @@ func PathsOf(c config.Config) Paths {
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
 		Countries:   filepath.Join(c.StateDir, "countries"),
 		Bodies:      filepath.Join(c.StateDir, "bodies"),
-		Conf:        runtimePath("nginx.conf"), PID: runtimePath("nginx.pid"), Temp: runtimePath("temp"),
-		ProxyDir: runtimePath("proxy"), ControlSocket: runtimePath("proxy", "control.sock"), ErrorQueue: runtimePath("proxy", "errors.queue"),
-		ErrorLog: runtimePath("error.log"), Output: runtimePath("nginx.out"),
-		Lua: runtimePath("lua"), TLS: runtimePath("tls"), Binary: runtimePath("nginx.binary"),
+
+		Conf:          runtimePath("nginx.conf"),
+		PID:           runtimePath("nginx.pid"),
+		Temp:          runtimePath("temp"),
+		ProxyDir:      runtimePath("proxy"),
+		ControlSocket: runtimePath("proxy", "control.sock"),
+		ErrorQueue:    runtimePath("proxy", "errors.queue"),
+		ErrorLog:      runtimePath("error.log"),
+		Output:        runtimePath("nginx.out"),
+		Lua:           runtimePath("lua"),
+		TLS:           runtimePath("tls"),
+		Binary:        runtimePath("nginx.binary"),
 	}
 	if c.Proxy.Mode == config.External { // systemd starts nginx, rather than the daemon
 		p.ErrorLog = "stderr" // systemd sends stderr to the journal of the proxy's unit
@@ -156,17 +164,18 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		},
 		Retry: model.Retry{Tries: upstreams.NextUpstreamTries, Total: time.Duration(upstreams.NextUpstreamTimeout)},
 
-		// These two defaults are enforced more strictly if the administrator has written them explicitly. The read timeout then also applies
-		// to streamed responses of Gateway API routes, and an Ingress refuses a request body that does not fit on the disk instead of
-		// streaming it.
+		// Two settings behave differently if the administrator has written the default value explicitly. An explicit read timeout also
+		// applies to streamed responses of Gateway API routes.
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
-		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
+		// With explicit buffering, an Ingress rejects a request body that does not fit on the disk. Otherwise, it streams that body.
+		ExplicitBuffering: c.IsExplicitDefault(config.RequestBufferingKey),
 	}
 	if upstreams.NextUpstreamTries == 0 {
 		result.Retry.Tries = annotations.UnlimitedTries
 	}
 	builtIn := config.Default().Upstreams
-	if budget, err := annotations.ParseRetryBudget(upstreams.RetryBudget); err == nil && upstreams.RetryBudget != builtIn.RetryBudget {
+	budget, err := annotations.ParseRetryBudget(upstreams.RetryBudget)
+	if err == nil && upstreams.RetryBudget != builtIn.RetryBudget {
 		result.Budget = budget
 	}
 	// Ejection takes an endpoint out of rotation for a while after repeated failures.
@@ -210,10 +219,14 @@ func EffectiveListeners(listeners []model.Listener, features nginxproc.Features)
 // MissingFeatures lists the features that c enables but the installed nginx does not support.
 func MissingFeatures(c config.Config, features nginxproc.Features) (missing []MissingFeature) {
 	if c.Listeners.HTTP3 && !features.HTTP3 {
-		missing = append(missing, MissingFeature{"listeners.http3", "HTTP/3", "HTTP/1.1 and HTTP/2", nginxproc.NeededForHTTP3})
+		missing = append(missing, MissingFeature{
+			Key: "listeners.http3", Feature: "HTTP/3", Fallback: "HTTP/1.1 and HTTP/2", RequiredSoftware: nginxproc.NeededForHTTP3,
+		})
 	}
 	if c.Brotli.Enabled && features.Brotli == "" {
-		missing = append(missing, MissingFeature{"brotli.enabled", "Brotli", "responses without it", nginxproc.NeededForBrotli})
+		missing = append(missing, MissingFeature{
+			Key: "brotli.enabled", Feature: "Brotli", Fallback: "responses without it", RequiredSoftware: nginxproc.NeededForBrotli,
+		})
 	}
 	return missing
 }
@@ -251,8 +264,9 @@ func FolderSourceHealth(h manifests.Health) lossguard.SourceHealth {
 // ClusterSourceHealth converts the health of the cluster connection into the input of the loss guard.
 func ClusterSourceHealth(h kubewatch.Health) lossguard.SourceHealth {
 	// An error about the kubeconfig makes the source unhealthy, even while the existing connection works.
+	hasKubeconfigError := h.Kubeconfig != ""
 	return lossguard.SourceHealth{
-		Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed,
+		Healthy: h.Healthy && !hasKubeconfigError, IsRemote: true, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed,
 	}
 }
 
@@ -274,6 +288,8 @@ func BuildOptions(c config.Config) compose.Options {
 	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
 	return withServices(c, compose.Options{
 		ACME: acme,
+		// Each source translates one API into routes. "Foreign" access control belongs to another controller, such as Traefik, and a mapping
+		// replaces it with a headgate policy. An "adopted" Gateway has another controller's class, but headgate serves it.
 		Sources: []claim.Source{ingressSource(c, acme), gatewayapi.Source{
 			ACME: acme, ControllerNames: c.ControllerNames, AnnotationPrefix: c.AnnotationsPrefix, IgnoreForeign: c.IgnoreForeignAccessControl,
 			Adopted: adoptedGateways(c), Mappings: foreignMappings(c),
@@ -339,13 +355,10 @@ func publicAddresses(c config.Config) []netip.Addr {
 	var all []netip.Addr
 	for _, text := range slices.Concat(c.Publish.Addresses, classAddresses(c), c.Gossip.Peers) {
 		// An entry may have a port, as in "192.0.2.1:7946".
-		a, err := netip.ParseAddr(text)
-		if addrPort, portErr := netip.ParseAddrPort(text); portErr == nil {
-			a = addrPort.Addr()
-			err = nil
-		}
-		if err == nil {
-			all = append(all, a)
+		if addrPort, err := netip.ParseAddrPort(text); err == nil {
+			all = append(all, addrPort.Addr())
+		} else if address, err := netip.ParseAddr(text); err == nil {
+			all = append(all, address)
 		}
 	}
 	return all

@@ -13,7 +13,7 @@ import (
 // The daemon and nginx's workers run as different users, and both write to it.
 func TestShareErrorQueue(t *testing.T) {
 	p := makeTestPaths(t)
-	for range 2 {
+	for range 2 { // the first call creates the file, and the second finds it
 		if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,8 @@ func TestShareErrorQueueDoesNotFollowSymlinks(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can change the owner of a file")
 	}
-	p, target := makeTestPaths(t), filepath.Join(t.TempDir(), "kept")
+	p := makeTestPaths(t)
+	target := filepath.Join(t.TempDir(), "kept")
 	if err := errors.Join(os.WriteFile(target, nil, 0o600), os.Symlink(target, p.ErrorQueue)); err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +39,10 @@ func TestShareErrorQueueDoesNotFollowSymlinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stat unix.Stat_t
-	if err := unix.Stat(target, &stat); err != nil || stat.Uid != 0 || stat.Mode&0o777 != 0o600 {
-		t.Errorf("the symlink's target has owner %d, mode %o, %v", stat.Uid, stat.Mode, err)
+	if err := unix.Stat(target, &stat); err != nil {
+		t.Fatal(err)
+	}
+	if stat.Uid != 0 || stat.Mode&0o777 != 0o600 {
+		t.Errorf("the symlink's target has owner %d and mode %o, want root and 0600", stat.Uid, stat.Mode)
 	}
 }

@@ -11,10 +11,11 @@ import (
 func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
 	const maxProblems = 20
 	// A problem with only the object set sorts before all real problems of that object.
-	start, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}},
-		problem.Compare)
+	searchKey := problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}}
+	start, _ := slices.BinarySearchFunc(sorted, searchKey, problem.Compare)
+	end := min(len(sorted), start+maxProblems)
 	var found []admin.Problem
-	for _, p := range sorted[start:min(len(sorted), start+maxProblems)] {
+	for _, p := range sorted[start:end] {
 		if o := p.Object; o.Kind != kind || o.Namespace != namespace || o.Name != name {
 			break
 		}

@@ -18,14 +18,15 @@ func withServices(c config.Config, options compose.Options) compose.Options {
 		options.Addresses = ipam.Config{
 			MetalLBNamespace: lb.MetalLBNamespace, PerNamespace: lb.PerNamespace, ByStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
 		}
-		options.DirectReturn = lb.DirectReturn
+		options.DirectReturn = lb.DirectReturn // pods respond to clients without passing through the edge host
 		for _, p := range lb.Pools {
 			options.Addresses.Pools = append(options.Addresses.Pools, p.Parsed())
 		}
 	}
 	tcp, hasTCP := config.ParseKey(c.Compat.IngressNginx.TCPServices)
 	udp, hasUDP := config.ParseKey(c.Compat.IngressNginx.UDPServices)
-	if classes := classPortMaps(c); hasTCP || hasUDP || classes != nil {
+	classes := classPortMaps(c) // an Ingress class may have its own tcp-services and udp-services ConfigMaps
+	if hasTCP || hasUDP || classes != nil {
 		options.Sources = append(options.Sources, services.PortMaps{TCP: tcp, UDP: udp, Classes: classes})
 	}
 	options.ControlPlane = reach.ControlPlane{VIP: c.VIP.ControlPlane.VIP(), Endpoints: c.VIP.ControlPlane.Endpoints()}

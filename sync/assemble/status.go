@@ -26,7 +26,7 @@ type Reports struct {
 	LogBytes    int64               // length of the state log
 	// MasterEnded is true if the last known nginx master process has exited.
 	MasterEnded bool
-	// Logged summarises the state log. It is used after a restart, while nginx serves the stored state because no new state is built yet.
+	// StoredState summarises the state log. It is used after a restart, while nginx serves that state because no new one is built yet.
 	Logged lastgood.State
 	Checks healthcheck.Stats   // the active health checks of endpoints
 	Guard  lossguard.Condition // the loss guard, which holds back sudden mass deletions
@@ -58,10 +58,10 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status.Ready = loop.Ready
 	status.LastKnownGood = loop.LastKnownGood
 	status.Error = errorText(loop.Err)
-	status.RivalDaemon = loop.OtherDaemon
+	status.RivalDaemon = loop.OtherDaemon // set if a second daemon pushes to the same nginx
 	status.TooLarge = loop.TooLarge
 	status.StateLog = admin.StateLog{Revision: reports.LogRevision, SizeBytes: reports.LogBytes, Error: errorText(loop.LogErr)}
-	status.Passes = loop.Passes
+	status.Passes = loop.Passes // the number of iterations of the loop
 	status.Pushes = loop.Pushes
 	status.Failures = loop.Failures
 	status.Reloads = make(map[string]uint64, len(loop.Reloads))
@@ -70,7 +70,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	}
 	status.LastReload = lastReload(loop.LastReload)
 	status.Proxy = proxyStatus(status.Proxy.Mode, reports)
-	status.Health, status.LossGuard = healthCheckStatus(reports.Checks), lossGuardStatus(reports.Guard)
+	status.Health = healthCheckStatus(reports.Checks)
+	status.LossGuard = lossGuardStatus(reports.Guard)
 	status.Problems = convertProblems(loop.Problems)
 	if loop.Result != nil {
 		status.Counts = countModel(loop.Result.Model)
@@ -93,11 +94,13 @@ func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 	for c := range list.All() {
 		candidates, down := 0, 0
 		for i := range c.Peers {
-			if p := &c.Peers[i]; !p.Draining {
-				candidates++
-				if p.Down {
-					down++
-				}
+			endpoint := &c.Peers[i]
+			if endpoint.Draining {
+				continue
+			}
+			candidates++
+			if endpoint.Down {
+				down++
 			}
 		}
 		if candidates > 0 && down == candidates {
@@ -142,9 +145,9 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 
 func proxyStatus(mode string, reports Reports) admin.Proxy {
 	p := reports.Loop.Proxy
-	// Boot is the ID that the running proxy reports. It is empty until the proxy has responded.
+	hasResponded := p.Boot != "" // Boot is an ID that the running proxy reports
 	out := admin.Proxy{
-		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && p.Boot != "", Error: errorText(reports.Loop.ProxyErr),
+		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && hasResponded, Error: errorText(reports.Loop.ProxyErr),
 		Restarts:  reports.Process.Restarts,
 		MasterPID: p.MasterPID, NginxVersion: p.NginxVersion, LuaBuild: p.LuaBuild, Generation: p.Generation,
 		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free, WorkerCrashes: p.WorkerCrashes, LastCrashMs: p.LastCrashMs,
@@ -152,7 +155,7 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
 	} else if reports.MasterEnded && out.Reachable {
-		// The proxy is still reachable because the workers have outlived their master process.
+		// The workers have outlived their master process. The status appends this text to "nginx has lost its master process, …".
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range p.Workers {
@@ -197,7 +200,7 @@ func countModel(m *model.Model) admin.Counts {
 // withCertificates returns existing plus the model's certificates. It skips entries marked Keep, which have no certificate data: their
 // Secret is invalid, and the proxy keeps its previous certificate.
 func withCertificates(existing []admin.Certificate, m *model.Model) []admin.Certificate {
-	out := slices.Grow(slices.Clip(existing), len(m.Certificates))
+	out := slices.Grow(slices.Clip(existing), len(m.Certificates)) // Clip keeps append from modifying the caller's array
 	for _, c := range m.Certificates {
 		if !c.Keep {
 			out = append(out, admin.Certificate{ID: string(c.ID), NotAfter: c.NotAfter, NotBefore: c.NotBefore})

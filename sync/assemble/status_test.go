@@ -22,7 +22,8 @@ import (
 	"headgate/sync/source/lastgood"
 )
 
-// TestStatus checks that the reports of the daemon's components end up in the right fields of the status.
+// TestStatus checks that the reports of the daemon's components end up in the right fields of the status. Loop is the report of the
+// reconcile loop, which builds the routing model and pushes it to nginx. Most values, such as "g" or 42, are arbitrary placeholders.
 func TestStatus(t *testing.T) {
 	now := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	base := BaseStatus("v1", 42, now)
@@ -41,10 +42,12 @@ func TestStatus(t *testing.T) {
 				Hosts:     []*model.Host{{Routes: []*model.Route{{}, {}}}, {Routes: []*model.Route{{}}}},
 				Upstreams: sorted.Of(&model.Upstream{Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80")}}}),
 				Certificates: []*model.Certificate{
+					// An entry with Keep stands for an invalid Secret. It has no certificate data, so it is counted but not listed.
 					{ID: "a/b", NotAfter: now.Add(time.Hour), Key: model.Secret("secret")}, {ID: "a/kept", Keep: true},
 				},
 			}},
 			Problems: []problem.Problem{conflict},
+			// Any non-empty Boot ID means that the proxy has responded. Dict is nginx's shared memory.
 			Proxy: luapush.State{
 				Boot: "b", MasterPID: 9, NginxVersion: "1.22.1", LuaBuild: "l", Generation: "g",
 				Workers: []luapush.Worker{{PID: 10, Generation: "g", Revision: 6, SeenMs: 5, Errors: []string{"e"}}},
@@ -90,7 +93,10 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 		Loop:   reconcile.Status{LastKnownGood: true, Proxy: luapush.State{Boot: "b", Revision: 5}},
 		Logged: lastgood.State{Summary: luastate.Summary{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}, Pushed: pushed},
 	})
-	if want := (admin.Revision{Desired: 5, Applied: 5}); got.Revision != want || !got.LastKnownGood {
+	if !got.LastKnownGood {
+		t.Error("the status does not say that the stored state is served")
+	}
+	if want := (admin.Revision{Desired: 5, Applied: 5}); got.Revision != want {
 		t.Errorf("revision %+v, want %+v", got.Revision, want)
 	}
 	if want := (admin.Counts{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}); got.Counts != want {
@@ -120,7 +126,10 @@ func TestStatusOfADeadProxy(t *testing.T) {
 		Loop:    reconcile.Status{ProxyErr: luapush.ErrUnreachable, Proxy: luapush.State{Boot: "b", MasterPID: 9}},
 		Process: nginxproc.Condition{Err: errors.New("port 80 is taken")},
 	})
-	if got.Proxy.Reachable || got.Proxy.Error != "port 80 is taken" || got.LastReload != nil {
-		t.Errorf("proxy %+v, last reload %v", got.Proxy, got.LastReload)
+	if got.Proxy.Reachable || got.Proxy.Error != "port 80 is taken" {
+		t.Errorf("got %+v, want an unreachable proxy with the error of its process", got.Proxy)
+	}
+	if got.LastReload != nil {
+		t.Errorf("got the reload %v, want none", got.LastReload)
 	}
 }

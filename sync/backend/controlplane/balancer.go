@@ -49,7 +49,7 @@ type Balancer struct {
 	apiPort   uint16
 	endpoints []netip.AddrPort
 	checker   *healthcheck.Checker
-	changed   chan struct{} // signals that the last check has moved an endpoint to another group of selectPeers; capacity 1
+	changed   chan struct{} // signals that selectPeers may now choose other endpoints; capacity 1
 
 	mu          sync.Mutex // guards the fields below
 	results     map[netip.AddrPort]checkResult
@@ -71,7 +71,7 @@ func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 	for _, endpoint := range b.endpoints {
 		check.Peers = append(check.Peers, model.Peer{Address: endpoint})
 	}
-	b.checker.Want(sorted.Of(check))
+	b.checker.Want(sorted.Of(check)) // registers the check
 	return b
 }
 
@@ -122,7 +122,8 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		}
 		peer := forward.Peer{Address: endpoint, Weight: 1}
 		all = append(all, peer)
-		switch last := b.lastResult(endpoint); {
+		last := b.lastResult(endpoint)
+		switch {
 		case !b.isDown(endpoint):
 			healthy = append(healthy, peer)
 		case last.alive(): // the last check succeeded, or was merely late
@@ -156,10 +157,14 @@ func (b *Balancer) lastResult(endpoint netip.AddrPort) checkResult {
 // Unreachable reports whether this host gets no reply from any node, not even "connection refused". In that case, another edge host
 // may have a working network path.
 func (b *Balancer) Unreachable() bool {
-	return !slices.ContainsFunc(b.endpoints, func(endpoint netip.AddrPort) bool {
+	for _, endpoint := range b.endpoints {
 		last := b.lastResult(endpoint)
-		return !b.isDown(endpoint) || last.connected || errors.Is(last.err, syscall.ECONNREFUSED)
-	})
+		replied := last.connected || errors.Is(last.err, syscall.ECONNREFUSED)
+		if replied || !b.isDown(endpoint) {
+			return false
+		}
+	}
+	return true
 }
 
 // Status describes all endpoints, sorted by address.

@@ -42,9 +42,11 @@ func TestStoppingServerIsAvoidedWhileAllServersAreSlow(t *testing.T) {
 	defer cancel()
 
 	onlyReadyServerUsed := false
+	// Run performs health checks until ctx ends, and calls the function whenever the choice of servers may have changed.
 	err := b.Run(ctx, func(context.Context) {
 		bothDown := b.isDown(ready) && b.isDown(stopping)
-		if peers := b.selectPeers(ready.Port()); bothDown && len(peers) == 1 && peers[0].Address == ready {
+		peers := b.selectPeers(ready.Port())
+		if bothDown && len(peers) == 1 && peers[0].Address == ready {
 			onlyReadyServerUsed = true
 			cancel()
 		}

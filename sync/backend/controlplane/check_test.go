@@ -51,8 +51,11 @@ func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// The health check requests /readyz. It may send credentials only to a verified API server of the cluster. A 401 or 403 counts as
-// healthy, unless the request had credentials that another server has accepted.
+// The load balancer's health check requests /readyz from a Kubernetes API server. It may send credentials only to a verified API
+// server of the cluster, and falls back to an anonymous request otherwise, or if they are rejected.
+//
+// A 401 or 403 counts as healthy, because it says nothing about readiness. The exception is a server that rejects credentials that
+// another server has accepted: that server is still starting.
 func TestReadinessCheck(t *testing.T) {
 	const name = "kubernetes.default.svc"
 	ca := issueCertificate(t, nil, "cluster")
@@ -72,14 +75,16 @@ func TestReadinessCheck(t *testing.T) {
 		acceptedElsewhere        bool // another API server has accepted the credentials
 		wantHealthy              bool
 	}{
-		"ready":                             {apiServer, 401, 200, false, true},
-		"shutting down":                     {apiServer, 401, 500, false, false},
-		"expired credentials":               {apiServer, 401, 401, false, true},
-		"expired credentials, and unready":  {apiServer, 500, 401, false, false},
-		"starting, beside a working server": {apiServer, 403, 403, true, false},
-		"unknown CA":                        {otherCluster, 403, 500, true, true},
-		"unknown CA, and unready":           {otherCluster, 500, 200, false, false},
-		"certificate of a kubelet":          {kubelet, 401, 500, false, true},
+		"ready":                             {server: apiServer, anonymous: 401, authenticated: 200, wantHealthy: true},
+		"shutting down":                     {server: apiServer, anonymous: 401, authenticated: 500},
+		"expired credentials":               {server: apiServer, anonymous: 401, authenticated: 401, wantHealthy: true},
+		"expired credentials, and unready":  {server: apiServer, anonymous: 500, authenticated: 401},
+		"starting, beside a working server": {server: apiServer, anonymous: 403, authenticated: 403, acceptedElsewhere: true},
+
+		// These servers get no credentials, so only the anonymous status counts.
+		"unknown CA":               {server: otherCluster, anonymous: 403, authenticated: 500, acceptedElsewhere: true, wantHealthy: true},
+		"unknown CA, and unready":  {server: otherCluster, anonymous: 500, authenticated: 200},
+		"certificate of a kubelet": {server: kubelet, anonymous: 401, authenticated: 500, wantHealthy: true},
 	} {
 		for _, given := range []vipclient.ClusterCredentials{withToken, withCertificate} {
 			t.Run(title, func(t *testing.T) {
@@ -102,11 +107,14 @@ func TestReadinessCheck(t *testing.T) {
 					b.results[netip.MustParseAddrPort("192.0.2.22:6443")] = checkResult{authenticated: true, status: http.StatusOK}
 				}
 
-				if got := b.check(t.Context(), endpoint); (got.err == nil) != c.wantHealthy {
+				got := b.check(t.Context(), endpoint)
+				healthy := got.err == nil
+				if healthy != c.wantHealthy {
 					t.Errorf("the result is %q, want healthy = %t", got, c.wantHealthy)
 				}
-				if want := c.server == apiServer; sawCredentials.Load() != want {
-					t.Errorf("the server got credentials: %t, want %t", !want, want)
+				wantCredentials := c.server == apiServer
+				if sawCredentials.Load() != wantCredentials {
+					t.Errorf("the server got credentials: %t, want %t", sawCredentials.Load(), wantCredentials)
 				}
 			})
 		}
@@ -123,8 +131,14 @@ func TestNoOtherServiceCanUseTheVIP(t *testing.T) {
 	b := New(config.ControlPlane{Address: "192.0.2.9", Nodes: []string{"192.0.2.21"}, Port: 6443}, slog.New(slog.DiscardHandler))
 
 	got := b.AddTo(fromDaemon).Services
-	if !got[api].Has(netip.MustParseAddrPort("192.0.2.21:6443")) || got[otherPort] != nil || got[elsewhere] == nil {
-		t.Errorf("the services are %v", got)
+	if !got[api].Has(netip.MustParseAddrPort("192.0.2.21:6443")) {
+		t.Errorf("the API port is not forwarded to the control-plane node: %v", got)
+	}
+	if got[otherPort] != nil {
+		t.Errorf("another service remains on the VIP: %v", got)
+	}
+	if got[elsewhere] == nil {
+		t.Errorf("the service on another address was dropped: %v", got)
 	}
 	if len(fromDaemon.Services) != 3 {
 		t.Error("AddTo has changed its argument")

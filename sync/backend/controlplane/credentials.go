@@ -30,12 +30,17 @@ func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
 // no error, because the daemon already reports a faulty kubeconfig.
 func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 	c := &credentials{ClusterCredentials: given, roots: x509.NewCertPool()}
+	hasCA := c.roots.AppendCertsFromPEM([]byte(given.CA))
+	if !hasCA || given.ServerName == "" {
+		return nil
+	}
 	// A token with a line break is rejected too, because it is written into an HTTP header as it is.
-	if !c.roots.AppendCertsFromPEM([]byte(given.CA)) || given.ServerName == "" || strings.ContainsAny(given.Token, "\r\n") {
+	if strings.ContainsAny(given.Token, "\r\n") {
 		return nil
 	}
 	var err error
-	if c.certificate, err = tls.X509KeyPair([]byte(given.Certificate), []byte(given.Key)); err != nil && given.Token == "" {
+	c.certificate, err = tls.X509KeyPair([]byte(given.Certificate), []byte(given.Key))
+	if err != nil && given.Token == "" {
 		return nil
 	}
 	return c
@@ -51,7 +56,8 @@ func (c *credentials) tlsConfig(verified *bool) *tls.Config {
 	}
 	config.ServerName = c.ServerName
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		*verified = certchain.Verify(state.PeerCertificates, x509.VerifyOptions{Roots: c.roots, DNSName: c.ServerName}) == nil
+		err := certchain.Verify(state.PeerCertificates, x509.VerifyOptions{Roots: c.roots, DNSName: c.ServerName})
+		*verified = err == nil
 		return nil
 	}
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {

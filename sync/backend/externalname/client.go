@@ -40,6 +40,9 @@ const (
 	serverAttempts = 2
 	// resolvConfCacheTime is how long resolv.conf is cached, so that resolving a thousand names reads it only once.
 	resolvConfCacheTime = 5 * time.Second
+
+	// unboundedTTL is the starting value in a search for the lowest TTL of several records.
+	unboundedTTL uint32 = 1<<32 - 1
 )
 
 // exchanger sends one DNS query to one server over "udp" or "tcp". Tests replace it.
@@ -76,7 +79,7 @@ func (c *client) lookup(ctx context.Context, name string) lookupResult {
 	}
 	absoluteName, err := fqdn(name)
 	if err != nil {
-		return lookupResult{familyResult{err: err}, familyResult{err: err}}
+		return lookupResult{v4: familyResult{err: err}, v6: familyResult{err: err}}
 	}
 	var both lookupResult
 	var v6Lookup sync.WaitGroup
@@ -89,7 +92,7 @@ func (c *client) lookup(ctx context.Context, name string) lookupResult {
 // resolveLiteral returns the result for a name that is an IP address. That result never changes, so it gets the maximum TTL.
 func resolveLiteral(address netip.Addr) lookupResult {
 	if address.Zone() != "" {
-		return lookupResult{familyResult{err: errZone}, familyResult{err: errZone}}
+		return lookupResult{v4: familyResult{err: errZone}, v6: familyResult{err: errZone}}
 	}
 	address = address.Unmap()
 	records := familyResult{addresses: []netip.Addr{address}, ttl: time.Duration(1<<31-1) * time.Second}
@@ -102,7 +105,7 @@ func resolveLiteral(address netip.Addr) lookupResult {
 // lookupFamily resolves either A or AAAA records. It follows CNAMEs, and sends another query if a reply ends in the middle of the chain.
 func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) familyResult {
 	seen := map[string]bool{}
-	ttl := ^uint32(0) // the maximum, which each record can only lower
+	ttl := unboundedTTL
 	for range maxQueries {
 		reply, err := c.query(ctx, name, qtype)
 		if err != nil {
@@ -136,7 +139,7 @@ func followCNAMEs(reply *dns.Msg, name string, qtype uint16, seen map[string]boo
 			aliases[dns.CanonicalName(alias.Hdr.Name)] = alias
 		}
 	}
-	ttl := ^uint32(0)
+	ttl := unboundedTTL
 	for {
 		key := dns.CanonicalName(name)
 		if seen[key] || len(seen) > maxCNAMEs {
@@ -159,7 +162,7 @@ func followCNAMEs(reply *dns.Msg, name string, qtype uint16, seen map[string]boo
 // addressesOf returns the reply's addresses of the given type for the name owner, and their lowest TTL.
 func addressesOf(reply *dns.Msg, owner string, qtype uint16) ([]netip.Addr, uint32) {
 	var addresses []netip.Addr
-	ttl := ^uint32(0)
+	ttl := unboundedTTL
 	for _, record := range reply.Answer {
 		if dns.CanonicalName(record.Header().Name) != owner {
 			continue
@@ -277,8 +280,9 @@ func replyMatches(question, reply *dns.Msg) bool {
 func stableError(err error) error {
 	var netErr net.Error
 	var errno syscall.Errno
+	isNetworkTimeout := errors.As(err, &netErr) && netErr.Timeout()
 	switch {
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &netErr) && netErr.Timeout():
+	case isNetworkTimeout, errors.Is(err, context.DeadlineExceeded):
 		return errors.New("no answer in time")
 	case errors.As(err, &errno):
 		return errno

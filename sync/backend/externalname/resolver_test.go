@@ -17,8 +17,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeLookups replaces DNS in these tests. Set defines the result for a name, Slow delays all lookups, and Times returns when a name
-// was looked up. script.After advances the fake clock.
+// These tests cover the Resolver, which keeps the addresses of ExternalName Services up to date. Want sets the names to resolve.
+//
+// fakeLookups replaces DNS. Set defines the result for a name, SetDelay delays all lookups, and Times returns when a name was looked
+// up, measured from the start of the test. script.After advances the fake clock, and lets the resolver finish the work that is due.
 type fakeLookups = script.Script[string, lookupResult]
 
 func withAddresses(ttl time.Duration, addresses ...string) familyResult {
@@ -30,7 +32,7 @@ func withAddresses(ttl time.Duration, addresses ...string) familyResult {
 }
 
 func failedLookup(text string) lookupResult {
-	return lookupResult{familyResult{err: errors.New(text)}, familyResult{err: errors.New(text)}}
+	return lookupResult{v4: familyResult{err: errors.New(text)}, v6: familyResult{err: errors.New(text)}}
 }
 
 // withRunningResolver calls test while a Resolver runs with fake lookups and the fake clock of synctest.
@@ -83,9 +85,9 @@ func TestTTLIsHonouredAndClamped(t *testing.T) {
 		lookups.Set("seven.", lookupResult{v4: withAddresses(7*time.Second, "10.0.0.2"), v6: withAddresses(9*time.Second, "fd00::2")})
 		lookups.Set("long.", lookupResult{v4: withAddresses(time.Hour, "10.0.0.3")})
 		r.Want([]string{"short.", "seven.", "long.", "seven."})
-		script.After(601 * time.Second)
+		script.After(10*time.Minute + time.Second)
 		if got := lookups.Times("short."); got[1] != time.Second || got[2] != 2*time.Second {
-			t.Errorf("a TTL of 0 must be asked every second, was %v", got[:3])
+			t.Errorf("a name with a TTL of 0 must be looked up every second, got %v", got[:3])
 		}
 		if got := lookups.Times("seven."); got[1] != 7*time.Second || got[2] != 14*time.Second {
 			t.Errorf("the lower TTL of both families counts, was %v", got[:3])
@@ -143,6 +145,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 			t.Error("a failure must signal a change, so that it is reported for the Service")
 		}
 		expectResolutions(t, r, "a 10.0.0.1 fd00::1 err=asking 10.0.0.53:53: no answer in time")
+		// A success clears the error and resets the back-off, so the next failure is retried after one second.
 		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1"), v6: withAddresses(time.Second, "fd00::1")})
 		script.After(time.Minute)
 		expectResolutions(t, r, "a 10.0.0.1 fd00::1")
@@ -151,7 +154,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 		n := len(lookups.Times("a"))
 		script.After(time.Second)
 		if got := len(lookups.Times("a")); got != n+1 {
-			t.Errorf("after a success the back-off must start anew: %d questions in a second", got-n)
+			t.Errorf("after a success the back-off must start anew: %d lookups in a second", got-n)
 		}
 	})
 }
@@ -218,7 +221,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 			lookups.Set(string(c), lookupResult{v4: withAddresses(time.Hour, "10.0.0.1")})
 		}
 		r.Want(names)
-		script.After(4 * time.Second)
+		script.After(4 * time.Second) // 10 lookups of 1 s each, 3 at a time
 		if _, peak := lookups.Running(); peak != 3 {
 			t.Errorf("%d lookups at once, want 3", peak)
 		}
@@ -241,7 +244,7 @@ func TestWantBeforeRunAndRunEndsWithLookupsUnderWay(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := len(lookups.Times("a")); got != 1 {
-			t.Errorf("asked %d times", got)
+			t.Errorf("the name was looked up %d times, want once", got)
 		}
 	})
 }
@@ -255,7 +258,7 @@ func TestAnswersAreCapped(t *testing.T) {
 	}
 	slices.Reverse(many)
 	if got := mergeAddresses(many, nil); len(got) != maxAddresses || got[0].String() != "10.0.0.0" {
-		t.Errorf("merged to %d from %v", len(got), got[0])
+		t.Errorf("got %d addresses starting at %v, want the lowest %d", len(got), got[0], maxAddresses)
 	}
 }
 
@@ -273,10 +276,13 @@ func TestParseServer(t *testing.T) {
 		{"", ""},
 	} {
 		got, err := ParseServer(c.in)
-		switch {
-		case c.want == "" && err == nil:
-			t.Errorf("%q: got %v, want an error", c.in, got)
-		case c.want != "" && (err != nil || got.String() != c.want):
+		if c.want == "" {
+			if err == nil {
+				t.Errorf("%q: got %v, want an error", c.in, got)
+			}
+			continue
+		}
+		if err != nil || got.String() != c.want {
 			t.Errorf("%q: got %v, %v, want %s", c.in, got, err, c.want)
 		}
 	}
