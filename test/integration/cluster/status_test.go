@@ -84,7 +84,9 @@ func awaitEvents(t *testing.T, cluster *apiserver.Cluster, namespace, uid string
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
 	product.Eventually(t, func() error {
-		if got := slices.Sorted(slices.Values(listEvents(t, cluster, namespace, uid))); !slices.Equal(got, want) {
+		got := listEvents(t, cluster, namespace, uid)
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			return fmt.Errorf("events\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 		}
 		return nil
@@ -107,6 +109,7 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 	t.Run("allow", func(t *testing.T) {
 		leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 		leader.awaitLeadership(t)
+		// startEdgeHost configures every host to publish these two addresses.
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 		s := awaitFirstSnapshot(t, leader.source)
 		object := findIngress(s, shop, "a")
@@ -121,8 +124,9 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
 		leader.stop()
 		lease, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
-		if err != nil || (lease.Spec.HolderIdentity != nil && *lease.Spec.HolderIdentity != "") {
-			t.Errorf("the Lease must be released at the end: %v, %v", lease.Spec.HolderIdentity, err)
+		product.Must(t, err)
+		if holder := lease.Spec.HolderIdentity; holder != nil && *holder != "" {
+			t.Errorf("%q holds the Lease after the leader has stopped, want no holder", *holder)
 		}
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 		if strings.Contains(leader.log.String(), "refuses") {
@@ -230,12 +234,14 @@ func stableResourceVersion(t *testing.T, cluster *apiserver.Cluster, namespace, 
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
-	last, since := "", time.Now()
+	last := ""
+	since := time.Now()
 	for time.Since(since) < time.Second {
 		o, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
 		product.Must(t, err)
 		if o.ResourceVersion != last {
-			last, since = o.ResourceVersion, time.Now()
+			last = o.ResourceVersion
+			since = time.Now()
 		}
 		select {
 		case <-ctx.Done():
@@ -299,9 +305,14 @@ func eventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 	product.Eventually(t, func() error {
 		got := listEvents(t, cluster, shop, object.UID)
 		slices.Sort(got)
-		if len(got) != 2 || got[1] != "Warning Unsupported 1: annotation x is not served yet" ||
-			!strings.HasPrefix(got[0], "Warning SecretNotFound 1: spec.tls[0]: üüü") || !strings.HasSuffix(got[0], "ü…") {
-			return fmt.Errorf("events %.200q", got)
+		if len(got) != 2 {
+			return fmt.Errorf("got the Events %.200q, want 2", got)
+		}
+		if !strings.HasPrefix(got[0], "Warning SecretNotFound 1: spec.tls[0]: üüü") || !strings.HasSuffix(got[0], "ü…") {
+			return fmt.Errorf("got the Event %.200q, want SecretNotFound with a truncated message", got[0])
+		}
+		if want := "Warning Unsupported 1: annotation x is not served yet"; got[1] != want {
+			return fmt.Errorf("got the Event %.200q, want %q", got[1], want)
 		}
 		return nil
 	})
@@ -323,6 +334,7 @@ func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding\nmetadata: {name: headgate-lease, namespace: headgate-system}\n")
 	client := clientOf(t, kubeconfig)
+	// Wait until the API server denies the creation of Leases (false means "not allowed").
 	awaitPermission(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"},
 		[]string{"create"}, false)
 	leader := startEdgeHost(t, kubeconfig, "host-1", nil)

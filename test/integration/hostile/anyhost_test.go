@@ -96,8 +96,11 @@ func expectRedirectOrRejection(t *testing.T, g *gateway, raw string) {
 	case 400:
 	case 308:
 		location, err := url.Parse(response.header.Get("Location"))
-		if err != nil || location.Scheme != "https" || location.Host == "" || location.User != nil {
+		if err != nil {
 			t.Fatalf("%q: Location %q: %v", truncate(raw, 200), response.header.Get("Location"), err)
+		}
+		if location.Scheme != "https" || location.Host == "" || location.User != nil {
+			t.Fatalf("%q: Location %q, want an HTTPS URL with a host and without a user name", truncate(raw, 200), location)
 		}
 		// The text search cannot find the host in a bracketed IPv6 address or in a list, so those requests are exempt.
 		isRequestedHost := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(location.Hostname())) ||

@@ -157,7 +157,7 @@ func (b *backend) readRequest(conn net.Conn, r *bufio.Reader) (receivedRequest, 
 	for !bytes.HasSuffix(head, []byte("\r\n\r\n")) {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			if len(head)+len(line) > 0 && !errors.Is(err, net.ErrClosed) && errors.Is(err, bufio.ErrBufferFull) {
+			if errors.Is(err, bufio.ErrBufferFull) {
 				b.recordViolation("a header line without end: %.200q", line)
 			}
 			return receivedRequest{}, err
@@ -168,7 +168,7 @@ func (b *backend) readRequest(conn net.Conn, r *bufio.Reader) (receivedRequest, 
 			return receivedRequest{}, errFraming
 		}
 	}
-	request := receivedRequest{Backend: b.name, Head: string(head[:len(head)-4])}
+	request := receivedRequest{Backend: b.name, Head: strings.TrimSuffix(string(head), "\r\n\r\n")}
 	if reason := findAmbiguity(request); reason != "" {
 		b.recordViolation("%s: %.500q", reason, request.Head)
 		return request, nil
@@ -192,7 +192,8 @@ func findAmbiguity(s receivedRequest) string {
 	}
 	for _, line := range lines[1:] {
 		name, _, ok := strings.Cut(line, ":")
-		if !ok || name == "" || strings.ContainsAny(name, " \t") || strings.ContainsAny(line, "\r\n\x00") {
+		hasValidName := ok && name != "" && !strings.ContainsAny(name, " \t")
+		if !hasValidName || strings.ContainsAny(line, "\r\n\x00") {
 			return "not a header line"
 		}
 	}
@@ -244,7 +245,9 @@ func (c *chunkedReader) Read(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if c.left, err = strconv.ParseInt(line, 16, 63); err != nil {
+		// Each chunk starts with its size in hexadecimal. The size 0 ends the body.
+		c.left, err = strconv.ParseInt(line, 16, 63)
+		if err != nil {
 			return 0, err
 		}
 		if c.left == 0 {
@@ -259,7 +262,7 @@ func (c *chunkedReader) Read(p []byte) (int, error) {
 	n, err := c.r.R.Read(p[:min(int64(len(p)), c.left)])
 	c.left -= int64(n)
 	if c.left == 0 && err == nil {
-		_, err = c.r.ReadLine()
+		_, err = c.r.ReadLine() // skip the CRLF after the chunk
 	}
 	return n, err
 }

@@ -173,7 +173,8 @@ func checkPushedState(tb testing.TB, s string) {
 			host.Name = strings.TrimPrefix(o.Pointer, "host/")
 		}
 		// Compare only strings that are valid UTF-8. encoding/json replaces invalid bytes, although Lua's decoder keeps them.
-		if want := strings.ToValidUTF8(s, "\ufffd"); strings.ToValidUTF8(host.Name, "\ufffd") != want && strings.ToValidUTF8(s, "") == s {
+		isValidUTF8 := strings.ToValidUTF8(s, "") == s
+		if isValidUTF8 && strings.ToValidUTF8(host.Name, "\ufffd") != s {
 			tb.Errorf("%q became %q", s, host.Name)
 		}
 		exact := len(host.Exact)
@@ -182,6 +183,7 @@ func checkPushedState(tb testing.TB, s string) {
 				exact++
 			}
 		}
+		// hostileModel has the exact paths "/"+s and "/closed". They are the same path if s is "closed".
 		if exact != 2 && s != "closed" {
 			tb.Errorf("%q: %d exact paths, want 2", truncate(s, 80), exact)
 		}
@@ -265,9 +267,9 @@ func startProxy(t *testing.T) *standaloneProxy {
 	config, err := nginxconf.Render(m, nginxLayout)
 	product.Must(t, err)
 	conf := filepath.Join(dir, "nginx.conf")
-	for _, err := range []error{lua.Write(dir + "/lua"), os.Mkdir(nginxLayout.TempDir, 0o755), os.WriteFile(conf, config.Text, 0o600)} {
-		product.Must(t, err)
-	}
+	product.Must(t, lua.Write(dir+"/lua"))
+	product.Must(t, os.Mkdir(nginxLayout.TempDir, 0o755))
+	product.Must(t, os.WriteFile(conf, config.Text, 0o600))
 	out, err := exec.CommandContext(t.Context(), installation.Binary, "-t", "-p", dir, "-c", conf, "-e", dir+"/error.log").CombinedOutput()
 	if err != nil {
 		t.Fatalf("nginx -t: %v\n%s", err, out)
@@ -422,7 +424,11 @@ func TestHostileNamesAreKeys(t *testing.T) {
 			t.Errorf("the host of upstream %q: got %s", truncate(s, 80), got)
 		}
 		a, err := p.sendRaw(rawGet("/", "Host: "+s, "Connection: close"), "GET")
-		if err == nil && a.String() != "200 echo" && a.status != 400 && a.status != 404 {
+		if err != nil {
+			continue // closing the connection counts as a rejection
+		}
+		rejected := a.status == 400 || a.status == 404
+		if !rejected && a.String() != "200 echo" {
 			t.Errorf("Host %q: got %s", truncate(s, 80), a)
 		}
 	}
@@ -438,7 +444,7 @@ func TestHostileManifests(t *testing.T) {
 	before, err := os.ReadFile(conf)
 	product.Must(t, err)
 	var b strings.Builder
-	var served []string
+	var served []string // the requests that must succeed, each as "HOST TARGET"
 	for i, s := range hostileStrings() {
 		if !isValidText(s) {
 			continue // YAML cannot represent this string
@@ -468,7 +474,9 @@ func TestHostileManifests(t *testing.T) {
 		}
 		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
 		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
-		if path := "/" + s; isRequestable(path) && !strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
+		path := "/" + s
+		hasControlCharacter := strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f })
+		if isRequestable(path) && !hasControlCharacter {
 			served = append(served, fmt.Sprintf("p%d.test %s", i, percentEncode(path)), fmt.Sprintf("p%d.test /p%s/x", i, percentEncode(path)))
 		}
 	}

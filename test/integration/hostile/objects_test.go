@@ -38,31 +38,34 @@ func (o *fuzzedObjects) toSnapshot() *snapshot.Snapshot {
 			return false // Kubernetes cannot store a name with a slash
 		}
 		id := kind + " " + m.String()
-		defer func() { seen[id] = true }()
-		return !seen[id]
+		if seen[id] {
+			return false
+		}
+		seen[id] = true
+		return true
 	}
 	for i := range o.Ingresses {
-		if in := snapshot.FromIngress(&o.Ingresses[i]); isNewValidKey("i", in.Meta) {
+		if in := snapshot.FromIngress(&o.Ingresses[i]); isNewValidKey("Ingress", in.Meta) {
 			s.Ingresses = insertSorted(s.Ingresses, in, func(x *snapshot.Ingress) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Classes {
-		if in := snapshot.FromIngressClass(&o.Classes[i]); isNewValidKey("c", in.Meta) {
+		if in := snapshot.FromIngressClass(&o.Classes[i]); isNewValidKey("IngressClass", in.Meta) {
 			s.IngressClasses = insertSorted(s.IngressClasses, in, func(x *snapshot.IngressClass) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Services {
-		if in := snapshot.FromService(&o.Services[i]); isNewValidKey("s", in.Meta) {
+		if in := snapshot.FromService(&o.Services[i]); isNewValidKey("Service", in.Meta) {
 			s.Services = insertSorted(s.Services, in, func(x *snapshot.Service) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Slices {
-		if in := snapshot.FromEndpointSlice(&o.Slices[i]); in != nil && isNewValidKey("e", in.Meta) {
+		if in := snapshot.FromEndpointSlice(&o.Slices[i]); in != nil && isNewValidKey("EndpointSlice", in.Meta) {
 			s.EndpointSlices = s.EndpointSlices.With(in)
 		}
 	}
 	for i := range o.Secrets {
-		if in := snapshot.FromSecret(&o.Secrets[i]); isNewValidKey("k", in.Meta) {
+		if in := snapshot.FromSecret(&o.Secrets[i]); isNewValidKey("Secret", in.Meta) {
 			s.Secrets = insertSorted(s.Secrets, in, func(x *snapshot.Secret) snapshot.Key { return x.Key })
 		}
 	}
@@ -93,6 +96,7 @@ func builderOptions() compose.Options {
 // FuzzObjects builds the routing model from arbitrary objects. The model must be valid, every reported problem must have a message,
 // and nginx.conf must be the same as without any objects.
 func FuzzObjects(f *testing.F) {
+	// A complete site, whose Ingress has an invalid regular expression and whose Secret has no valid certificate.
 	f.Add(
 		[]byte(`{"Ingresses":[{"metadata":{"name":"a","annotations":{"nginx.ingress.kubernetes.io/rewrite-target":"/$1; ` +
 			`}","nginx.ingress.kubernetes.io/use-regex":"true"}},"spec":{"tls":[{"hosts":["*.evil.test"],"secretName":"s"}],` +
@@ -101,12 +105,15 @@ func FuzzObjects(f *testing.F) {
 			`"Slices":[{"metadata":{"name":"s","labels":{"kubernetes.io/service-name":"s"}},"addressType":"IPv4","ports":[{"name":"","port":80}],` +
 			`"endpoints":[{"addresses":["10.0.0.1"]}]}],"Secrets":[{"metadata":{"name":"s"},"type":"kubernetes.io/tls",` +
 			`"data":{"tls.crt":"LS0t","tls.key":"LS0t"}}]}`))
+	// An Ingress with invalid hosts, paths and backends.
 	f.Add(
 		[]byte(`{"Ingresses":[{"spec":{"rules":[{"host":"; } server {"},{"host":"","http":{"paths":[{"path":""},{"path":"no"},` +
 			`{"path":"/\u0000","backend":{"resource":{"kind":"x"}}}]}}],"defaultBackend":{"service":{"name":"","port":{"number":-1}}}}}]}`))
+	// An Ingress and its class with invalid names.
 	f.Add(
 		[]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],` +
 			`"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
+	// A Service and an EndpointSlice with invalid ports and addresses.
 	f.Add(
 		[]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],` +
 			`"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
@@ -114,7 +121,8 @@ func FuzzObjects(f *testing.F) {
 	// Always render the optional parts of nginx.conf that a valid Service may enable, so that they cause no difference.
 	nginxLayout.KeepLogPhase = true
 	nginxLayout.KeepLimited = true
-	confWithoutObjects := renderNginxConf(f, compose.New(builderOptions()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, nginxLayout)
+	emptyModel := compose.New(builderOptions()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model
+	confWithoutObjects := renderNginxConf(f, emptyModel, nginxLayout)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var o fuzzedObjects
 		if json.Unmarshal(text, &o) != nil {
@@ -126,7 +134,11 @@ func FuzzObjects(f *testing.F) {
 		// In production, nginx validates regular expressions for the builder. Pretend that it has rejected every second one.
 		regexErrors := map[string]string{}
 		for i, pattern := range result.UnknownRegexes {
-			regexErrors[pattern] = []string{"", "is bad"}[i%2]
+			if i%2 == 0 {
+				regexErrors[pattern] = "" // accepted
+			} else {
+				regexErrors[pattern] = "is bad"
+			}
 		}
 		builder.LearnRegexes(regexErrors)
 		result = builder.Build(s, time.Unix(1e9, 0))
@@ -168,10 +180,13 @@ func checkModel(t *testing.T, m *model.Model) {
 	for u := range m.Upstreams.All() {
 		upstreams[u.ID] = true
 		for _, p := range u.Peers {
-			a := p.Address.Addr()
-			if !p.Address.IsValid() || p.Address.Port() == 0 || p.Weight == 0 || a.IsLoopback() || a.IsUnspecified() || a.IsMulticast() ||
-				a.IsLinkLocalUnicast() {
-				t.Errorf("upstream %q has peer %v", u.ID, p)
+			if !p.Address.IsValid() || p.Address.Port() == 0 || p.Weight == 0 {
+				t.Errorf("upstream %q has peer %v, want an address, a port and a weight", u.ID, p)
+			}
+			ip := p.Address.Addr()
+			isLocal := ip.IsLoopback() || ip.IsLinkLocalUnicast()
+			if isLocal || ip.IsUnspecified() || ip.IsMulticast() {
+				t.Errorf("upstream %q has peer %v, whose address is not permitted", u.ID, p)
 			}
 		}
 	}
@@ -180,7 +195,9 @@ func checkModel(t *testing.T, m *model.Model) {
 			t.Errorf("host %q: %v", h.Name, err)
 		}
 		for _, r := range h.Routes {
-			if path := r.Match.Path.Value; path == "" || path[0] != '/' && r.Match.Path.Type != model.PathRegex {
+			path := r.Match.Path.Value
+			lacksLeadingSlash := r.Match.Path.Type != model.PathRegex && !strings.HasPrefix(path, "/")
+			if path == "" || lacksLeadingSlash {
 				t.Errorf("host %q has path %q", h.Name, path)
 			}
 			for _, back := range r.Backends {

@@ -33,9 +33,11 @@ func (g *gateway) scrape() (metricValues, error) {
 		if strings.HasPrefix(line, "#") || lastSpace < 0 {
 			continue
 		}
-		if all[line[:lastSpace]], err = strconv.ParseFloat(line[lastSpace+1:], 64); err != nil {
+		value, err := strconv.ParseFloat(line[lastSpace+1:], 64)
+		if err != nil {
 			return nil, fmt.Errorf("%q: %w", line, err)
 		}
+		all[line[:lastSpace]] = value
 	}
 	return all, nil
 }
@@ -64,7 +66,10 @@ func (s metricValues) decreasedCounters(before metricValues) []string {
 	for name, previous := range before {
 		family, _, _ := strings.Cut(name, "{")
 		isCounter := strings.HasSuffix(family, "_total") || strings.HasSuffix(family, "_count") || strings.HasSuffix(family, "_bucket")
-		if current, ok := s[name]; isCounter && strings.HasPrefix(name, "headgate_") && (!ok || current < previous) {
+		if !isCounter || !strings.HasPrefix(name, "headgate_") {
+			continue
+		}
+		if current, ok := s[name]; !ok || current < previous {
 			list = append(list, fmt.Sprintf("%s was %v and is %v", name, previous, current))
 		}
 	}

@@ -185,7 +185,8 @@ func (t *confParser) readUnquoted() (string, bool, error) {
 // readLuaBlock reads Lua code from after its opening brace to its closing brace. It rejects comments, escapes, and strings that are
 // not double-quoted, because they could hide a brace.
 func (t *confParser) readLuaBlock() (string, error) {
-	start, depth := t.offset, 1
+	start := t.offset
+	depth := 1
 	for ; t.offset < len(t.text); t.offset++ {
 		switch c := t.text[t.offset]; c {
 		case '\n':
@@ -197,14 +198,17 @@ func (t *confParser) readLuaBlock() (string, error) {
 			}
 			t.offset += 1 + end
 		case '-', '[', '\'':
-			if strings.HasPrefix(t.text[t.offset:], "--") || strings.HasPrefix(t.text[t.offset:], "[[") ||
-				strings.HasPrefix(t.text[t.offset:], "[=") || c == '\'' {
+			rest := t.text[t.offset:]
+			startsComment := strings.HasPrefix(rest, "--")
+			startsLongString := strings.HasPrefix(rest, "[[") || strings.HasPrefix(rest, "[=")
+			if startsComment || startsLongString || c == '\'' {
 				return "", fmt.Errorf("code of Lua that is more than a call")
 			}
 		case '{':
 			depth++
 		case '}':
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				t.offset++
 				return strings.TrimSpace(t.text[start : t.offset-1]), nil
 			}
@@ -220,7 +224,7 @@ func allowedDirectives() map[string][]string {
 		"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header",
 		"fastcgi_param", "fastcgi_index",
 	}
-	// only constants and a path from the host's configuration
+	// The web application firewall. Its arguments are constants and a path from the host's configuration.
 	location = append(location, "modsecurity", "modsecurity_rules", "error_log")
 	// Settings from snippet annotations. Their arguments are numbers, flags and variables.
 	location = append(location, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified",
@@ -244,7 +248,7 @@ func allowedDirectives() map[string][]string {
 		}
 	}
 	return map[string][]string{
-		"": {
+		"": { // the top level of the file
 			"load_module", "user", "daemon", "worker_processes", "worker_rlimit_nofile", "pid", "error_log", "pcre_jit",
 			"thread_pool", "events", "http",
 		},
