@@ -52,8 +52,14 @@ func TestHTTPResponses(t *testing.T) {
 			if err := json.NewDecoder(res.Body).Decode(&got); err != nil {
 				t.Fatal(err)
 			}
-			if got.Name != c.name || got.URI != c.path || got.Host != "shop.example" || got.Method != "GET" || got.Header.Get("X-Test") != "yes" {
-				t.Errorf("response %+v", got)
+			if got.Name != c.name {
+				t.Errorf("the backend's name is %q, want %q", got.Name, c.name)
+			}
+			if got.Method != "GET" || got.Host != "shop.example" || got.URI != c.path {
+				t.Errorf("echoed %s %s%s, want GET shop.example%s", got.Method, got.Host, got.URI, c.path)
+			}
+			if got.Header.Get("X-Test") != "yes" {
+				t.Errorf("echoed the headers %v, want X-Test: yes", got.Header)
 			}
 		})
 	}
@@ -75,7 +81,9 @@ func clientFrame(head byte, payload string) []byte {
 	b := frame.Bytes()
 	b[1] |= 0x80 // the MASK bit
 	headerLength := len(b) - len(payload)
-	return append(append(append([]byte{}, b[:headerLength]...), 0, 0, 0, 0), payload...)
+	masked := bytes.Clone(b[:headerLength])
+	masked = append(masked, 0, 0, 0, 0) // the masking key
+	return append(masked, payload...)
 }
 
 func TestWebSocket(t *testing.T) {
@@ -125,7 +133,7 @@ func TestWebSocket(t *testing.T) {
 func FuzzReadFrame(f *testing.F) {
 	f.Add(clientFrame(0x81, "hello"))
 	f.Add(clientFrame(0x82, strings.Repeat("x", 300)))
-	f.Add([]byte{0x81, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF})
+	f.Add([]byte{0x81, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF}) // announces the largest possible length
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, payload, err := readFrame(bytes.NewReader(data))
 		if err == nil && len(payload) > len(data) {

@@ -60,7 +60,9 @@ func (e *explainer) ingressHost(name string, class model.ClassName) *model.Host 
 	}
 	hosts := e.Result.Model.Hosts
 	_, parent, _ := strings.Cut(name, ".")
-	return cmp.Or(findHost(hosts, model.HostName(name).In(class)), findHost(hosts, model.HostName("*."+parent).In(class)))
+	exactHost := findHost(hosts, model.HostName(name).In(class))
+	wildcardHost := findHost(hosts, model.HostName("*."+parent).In(class))
+	return cmp.Or(exactHost, wildcardHost)
 }
 
 // findClassListener returns the listener that receives the request on a dedicated address of class. If the user gave a client IP, the

@@ -43,8 +43,10 @@ func (e *explainer) explainClusterChoice() {
 	}
 	e.hintHomeOnly()
 	name, given := e.input.clusterHeader()
+	if !given {
+		return
+	}
 	switch {
-	case !given:
 	case upstream.Clusters == nil:
 		e.hint("the header %s is ignored, because only the home cluster serves this Service", model.ClusterHeader)
 	case !slices.ContainsFunc(upstream.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.input.client) }):

@@ -65,7 +65,7 @@ func (e *explainer) findSourceObject(s *Source) snapshot.Object {
 func (e *explainer) addSource(s Source) {
 	e.Source = &s
 	if o := e.findSourceObject(e.Source); o != nil {
-		s.Origin = o.Metadata().Origin
+		e.Source.Origin = o.Metadata().Origin
 	}
 }
 
@@ -80,8 +80,9 @@ func (e *explainer) addRule() {
 	routeObject := e.findSourceObject(e.Source)
 	version := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
+	statuses := gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind]
 	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
-	if s := gatewayapi.FindStatus(gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind], routeKey); s != nil && s.Fallback != nil {
+	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
 		version = " of " + gatewayapi.ServedRules(s.Fallback)
 	}
@@ -92,11 +93,11 @@ func (e *explainer) addRule() {
 	if matched.Variant.Number == 0 { // The rule does not split its traffic.
 		return
 	}
-	// Each share of the split is a route of its own, called a variant. Variants are adjacent and numbered from 1, so the slice below
-	// starts at the rule's first variant.
+	// Each share of the split is a route of its own, called a variant. Variants are adjacent and numbered from 1.
 	routes := e.modelHost().Routes
+	firstVariant := slices.Index(routes, matched) - (int(matched.Variant.Number) - 1)
 	var shares []string
-	for _, variant := range model.Variants(routes[slices.Index(routes, matched)+1-int(matched.Variant.Number):]) {
+	for _, variant := range model.Variants(routes[firstVariant:]) {
 		destination := "an error"
 		if variant.RespondsItself() {
 			destination = "a redirect"
@@ -111,7 +112,8 @@ func (e *explainer) addRule() {
 // explainListenerRefusal sets the reason for a request that was rejected while its listener was chosen, before any route was tried.
 func (e *explainer) explainListenerRefusal() {
 	r := e.probeResult.Router
-	e.Reason, e.Why = HostNotFound, r.Refusal
+	e.Reason = HostNotFound
+	e.Why = r.Refusal
 	switch {
 	case r.Closed:
 		e.Status = 0
@@ -141,7 +143,8 @@ func (e *explainer) explainNoMatchingRule() {
 		for _, r := range h.Routes {
 			if !r.Variant.Follows() { // list a rule with a traffic split only once
 				// Hide the values of conditions that may be secret.
-				matches = append(matches, model.Match{Path: r.Match.Path, When: redact.Hider(redact.Blank).Conditions(r.Match.When)}.String())
+				conditions := redact.Hider(redact.Blank).Conditions(r.Match.When)
+				matches = append(matches, model.Match{Path: r.Match.Path, When: conditions}.String())
 			}
 		}
 	}

@@ -145,7 +145,12 @@ type listBuilder struct {
 // Of lists the Gateways that match q. result is the outcome of translating the Kubernetes objects into the routing model.
 func Of(result *compose.Result, q Query) List {
 	statuses := gatewayapi.StatusesOf(result.Report)
-	builder := listBuilder{result.Problems, map[claim.Key]*Gateway{}, map[model.ListenerID]*Gateway{}, map[model.ListenerID]bool{}}
+	builder := listBuilder{
+		problems:   result.Problems,
+		byParent:   map[claim.Key]*Gateway{},
+		byListener: map[model.ListenerID]*Gateway{},
+		notServing: map[model.ListenerID]bool{},
+	}
 	var found []*Gateway
 	for _, s := range statuses.Gateways {
 		if q.Name == "" || q.Name == s.Namespace || q.Name == s.String() {
@@ -176,7 +181,8 @@ func Of(result *compose.Result, q Query) List {
 			g.State = Degraded // some listeners still serve on the Gateway's previous address
 		}
 		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
-		if g.RouteCount = len(g.Routes); q.Routes > 0 {
+		g.RouteCount = len(g.Routes)
+		if q.Routes > 0 {
 			g.Routes = g.Routes[:min(q.Routes, g.RouteCount)]
 		}
 		list.Gateways = append(list.Gateways, *g)
@@ -212,7 +218,8 @@ func (l listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.ListenerSetSt
 		return
 	}
 	key := claim.Key{Kind: gatewayapi.KindListenerSet, Key: s.Key}
-	l.byParent[key], g.ListenerSets = g, append(g.ListenerSets, Part{
+	l.byParent[key] = g
+	g.ListenerSets = append(g.ListenerSets, Part{
 		Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmed),
 	})
 	for i, status := range s.Status.Listeners {
@@ -258,12 +265,18 @@ func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteS
 		hasServingListener := false
 		// On lists all listeners that the route is attached to. Take those of this Gateway.
 		for _, id := range s.On {
-			if _, name := id.Owner(); l.byListener[id] == g {
-				r.Listeners, hasServingListener = append(r.Listeners, name), hasServingListener || !l.notServing[id]
+			if l.byListener[id] != g {
+				continue
+			}
+			_, name := id.Owner()
+			r.Listeners = append(r.Listeners, name)
+			if !l.notServing[id] {
+				hasServingListener = true
 			}
 		}
 		if r.State == Serving && otherErrorIndex >= 0 {
-			r.State, r.Problem = Degraded, problems[otherErrorIndex].Message
+			r.State = Degraded
+			r.Problem = problems[otherErrorIndex].Message
 		}
 		if !hasServingListener {
 			r.State = NotServing

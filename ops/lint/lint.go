@@ -114,7 +114,9 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	report := Report{Findings: []Finding{}, Notes: []string{}}
 	report.countObjects(objects, built)
 	report.Notes = append(report.Notes, verdict.Unchecked...)
-	report.addFindings(files, addSchemaProblems(assumed.adjustProblems(verdict.Problems), invalidValues, built))
+	problems := assumed.adjustProblems(verdict.Problems)
+	problems = addSchemaProblems(problems, invalidValues, built)
+	report.addFindings(files, problems)
 	if options.Checks {
 		report.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool {
 			return slices.Contains(admission.Kinds(), route.Source.Kind)
@@ -141,7 +143,8 @@ func parseFiles(files []File, namespace string, now time.Time) *snapshot.Snapsho
 				continue
 			}
 			// The older object wins a conflict, so assign creation times in file order.
-			if now = now.Add(time.Millisecond); m.Created.IsZero() {
+			now = now.Add(time.Millisecond)
+			if m.Created.IsZero() {
 				m.Created = now
 			}
 			if byKind[o.Kind] == nil {
@@ -163,11 +166,13 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 		kind, _ := snapshot.KindNamed(name)
 		for o := range kind.All(s) {
 			m := o.Metadata()
-			switch _, ours := slices.BinarySearchFunc(built.Served[name], m.Key, snapshot.Key.Compare); {
-			case m.Origin == "": // a placeholder that lint added itself
-			case ours, name == snapshot.KindEdgePolicy:
+			if m.Origin == "" { // a placeholder that lint added itself
+				continue
+			}
+			_, ours := slices.BinarySearchFunc(built.Served[name], m.Key, snapshot.Key.Compare)
+			if ours || name == snapshot.KindEdgePolicy {
 				r.Objects++
-			default:
+			} else {
 				r.Notes = append(r.Notes, fmt.Sprintf("%s is not judged, because it is meant for another controller; "+
 					"name the classes of headgate with --ingress-class and --gateway-class", problem.ObjectOf(name, m)))
 			}
@@ -217,8 +222,10 @@ func (r *Report) addFindings(files []File, problems []problem.Problem) {
 // such as "# Source: chart/templates/ingress.yaml".
 func templateAt(content []byte, line int) string {
 	var template []byte
+	lineNumber := 0
 	for text := range bytes.Lines(content) {
-		if line--; line < 0 {
+		lineNumber++
+		if lineNumber > line {
 			break
 		}
 		if name, found := bytes.CutPrefix(text, []byte("# Source: ")); found {

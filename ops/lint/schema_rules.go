@@ -187,7 +187,8 @@ func checkDuration(value any) string {
 
 func checkBackendPort(value any) string {
 	ref := as[map[string]any](value)
-	isService := as[string](ref["group"]) == "" && (ref["kind"] == nil || ref["kind"] == "Service")
+	hasServiceKind := ref["kind"] == nil || ref["kind"] == "Service"
+	isService := as[string](ref["group"]) == "" && hasServiceKind
 	if isService && ref["port"] == nil {
 		return "add the port of the Service"
 	}
@@ -199,7 +200,8 @@ func checkRouteRules(value any) string {
 	const maxRules, maxMatches = 16, 128
 	matches := 0
 	for _, rule := range as[[]any](value) {
-		matches += len(as[[]any](as[map[string]any](rule)["matches"]))
+		fields := as[map[string]any](rule)
+		matches += len(as[[]any](fields["matches"]))
 	}
 	if len(as[[]any](value)) > maxRules || matches > maxMatches {
 		return fmt.Sprintf("write at most %d rules with %d matches in total, and move the others to another route", maxRules, maxMatches)
@@ -208,7 +210,7 @@ func checkRouteRules(value any) string {
 }
 
 var (
-	unnormalizedPath = regexp.MustCompile(`//|/\.\.?(/|$)|%2[fF]`)
+	unnormalizedPath = regexp.MustCompile(`//|/\.\.?(/|$)|%2[fF]`) // "//", a segment "." or "..", or an encoded slash
 	// uriPath has the characters of RFC 3986 section 3.3.
 	uriPath = regexp.MustCompile(`^(%[[:xdigit:]]{2}|[\w/.~:@!$&'()*+,;=-])*$`)
 )
