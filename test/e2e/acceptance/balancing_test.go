@@ -22,6 +22,8 @@ import (
 
 // TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway,
 // and each replaces the manifests of the previous case. An expected response such as "200 pod1" is a status and the responding pod.
+// The helper ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx annotation names and
+// values.
 func TestBalancing(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -97,8 +99,14 @@ func testStickyCookie(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie", "load-balance", "random")),
 		g.serviceWithPods("svc", "", "pod1")))
 	c, _ := g.startStickySession(t, "http://h.test/shop/cart")
-	if c.Name != "INGRESSCOOKIE" || c.Path != "/shop" || !c.HttpOnly || c.Secure || c.Domain != "" || c.MaxAge != 0 || !c.Expires.IsZero() {
-		t.Errorf("cookie %v", c)
+	if c.Name != "INGRESSCOOKIE" || c.Path != "/shop" || c.Domain != "" {
+		t.Errorf("want the default name, the path of the rule and no domain, got %v", c)
+	}
+	if !c.HttpOnly || c.Secure {
+		t.Errorf("want HttpOnly without Secure, got %v", c)
+	}
+	if c.MaxAge != 0 || !c.Expires.IsZero() {
+		t.Errorf("want a session cookie, got %v", c)
 	}
 	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")),
 		g.serviceWithPods("svc", "", "pod1", "pod2", "pod3")))
@@ -122,9 +130,14 @@ func testCookieAttributes(t *testing.T, g *gateway) {
 		g.serviceWithPods("svc", "", "pod1", "pod2")))
 	before := time.Now().Truncate(time.Second)
 	c := cookieOf(t, g.mustRequest(httpclient.Request{URL: "http://h.foo.bar/foo/bar"}))
-	if c == nil || c.Name != "SERVERID" || c.MaxAge != 259200 || c.Domain != "foo.bar" || c.Path != "/foo/bar" ||
-		c.SameSite != http.SameSiteLaxMode || !c.HttpOnly {
-		t.Fatalf("cookie %v", c)
+	if c == nil {
+		t.Fatal("the response sets no cookie")
+	}
+	if c.Name != "SERVERID" || c.Domain != "foo.bar" || c.Path != "/foo/bar" {
+		t.Errorf("want the configured name, domain and path, got %v", c)
+	}
+	if c.MaxAge != 259200 || c.SameSite != http.SameSiteLaxMode || !c.HttpOnly {
+		t.Errorf("want the configured Max-Age and SameSite, and HttpOnly, got %v", c)
 	}
 	expires, err := time.Parse(http.TimeFormat, c.RawExpires) // RFC 6265 section 4.1.1: a year of four digits
 	const seconds = 172800 * time.Second
@@ -260,7 +273,7 @@ func testBodySizeLimit(t *testing.T, g *gateway) {
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	post("small.test", 1024, http.StatusOK)
 	post("small.test", 2048, http.StatusRequestEntityTooLarge)
-	post("usual.test", 1<<20, http.StatusOK)
+	post("usual.test", 1<<20, http.StatusOK) // the default limit is 1 MiB
 	post("usual.test", 1<<20+1, http.StatusRequestEntityTooLarge)
 	post("large.test", 8<<20, http.StatusOK)
 	post("large.test", 8<<20+1, http.StatusRequestEntityTooLarge)
@@ -308,7 +321,8 @@ func testBodyBufferSize(t *testing.T, g *gateway) {
 // nginx unlinks such files at once, so the function checks the modification time of their folder.
 func (g *gateway) watchBodyFiles() func() bool {
 	g.t.Helper()
-	folder, epoch := filepath.Join(g.Dir, "state", "bodies", "client_body"), time.Unix(0, 0)
+	folder := filepath.Join(g.Dir, "state", "bodies", "client_body")
+	epoch := time.Unix(0, 0)
 	product.Must(g.t, os.Chtimes(folder, epoch, epoch))
 	return func() bool {
 		info, err := os.Stat(folder)
@@ -429,6 +443,7 @@ func testRetries(t *testing.T, g *gateway) {
 		}
 		return counted
 	}
+	// expectStatuses requires each wanted status at least once, and no other status.
 	expectStatuses := func(what string, got map[int]int, want ...int) {
 		t.Helper()
 		for _, status := range want {
@@ -465,10 +480,11 @@ func testServiceAlgorithms(t *testing.T, g *gateway) {
 		for range 40 {
 			seen[g.mustRequest(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
 		}
-		if seen["pod1"]+seen["pod2"] != 40 || len(seen) == 0 {
-			t.Errorf("%s: %v", algorithm, seen)
+		if seen["pod1"]+seen["pod2"] != 40 {
+			t.Errorf("%s: want all 40 requests served by the two pods, got %v", algorithm, seen)
 		}
-		if algorithm != "ewma" && (seen["pod1"] == 0 || seen["pod2"] == 0) {
+		usedBoth := seen["pod1"] > 0 && seen["pod2"] > 0
+		if !usedBoth && algorithm != "ewma" { // ewma may always prefer the faster pod
 			t.Errorf("%s used one pod only: %v", algorithm, seen)
 		}
 	}
@@ -483,6 +499,7 @@ func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
 	secret := tlsSecret(g.t, "unused", host, host)
+	// decode extracts one value from the Secret's manifest.
 	decode := func(key string) []byte {
 		_, rest, _ := strings.Cut(secret, key+": ")
 		text, err := base64.StdEncoding.DecodeString(rest[:strings.IndexAny(rest, ",}")])
@@ -521,6 +538,6 @@ func testBackendTLSVerification(t *testing.T, g *gateway) {
 	applyAndExpect("200 pod1", secret(otherCA), "proxy-ssl-verify", "on") // proxy-ssl-verify has no effect without proxy-ssl-secret
 	// If the Secret becomes invalid or is deleted, its last good version stays in use.
 	applyAndExpect("200 pod1", secret(ca), verify...)
-	applyAndExpect("200 pod1", secret("bm9uc2Vuc2U="), verify...)
+	applyAndExpect("200 pod1", secret("bm9uc2Vuc2U="), verify...) // "nonsense" in base64
 	applyAndExpect("200 pod1", "", verify...)
 }

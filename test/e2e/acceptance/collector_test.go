@@ -30,12 +30,11 @@ func startCollector(t *testing.T) *collector {
 	product.DependOnSources(t, "test/programs/testcollector") // makes Go's test cache depend on the program's source
 	c := &collector{address: product.FreeAddress(t)}
 	cmd := exec.Command(product.Program(t, "testcollector"), c.address)
-	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr
+	cmd.Stdout = &c.output
+	cmd.Stderr = os.Stderr
 	input, err := cmd.StdinPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
 	product.Must(t, err)
+	product.Must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = input.Close() // the program exits when its input ends
 		if err := cmd.Wait(); err != nil {
@@ -57,7 +56,8 @@ func (c *collector) spans(path string) []collectedSpan {
 		if s.Attributes["url.path"] == path {
 			requestSpanID = s.ID
 		}
-		if requestSpanID != "" && (s.ID == requestSpanID || s.Parent == requestSpanID) {
+		belongsToRequest := s.ID == requestSpanID || s.Parent == requestSpanID
+		if requestSpanID != "" && belongsToRequest {
 			list = append(list, s)
 		}
 	}
@@ -81,10 +81,14 @@ func (c *collector) awaitSpans(g *gateway, path string, anyOf ...string) []colle
 		}
 		return slices.Contains(anyOf, strings.TrimPrefix(summary.String(), ", "))
 	}, summary)
-	previousEnd := list[0].Start
+	root := list[0]
+	previousEnd := root.Start
 	for _, s := range list[1:] {
-		if s.Trace != list[0].Trace || s.Start.Before(previousEnd) || s.End.Before(s.Start) || s.End.After(list[0].End) {
-			g.t.Errorf("the span %s is out of place in %+v", s.ID, list)
+		if s.Trace != root.Trace {
+			g.t.Errorf("the span %s belongs to another trace: %+v", s.ID, list)
+		}
+		if s.Start.Before(previousEnd) || s.End.Before(s.Start) || s.End.After(root.End) {
+			g.t.Errorf("the span %s must follow the previous span and end within the first: %+v", s.ID, list)
 		}
 		previousEnd = s.End
 	}

@@ -44,7 +44,8 @@ func startGRPC(t *testing.T, name string, tlsConfig *tls.Config) *backend.Backen
 		server.Start()
 	} else {
 		server.Config.Protocols.SetHTTP2(true)
-		server.TLS, server.EnableHTTP2 = tlsConfig, true
+		server.TLS = tlsConfig
+		server.EnableHTTP2 = true
 		server.StartTLS()
 	}
 	t.Cleanup(server.Close)
@@ -63,6 +64,7 @@ func (g *gateway) callGRPC(host, message string) httpclient.Response {
 func TestGRPCBackend(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
+	// Register the backends, so that g.service returns manifests that point to them.
 	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
 	g.echoes["rpcs"] = startGRPC(t, "rpcs", &tls.Config{MinVersion: tls.VersionTLS12})
 	g.apply(join(g.service("rpc"), ingress("rpc", "rpc.test", "/", "Prefix", "rpc", annotations("backend-protocol", "GRPC")),
@@ -70,9 +72,14 @@ func TestGRPCBackend(t *testing.T) {
 	const message = "\x00\x00\x00\x00\x05hello" // a gRPC frame: a flag byte, a 32-bit length and the payload
 	for _, host := range []string{"rpc.test", "rpcs.test"} {
 		res := g.callGRPC(host, message).Must(t)
-		if res.Status != 200 || res.Body != message || res.Header.Get("X-Metadata") != "HTTP/2.0 mine trailers" ||
-			res.Trailer.Get("Grpc-Status") != "0" || res.Trailer.Get("Grpc-Message") != "well" {
-			t.Errorf("%s: %d %q, header %v, trailer %v", host, res.Status, res.Body, res.Header, res.Trailer)
+		if res.Status != 200 || res.Body != message {
+			t.Errorf("%s: want the message echoed, got %d %q", host, res.Status, res.Body)
+		}
+		if got, want := res.Header.Get("X-Metadata"), "HTTP/2.0 mine trailers"; got != want {
+			t.Errorf("%s: the backend saw the protocol, metadata and TE header %q, want %q", host, got, want)
+		}
+		if res.Trailer.Get("Grpc-Status") != "0" || res.Trailer.Get("Grpc-Message") != "well" {
+			t.Errorf("%s: want the backend's trailers, got %v", host, res.Trailer)
 		}
 	}
 }
@@ -95,6 +102,7 @@ func scrape(t *testing.T, address string) (text []byte, series map[string]float6
 			for _, l := range m.GetLabel() {
 				key += " " + l.GetName() + "=" + l.GetValue()
 			}
+			// A metric has only one type, so two of these terms are 0.
 			series[key] = m.GetCounter().GetValue() + m.GetGauge().GetValue() + float64(m.GetHistogram().GetSampleCount())
 		}
 	}
@@ -124,8 +132,10 @@ func TestMetricsAfterTraffic(t *testing.T) {
 		text, series = scrape(t, address)
 		return series[shop] >= 3 && series[unknown] >= 10
 	}, &series)
-	if series[shop] != 3 || series["headgate_proxy_up"] != 1 || series["headgate_reconcile_ready"] != 1 {
-		t.Errorf("%v, up %v, ready %v", series[shop], series["headgate_proxy_up"], series["headgate_reconcile_ready"])
+	for name, want := range map[string]float64{shop: 3, "headgate_proxy_up": 1, "headgate_reconcile_ready": 1} {
+		if series[name] != want {
+			t.Errorf("%s is %v, want %v", name, series[name], want)
+		}
 	}
 	if n := strings.Count(string(text), "unknown1.test"); n != 0 {
 		t.Errorf("names that clients chose stand in the metrics %d times", n)
@@ -161,6 +171,6 @@ func (g *gateway) expectAccessLog(path, host string, n int) {
 		}
 	}
 	if bytes.Contains(text, []byte("s3cret")) || bytes.Contains(text, []byte("quiet.test")) {
-		g.t.Errorf("it holds what it must not: %s", text)
+		g.t.Errorf("the access log has the token, or the host whose logging is off: %s", text)
 	}
 }

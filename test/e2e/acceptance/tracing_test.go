@@ -101,9 +101,8 @@ func TestTracing_Integration(t *testing.T) {
 	configuration, err := os.ReadFile(configPath)
 	product.Must(t, err)
 	reloadWithTracing := func(tracing string) {
-		product.Must(g.t,
-			os.WriteFile(configPath,
-				[]byte(strings.Replace(string(configuration), tracingConfig("share: 0%, propagateUnsampled: true"), tracing, 1)), 0o600))
+		edited := strings.Replace(string(configuration), tracingConfig("share: 0%, propagateUnsampled: true"), tracing, 1)
+		product.Must(g.t, os.WriteFile(configPath, []byte(edited), 0o600))
 		if out, err := g.Command("reload").CombinedOutput(); err != nil {
 			g.t.Fatalf("reload: %v: %s", err, out)
 		}
@@ -114,24 +113,36 @@ func TestTracing_Integration(t *testing.T) {
 	}
 
 	g.subtest("unsampled requests get a context, or keep theirs", func(t *testing.T) {
-		if got, state := contextAtBackend("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1"); "traceparent: "+
-			got != unsampledParent || state != "a=1" {
-			t.Errorf("the backend got %q and %q", got, state)
+		got, state := contextAtBackend("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1")
+		if "traceparent: "+got != unsampledParent || state != "a=1" {
+			t.Errorf("want the client's context unchanged, but the backend got %q and %q", got, state)
 		}
-		// Each row is an Ingress name, followed by request headers. The trace context is missing, malformed or not trusted, so each request
-		// must get a new trace ID, which is got[3:35].
+
+		// Each of these requests must get a new trace ID.
+		unsampled := regexp.MustCompile(`^00-([0-9a-f]{32})-[0-9a-f]{16}-00$`)
 		usedTraceIDs := map[string]bool{clientTraceID: true}
-		for _, row := range [][]string{
-			{"shop"}, {"shop"}, {"shop"}, {"shop", sampledParent + "0", "tracestate: a=1"}, {"wary", sampledParent, "tracestate: a=1"},
+		for _, c := range []struct {
+			ingress string
+			headers []string
+		}{
+			{ingress: "shop"}, {ingress: "shop"}, {ingress: "shop"}, // no context
+			{"shop", []string{sampledParent + "0", "tracestate: a=1"}}, // malformed
+			{"wary", []string{sampledParent, "tracestate: a=1"}},       // not trusted
 		} {
-			got, state := contextAtBackend("http://"+row[0]+".test/cart/quiet", row[1:]...)
-			if !regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-00$`).MatchString(got) || usedTraceIDs[got[3:35]] || state != "" {
-				t.Fatalf("%q: the backend got %q and %q", row, got, state)
+			got, state := contextAtBackend("http://"+c.ingress+".test/cart/quiet", c.headers...)
+			match := unsampled.FindStringSubmatch(got)
+			if match == nil || state != "" {
+				t.Fatalf("%v: want an unsampled context without tracestate, but the backend got %q and %q", c, got, state)
 			}
-			usedTraceIDs[got[3:35]] = true
+			traceID := match[1]
+			if usedTraceIDs[traceID] {
+				t.Fatalf("%v: the trace ID %s is not new", c, traceID)
+			}
+			usedTraceIDs[traceID] = true
 		}
-		if got := g.expectResponse("http://untraced.test/fail/quiet", "500", sampledParent).Header.Get("Seen"); "traceparent: "+
-			got != sampledParent {
+
+		got = g.expectResponse("http://untraced.test/fail/quiet", "500", sampledParent).Header.Get("Seen")
+		if "traceparent: "+got != sampledParent {
 			t.Errorf("without tracing, the backend got %q", got)
 		}
 	})
@@ -139,15 +150,23 @@ func TestTracing_Integration(t *testing.T) {
 		got, state := contextAtBackend("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush",
 			"Cookie: a=hush", "User-Agent: a\xffb")
 		spans := traceCollector.awaitSpans(g, "/cart/7", "GET /cart, pick, GET")
-		if got != "00-"+clientTraceID+"-"+spans[2].ID+"-01" || state != "a=1" || spans[0].Trace != clientTraceID ||
-			spans[0].Parent != clientSpanID || spans[0].State != state ||
-			spans[0].Kind+spans[1].Kind+spans[2].Kind != "ServerInternalClient" || spans[0].Resource["service.name"] != "headgate" {
-			t.Errorf("the backend got %q and %q; spans: %+v", got, state, spans)
+		server, pick, attempt := spans[0], spans[1], spans[2]
+		if got != "00-"+clientTraceID+"-"+attempt.ID+"-01" || state != "a=1" {
+			t.Errorf("want the client's trace with the parent %s, but the backend got %q and %q", attempt.ID, got, state)
 		}
-		spans[0].expectAttributes(t, "http.route=/cart", "server.address=shop.test", "http.response.status_code=200",
+		if server.Trace != clientTraceID || server.Parent != clientSpanID || server.State != state {
+			t.Errorf("the server span does not continue the client's trace: %+v", server)
+		}
+		if server.Kind != "Server" || pick.Kind != "Internal" || attempt.Kind != "Client" {
+			t.Errorf("want the kinds Server, Internal and Client: %+v", spans)
+		}
+		if name := server.Resource["service.name"]; name != "headgate" {
+			t.Errorf("service.name is %v, want headgate", name)
+		}
+		server.expectAttributes(t, "http.route=/cart", "server.address=shop.test", "http.response.status_code=200",
 			"headgate.source.name=default/shop",
 			"headgate.sampling.reason=parent", "user_agent.original=a\uFFFDb", "network.protocol.version=1.1")
-		spans[2].expectAttributes(t, "network.peer.address=127.0.0.1", "network.peer.port="+port, "headgate.try.reason=first")
+		attempt.expectAttributes(t, "network.peer.address=127.0.0.1", "network.peer.port="+port, "headgate.try.reason=first")
 		exemplar := regexp.MustCompile(`request_duration_seconds_bucket{host="shop.test",.* # {trace_id="` + clientTraceID + `"}`)
 		g.await("an exemplar", func() bool { return exemplar.MatchString(scrape()) })
 	})
@@ -162,9 +181,13 @@ func TestTracing_Integration(t *testing.T) {
 	g.subtest("each try says how it ended", func(t *testing.T) {
 		got := g.expectResponse("http://moody.test/busy-once", "200", sampledParent).Header.Get("Seen")
 		spans := traceCollector.awaitSpans(g, "/busy-once", "GET /, pick, GET !503, pick, GET")
-		spans[4].expectAttributes(t, "http.request.resend_count=1", "headgate.try.reason=503")
-		if !strings.Contains(got, spans[4].ID) || spans[2].Attributes["server.port"] == spans[4].Attributes["server.port"] {
-			t.Errorf("the backend got %q; spans: %+v", got, spans)
+		first, retried := spans[2], spans[4]
+		retried.expectAttributes(t, "http.request.resend_count=1", "headgate.try.reason=503")
+		if !strings.Contains(got, retried.ID) {
+			t.Errorf("the backend got %q, want the span of the retry, %s, as the parent", got, retried.ID)
+		}
+		if first.Attributes["server.port"] == retried.Attributes["server.port"] {
+			t.Errorf("the retry went to the same endpoint: %+v", spans)
 		}
 		g.expectResponse("http://closed.test/closed", "502")
 		const failed = "GET / !502, pick, GET !connect_failed"
@@ -185,7 +208,7 @@ func TestTracing_Integration(t *testing.T) {
 		}
 		g.expectResponse("http://empty.test/empty", "503", unsampledParent)
 		if spans := traceCollector.awaitSpans(g, "/empty", "GET / !503"); spans[0].Trace != clientTraceID || spans[0].Parent != clientSpanID {
-			t.Errorf("spans: %+v", spans)
+			t.Errorf("want the client's trace continued: %+v", spans)
 		}
 	})
 	// `headgate top` is the live overview of a host's traffic.
@@ -195,11 +218,18 @@ func TestTracing_Integration(t *testing.T) {
 			g.expectResponse("http://empty.test/", "503")
 			g.expectResponse("http://shop.test/cart", "200 echo")
 			out, err := g.Command("top", "-o", "json").Output()
-			return err == nil && json.Unmarshal(out, &topOutput) == nil &&
-				slices.ContainsFunc(topOutput.Attention, func(a overview.Attention) bool { return a.Remedy == "headgate backends default/empty/80" }) &&
-				slices.ContainsFunc(topOutput.Traffic.Busiest, func(r traffic.RouteFigures) bool {
-					return r.Object == "default/shop" && r.ErrorShare == 0 && r.P99Ms > 0 && r.SentBytesPerSecond > r.ReceivedBytesPerSecond
-				})
+			if err != nil {
+				return false
+			}
+			if err := json.Unmarshal(out, &topOutput); err != nil {
+				return false
+			}
+			warnsOfEmpty := func(a overview.Attention) bool { return a.Remedy == "headgate backends default/empty/80" }
+			isHealthyShop := func(r traffic.RouteFigures) bool {
+				hasFigures := r.P99Ms > 0 && r.SentBytesPerSecond > r.ReceivedBytesPerSecond
+				return r.Object == "default/shop" && r.ErrorShare == 0 && hasFigures
+			}
+			return slices.ContainsFunc(topOutput.Attention, warnsOfEmpty) && slices.ContainsFunc(topOutput.Traffic.Busiest, isHealthyShop)
 		}, &topOutput)
 	})
 	g.subtest("slow requests are exported without having had a context", func(t *testing.T) {
@@ -216,11 +246,11 @@ func TestTracing_Integration(t *testing.T) {
 		}
 		contextAtBackend("http://named.test/on", sampledParent)
 		if spans := traceCollector.awaitSpans(g, "/on", "GET echo $other, pick, GET"); spans[0].Trace == clientTraceID || spans[0].Parent != "" {
-			t.Errorf("spans: %+v", spans)
+			t.Errorf("want a new trace, because the client is not trusted: %+v", spans)
 		}
 		contextAtBackend("http://trusting.test/trusting", sampledParent)
 		if spans := traceCollector.awaitSpans(g, "/trusting", "GET /, pick, GET"); spans[0].Parent != clientSpanID {
-			t.Errorf("spans: %+v", spans)
+			t.Errorf("want the client's span as the parent: %+v", spans)
 		}
 	})
 	g.subtest("off", func(t *testing.T) {

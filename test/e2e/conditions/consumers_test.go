@@ -89,7 +89,7 @@ func mustContain(t *testing.T, output string, parts ...string) {
 // expectation describes the single condition that the host should report. Each method checks one consumer.
 type expectation struct {
 	health.Condition
-	effect exitCodeEffect
+	effect exitCodeEffect // which of the commands status and doctor must exit with an error
 	state  health.State
 }
 
@@ -100,8 +100,13 @@ func (e expectation) checkStatusCommand(t *testing.T, s admin.Status) {
 	mustContain(t, lines[0], strings.ToUpper(string(e.state)))
 	mustContain(t, lines[1], e.Message)
 	mustContain(t, lines[2], string(e.Code), string(e.Severity), e.Remedy)
-	if fails := len(s.Degraded()) > 0; fails != (e.effect != noFailure) || s.State != e.state {
-		t.Errorf("status fails: %t; its JSON has the state %q", fails, s.State)
+	fails := len(s.Degraded()) > 0
+	wantFailure := e.effect != noFailure
+	if fails != wantFailure {
+		t.Errorf("status fails: %t, want %t", fails, wantFailure)
+	}
+	if s.State != e.state {
+		t.Errorf("the JSON of status has the state %q, want %q", s.State, e.state)
 	}
 }
 
@@ -111,8 +116,15 @@ func (e expectation) checkDoctorCommand(t *testing.T, runtimeDir string) {
 		want = doctor.Fail
 	}
 	got := doctor.Conditions(t.Context(), doctor.Subject{Config: config.Config{RuntimeDir: runtimeDir}}).Lines
-	if len(got) != 1 || got[0].Verdict != want || got[0].Code != e.Code || got[0].Message != e.Message || got[0].Fix == "" {
-		t.Errorf("doctor reports %+v, want the verdict %s", got, want)
+	if len(got) != 1 {
+		t.Fatalf("doctor reports %+v, want one line", got)
+	}
+	line := got[0]
+	if line.Verdict != want {
+		t.Errorf("doctor reports %+v, want the verdict %s", line, want)
+	}
+	if line.Code != e.Code || line.Message != e.Message || line.Fix == "" {
+		t.Errorf("doctor reports %+v, want the condition's code and message, and a fix", line)
 	}
 }
 
@@ -159,7 +171,7 @@ func (e expectation) checkSystemdStatus(t *testing.T, h *host) {
 // checkGrade checks the health grade, which decides whether a host hands its virtual IPs to a healthier host. Only the conditions in
 // the map lower the grade, each with the given reason (grade.Fact). All others leave the best grade, Current.
 func (e expectation) checkGrade(t *testing.T, h *host) {
-	fact, lowersGrade := map[health.Code]grade.Fact{
+	factByCode := map[health.Code]grade.Fact{
 		health.SourceNotSynced:   grade.Source,
 		health.SourceFailing:     grade.Source,
 		health.SourceUnreadable:  grade.Source,
@@ -174,8 +186,13 @@ func (e expectation) checkGrade(t *testing.T, h *host) {
 		health.DiskFull:          grade.Disk,
 		health.StateLogFailing:   grade.Disk,
 		health.MostNodesLost:     grade.Network,
-	}[e.Code]
-	if got := h.status().Assess(); lowersGrade && !got.HasOnly(fact) || !lowersGrade && got.Grade != grade.Current {
+	}
+	fact, lowersGrade := factByCode[e.Code]
+	got := h.status().Assess()
+	if !lowersGrade && got.Grade != grade.Current {
+		t.Errorf("the grade is %q, want the best grade", got)
+	}
+	if lowersGrade && !got.HasOnly(fact) {
 		t.Errorf("the grade is %q, want the fact %q", got, fact)
 	}
 }

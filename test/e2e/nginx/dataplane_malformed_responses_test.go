@@ -41,11 +41,13 @@ func startRawPeer(t *testing.T, handler rawHandler) model.Peer {
 			mu.Unlock()
 			all.Go(func() {
 				defer conn.Close()
-				for r := bufio.NewReader(conn); ; {
+				r := bufio.NewReader(conn)
+				for keepOpen := true; keepOpen; {
 					head, err := readRequestHead(r)
-					if err != nil || !handler(conn, r, head) {
+					if err != nil {
 						return
 					}
+					keepOpen = handler(conn, r, head)
 				}
 			})
 		}
@@ -174,7 +176,9 @@ func TestMalformedBackendResponses(t *testing.T) {
 	cases := malformedCases()
 	if !strings.HasPrefix(installedNginx(t).Version, "1.22.") { // nginx 1.23 and later reject a response with both headers
 		both := cases["length and chunks at once"]
-		both.wantResponses, both.wantCounts, both.wantFailures = "502 , 502 ", map[int]int{502: 2}, 2
+		both.wantResponses = "502 , 502 "
+		both.wantCounts = map[int]int{502: 2}
+		both.wantFailures = 2
 		both.wantLog = `sent "Content-Length" and "Transfer-Encoding" headers at the same time`
 		cases["length and chunks at once"] = both
 	}
@@ -183,7 +187,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
 		addresses[name] = startRawPeer(t, c.handler)
 		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		withLongTimeouts(1)(route)
+		withLongTimeouts(1)(route) // one try, so no retries
 		if c.wantLog == "upstream timed out" {
 			route.Timeouts.Read = time.Second
 		}
@@ -204,7 +208,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 				for series, n := range valuesByLabels(p.metrics()[requestsTotalMetric]) {
 					var status int
 					if strings.HasPrefix(series, "host="+host+",") {
-						_, _ = fmt.Sscanf(series[strings.LastIndex(series, "=")+1:], "%d", &status)
+						_, _ = fmt.Sscanf(series[strings.LastIndex(series, "=")+1:], "%d", &status) // the status is the last label
 						got[status] += int(n)
 					}
 				}
@@ -218,8 +222,10 @@ func TestMalformedBackendResponses(t *testing.T) {
 			}
 			logged := false
 			for line := range strings.Lines(p.errorLog()) {
-				logged = logged || strings.Contains(line, c.wantLog) && strings.Contains(line, addresses[name].Address.String()) &&
-					strings.Contains(line, host)
+				namesPeerAndHost := strings.Contains(line, addresses[name].Address.String()) && strings.Contains(line, host)
+				if namesPeerAndHost && strings.Contains(line, c.wantLog) {
+					logged = true
+				}
 			}
 			if c.wantLog != "" && !logged {
 				t.Errorf("no line of the error log says %q of %s and %s", c.wantLog, addresses[name].Address, host)
@@ -239,9 +245,10 @@ func (p *testProxy) sendPipelined(t *testing.T, host string) []string {
 		"POST /1 HTTP/1.1\r\nHost: %[1]s\r\nContent-Length: 4\r\n\r\nbodyGET /2 HTTP/1.1\r\nHost: %[1]s\r\nConnection: close\r\n\r\n", host)
 	product.Must(t, err)
 	var got []string
-	for r := bufio.NewReader(conn); ; {
+	r := bufio.NewReader(conn)
+	for {
 		res, err := http.ReadResponse(r, nil)
-		if errors.Is(err, io.ErrUnexpectedEOF) && len(got) > 0 {
+		if errors.Is(err, io.ErrUnexpectedEOF) && len(got) > 0 { // the connection was closed after the last response
 			return got
 		}
 		if err != nil {
@@ -321,13 +328,14 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 			count := func() float64 {
 				return valuesByLabels(p.metrics()[requestsTotalMetric])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
 			}
-			switch _, refused := unframedResponses(t)[name]; {
+			_, refused := unframedResponses(t)[name]
+			switch {
 			case !refused:
 				if strings.HasPrefix(first, "HTTP/1.1 502") || !strings.HasSuffix(got, "sentinel") {
-					t.Errorf("the client read %q", got)
+					t.Errorf("the client read %q, want both responses", got)
 				}
 				return
-			case name == "no HTTP" || strings.HasSuffix(name, "digits"):
+			case name == "no HTTP" || strings.HasSuffix(name, "digits"): // nginx takes these for HTTP/0.9, which has no headers
 				if got != "" {
 					t.Errorf("the client read %q, want the end of the connection", got)
 				}
@@ -350,13 +358,15 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	for name := range unframedResponses(t) {
 		t.Run("HTTP/2 "+name, func(t *testing.T) {
 			res, err := p.trySend(t.Context(), testRequest{host: hosts[name], path: "/", tls: true, http2: true})
-			if err == nil && res.Status != 502 || err != nil && !strings.Contains(err.Error(), "stream error") {
+			isBadGateway := err == nil && res.Status == 502
+			streamWasReset := err != nil && strings.Contains(err.Error(), "stream error")
+			if !isBadGateway && !streamWasReset {
 				t.Errorf("%d %q %v, want 502 or the end of the stream", res.Status, res.Body, err)
 			}
 		})
 	}
 	if workers := p.state().Workers; len(workers) != 2 {
-		t.Errorf("workers %+v", workers)
+		t.Errorf("want both workers still running, got %+v", workers)
 	}
 }
 
@@ -418,13 +428,15 @@ func TestManyPeersThatRefuse(t *testing.T) {
 	const peerCount, maxAttempts = 500, 16
 	u := &model.Upstream{}
 	for i := range peerCount {
-		u.Peers = append(u.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)}), 1), Weight: 1})
+		const closedPort = 1
+		loopback := netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)})
+		u.Peers = append(u.Peers, model.Peer{Address: netip.AddrPortFrom(loopback, closedPort), Weight: 1})
 	}
 	p := serveUpstream(t, u, withShortTimeouts(3))
 	const requests = 5
 	for range requests {
 		if got := p.send(defaultRequest()); got.Status != 502 {
-			t.Errorf("%d", got.Status)
+			t.Errorf("status %d, want 502", got.Status)
 		}
 	}
 	if tried := strings.Count(p.errorLog(), "connect() failed"); tried > requests*maxAttempts {
