@@ -15,7 +15,15 @@ import (
 // (its "state"), and does not move without need. A site is a simulated cluster with its edge hosts, and run(n) advances it by n
 // seconds. Each site runs two elections with the same inputs: mainGroup moves the VIP by health, and controlGroup does not.
 //
-// The rule numbers refer to docs/operations/host-health.md.
+// For example, suppose that host a owns the VIP, and loses its connection to the API server. The cluster then changes from version 3 to
+// version 4, which only host b receives. The VIP must move to b.
+//
+// Each host has a tracker, which compares its state with the other hosts' states, and whose memory survives a reboot. A host that seems
+// to be behind makes a "listing": it reads the whole cluster again. A VIP is Active on the hosts that serve it, and Backup on the
+// others. Only in the mode ByAll (BGP with ECMP) do several hosts serve it at once.
+
+// handoverDeadline is how long a host may keep the VIP after another host has received a change that it lacks.
+const handoverDeadline = 15 * time.Second
 
 // servesWorseThan compares what two hosts really serve, not what they report. A missed change counts once the other host has had it
 // for longer than lag. Hosts of release 0.4 are exempt, because they do not report their state.
@@ -28,7 +36,11 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	case other.hasFault(grade.Network) && !e.hasFault(grade.Network) && e.probesNodes():
 		return false // an outdated state is better than being unable to reach the pods
 	}
-	return e.version < other.version && e.site.now.Sub(other.appliedAt[e.version+1]) > lag
+	if e.version >= other.version {
+		return false
+	}
+	firstMissedAt := other.appliedAt[e.version+1]
+	return e.site.now.Sub(firstMissedAt) > lag
 }
 
 func (e *edgeHost) hasFault(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact) }
@@ -38,7 +50,7 @@ func (e *edgeHost) probesNodes() bool {
 }
 
 // checkMove is called whenever the host takes or leaves the VIP. It checks that traffic never moves to a host that serves worse,
-// unless the better host is being drained (rules 1, 4 and 5).
+// unless the better host is being drained.
 func (e *edgeHost) checkMove(t Transition) {
 	const usualLag = 2 * time.Second
 	s := e.site
@@ -57,17 +69,29 @@ func (e *edgeHost) checkMove(t Transition) {
 }
 
 // checkSettled checks the group after it has had time to settle. A host that serves the VIP must not be worse than the hosts that the
-// control group has chosen, nor than any other running host (rules 3 to 6).
+// control group has chosen, nor than any other running host.
 func (s *site) checkSettled() {
-	if n := len(s.serving(mainGroup)); n == 0 || n > 1 && s.vip.Mode != ByAll {
-		s.fail("%d hosts serve", n)
+	servingCount := len(s.serving(mainGroup))
+	if servingCount == 0 {
+		s.fail("no host serves")
+	}
+	if servingCount > 1 && s.vip.Mode != ByAll {
+		s.fail("%d hosts serve, want one", servingCount)
 	}
 	for _, e := range s.serving(mainGroup) {
 		isBetter := func(other *edgeHost) bool {
-			hasOtherFault := other.hasFault(grade.Files) && !e.hasFault(grade.Files)
-			return e.servesWorseThan(other, 15*time.Second) && (e.misconfigured || !hasOtherFault)
+			// If the host with the newer state lacks installed files, each host is better in one respect, so the VIP may stay.
+			onlyOtherLacksFiles := other.hasFault(grade.Files) && !e.hasFault(grade.Files)
+			if onlyOtherLacksFiles && !e.misconfigured {
+				return false
+			}
+			return e.servesWorseThan(other, handoverDeadline)
 		}
-		if !slices.ContainsFunc(s.serving(controlGroup), func(other *edgeHost) bool { return !isBetter(other) }) {
+		controlGroupIsBetter := true
+		for _, other := range s.serving(controlGroup) {
+			controlGroupIsBetter = controlGroupIsBetter && isBetter(other)
+		}
+		if controlGroupIsBetter {
 			s.fail("%s serves a worse state than the group would without moves by grade", e.name)
 		}
 		for _, other := range s.edges {
@@ -83,6 +107,7 @@ type stateFault struct {
 	do   func(e *edgeHost)
 }
 
+// onAll turns a fault of one host into a fault of all hosts of its site.
 func onAll(do func(e *edgeHost)) func(*edgeHost) {
 	return func(e *edgeHost) {
 		for _, each := range e.site.edges {
@@ -96,7 +121,8 @@ func onAll(do func(e *edgeHost)) func(*edgeHost) {
 func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 	return func(e *edgeHost) {
 		isRight := func(other *edgeHost) bool {
-			return other != e && !other.off && !other.runsRelease04 && !other.misconfigured
+			isRunningPartner := other != e && !other.off
+			return isRunningPartner && !other.runsRelease04 && !other.misconfigured
 		}
 		if !e.runsRelease04 && slices.ContainsFunc(e.site.edges, isRight) {
 			e.die()
@@ -108,14 +134,15 @@ func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 	}
 }
 
-// die powers the host off, and checks that another host takes over within a second (rule 6). It does nothing to the last running host.
+// die powers the host off, and checks that another host takes over within a second. It does nothing to the last running host.
 func (e *edgeHost) die() {
 	s := e.site
 	if e.off || !slices.ContainsFunc(s.edges, func(other *edgeHost) bool { return other != e && !other.off }) {
 		return
 	}
 	e.powerOff()
-	if s.run(1); len(s.serving(mainGroup)) == 0 {
+	s.run(1)
+	if len(s.serving(mainGroup)) == 0 {
 		s.fail("no host has taken over from %s", e.name)
 	}
 }
@@ -151,24 +178,32 @@ var stateFaults = []stateFault{
 	}},
 	{"dies", (*edgeHost).die},
 	{"reboots", func(e *edgeHost) {
-		if e.die(); e.off {
+		e.die()
+		if e.off { // The last running host does not die.
 			e.boot()
 		}
 	}},
 	{"boots with another cluster", afterReboot(func(e *edgeHost) { e.otherCluster = true })},
 	{"boots with old shares", afterReboot(func(e *edgeHost) { e.oldShares = true })},
-	{"is reinstalled without routes", afterReboot(func(e *edgeHost) { e.empty, e.tracker = true, nil })},
+	{"is reinstalled without routes", afterReboot(func(e *edgeHost) {
+		e.empty = true
+		e.tracker = nil // The new disk has no memory of earlier states.
+	})},
 }
 
 // TestRandomStates causes two pairs of faults while the cluster changes. After each pair it waits, checks the group, and repairs it.
 func TestRandomStates(t *testing.T) {
-	first, n := seedRange(t)
+	firstSeed, seedCount := seedRange(t)
+	// This simulation is cheap, so try more seeds than the other random tests do, unless the user has chosen their number.
+	const extraSeedsFactor = 30
 	if os.Getenv("HEADGATE_TEST_SCHEDULES") == "" {
-		n *= 30
+		seedCount *= extraSeedsFactor
 	}
 	const maxFailures = 10
-	for seed, failures := first, 0; seed < first+n && failures < maxFailures; seed++ {
-		if !t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { runRandomStates(t, seed) }) {
+	failures := 0
+	for seed := firstSeed; seed < firstSeed+seedCount && failures < maxFailures; seed++ {
+		passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { runRandomStates(t, seed) })
+		if !passed {
 			failures++
 		}
 	}
@@ -176,28 +211,42 @@ func TestRandomStates(t *testing.T) {
 
 // runRandomStates derives the mode, preemption and the number of hosts from the lowest three bits of the seed.
 func runRandomStates(t *testing.T, seed uint64) {
-	v := newVIP("192.0.2.10", withMode([]Mode{ByARP, ByAll}[seed%2]))
-	v.NoPreempt = seed/2%2 == 0
-	s := newSite(t, seed, 2+int(seed/4%2), v)
-	s.edges[s.rand.IntN(len(s.edges))].runsRelease04 = s.rand.IntN(5) == 0
+	const settleSeconds = int(handoverDeadline/time.Second) + 2 // with a small margin
+	mode := ByARP
+	if seed&0b001 != 0 {
+		mode = ByAll
+	}
+	v := newVIP("192.0.2.10", withMode(mode))
+	v.NoPreempt = seed&0b010 == 0
+	hostCount := 2
+	if seed&0b100 != 0 {
+		hostCount = 3
+	}
+	s := newSite(t, seed, hostCount, v)
+	// In one run out of five, one host has an older release.
+	randomHost := s.edges[s.rand.IntN(len(s.edges))]
+	randomHost.runsRelease04 = s.rand.IntN(5) == 0
 	s.start()
 	for range 2 {
 		s.causeFault()
 		s.causeFault()
-		s.run(17)
+		s.run(settleSeconds)
 		s.checkSettled()
 		s.addTrace("repair")
-		onAll((*edgeHost).repair)(s.edges[0])
+		for _, e := range s.edges {
+			e.repair()
+		}
 		s.run(2)
 	}
 }
 
 // causeFault injects a random fault, and then runs for up to 8 s while the cluster changes at a random rate.
 func (s *site) causeFault() {
-	f, e := stateFaults[s.rand.IntN(len(stateFaults))], s.edges[s.rand.IntN(len(s.edges))]
-	s.addTrace(e.name, f.name)
-	f.do(e)
-	changeRate := s.rand.IntN(4)
+	fault := stateFaults[s.rand.IntN(len(stateFaults))]
+	host := s.edges[s.rand.IntN(len(s.edges))]
+	s.addTrace(host.name, fault.name)
+	fault.do(host)
+	changeRate := s.rand.IntN(4) // 0 to 3 changes in three seconds, on average
 	for range 1 + s.rand.IntN(8) {
 		if s.rand.IntN(3) < changeRate {
 			s.changeCluster()
@@ -221,6 +270,7 @@ func (s *site) expect(condition bool, description string) {
 	}
 }
 
+// The hosts poll the API server's /readyz every 3 s, and some polls time out. In the second half of the test, the cluster also changes.
 func TestSlowAPIServerMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for seed, slowProbability := range []float64{0.1, 0.25, 0.5} {
@@ -242,7 +292,7 @@ func TestSlowAPIServerMovesNothing(t *testing.T) {
 // A fault that both hosts share moves nothing. If only the owner loses the API server, but misses no change, it hands over after 120 s.
 func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
-		first.noStandby, second.noStandby = true, true
+		first.noStandby, second.noStandby = true, true // Neither can read a second, standby cluster.
 		s.run(300)
 		first.noSource = true
 		s.run(119)
@@ -260,11 +310,12 @@ func TestUsualLagAndSlowBuildsMoveNothing(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
 		first.lateBy = time.Second
 		for i := range 300 {
-			first.slowBuild = i%100 > 60
+			first.slowBuild = i%100 > 60 // busy for about 40 of every 100 seconds
 			s.changeCluster()
 			s.run(1)
 		}
-		s.expect(s.moves == 0 && first.listings+second.listings == 0, "nothing moves, and no host lists again")
+		s.expect(s.moves == 0, "nothing moves")
+		s.expect(first.listings == 0 && second.listings == 0, "no host lists again")
 	})
 }
 
@@ -273,7 +324,10 @@ func TestNewListingCuresAStalledWatch(t *testing.T) {
 		first.stalledWatch = true
 		s.changeCluster()
 		s.run(60)
-		s.expect(s.moves == 0 && first.version == 1 && first.listings == 1 && second.listings == 0, "one listing is enough")
+		s.expect(s.moves == 0, "nothing moves")
+		s.expect(first.version == 1, "the first host has caught up")
+		s.expect(first.listings == 1, "one listing is enough")
+		s.expect(second.listings == 0, "the healthy host does not list again")
 	})
 }
 
@@ -283,9 +337,12 @@ func TestUniformlyLateWatchHandsOver(t *testing.T) {
 		for range 1800 {
 			s.changeCluster()
 			s.run(1)
-			s.expect(!first.serves() || !first.servesWorseThan(second, 15*time.Second), "the late host does not serve")
+			if first.servesWorseThan(second, handoverDeadline) {
+				s.expect(!first.serves(), "the late host does not serve")
+			}
 		}
-		s.expect(s.moves <= 2 && first.listings <= 8, "it hands over once, and rarely lists again")
+		s.expect(s.moves <= 2, "it hands over only once") // One host leaves the VIP, and the other takes it.
+		s.expect(first.listings <= 8, "it rarely lists again in 30 minutes")
 	})
 }
 
@@ -296,7 +353,9 @@ func TestRestoredEtcdIsTheNewerState(t *testing.T) {
 		s.run(5)
 		first.noSource, second.noSource = true, true
 		s.run(5)
-		s.versions = append(s.versions, clusterVersion{s.versions[0].sums, s.now})
+		restored := s.versions[0] // a new version with the objects of the first one
+		restored.at = s.now
+		s.versions = append(s.versions, restored)
 		second.noSource = false
 		s.run(15)
 		s.expect(!first.serves(), "the host that has read the restored cluster serves alone")
@@ -305,7 +364,8 @@ func TestRestoredEtcdIsTheNewerState(t *testing.T) {
 
 func TestDrainOverridesAWrongCluster(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
-		afterReboot(func(e *edgeHost) { e.otherCluster = true })(second)
+		rebootWithWrongCluster := afterReboot(func(e *edgeHost) { e.otherCluster = true })
+		rebootWithWrongCluster(second)
 		s.run(10)
 		first.machines[mainGroup].draining = true
 		s.run(30)
@@ -316,9 +376,13 @@ func TestDrainOverridesAWrongCluster(t *testing.T) {
 func TestRollingUpgradeMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		s := newSite(t, 1, 3, v)
-		onAll(func(e *edgeHost) { e.runsRelease04 = true })(s.edges[0])
-		for _, e := range s.start().edges {
-			e.runsRelease04, e.tracker = false, nil
+		for _, e := range s.edges {
+			e.runsRelease04 = true
+		}
+		s.start()
+		for _, e := range s.edges {
+			e.runsRelease04 = false
+			e.tracker = nil // Release 0.4 has saved no memory.
 			e.startDaemon()
 			s.changeCluster()
 			s.run(150)
@@ -327,8 +391,10 @@ func TestRollingUpgradeMovesNothing(t *testing.T) {
 	})
 }
 
-// Both hosts are stale, but one has a newer state. After any fault, the VIP must return to that host. This test uses the simulation
-// with a network, so that the summaries of the states travel in heartbeats.
+// Both hosts have lost the API server, but one has a newer state. After any fault, the VIP must return to that host.
+// A site has a perfect network, so this test uses the package's network simulation (world_test.go) instead. There, the hosts learn
+// each other's states from heartbeats, and faults() lists failures such as crashes and partitions. That simulation has no cluster, so
+// the test sets each host's state directly.
 func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 	for _, f := range faults() {
 		if f.name == "move" { // a manual move takes precedence over the comparison of states
@@ -336,19 +402,21 @@ func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 		}
 		sim := startGradedGroup(t, 2, newVIP("192.0.2.10"))
 		newer := sim.owner()
+		older := sim.hostAfter(newer)
+		// becomeStale cuts a host off from the API server, and gives it a state with its own checksum (Digest) and time (AsOf).
 		becomeStale := func(h *simHost, version uint32) {
 			h.setFaults(grade.Source)
 			h.command(func(m *machine) {
 				m.loadedConfig = served.Summary{Scope: 1, Digest: version, AsOf: time.Duration(version) * time.Hour}
 			})
 		}
-		becomeStale(sim.hostAfter(newer), 1)
+		becomeStale(older, 1)
 		becomeStale(newer, 2)
 		sim.run(time.Second)
-		f.do(sim, newer, sim.hostAfter(newer))
+		f.do(sim, newer, older)
 		sim.run(6 * time.Second)
 		sim.repair()
-		becomeStale(sim.hostAfter(newer), 1)
+		becomeStale(older, 1) // A restart loses the state, so set it again.
 		becomeStale(newer, 2)
 		sim.runUntil("the newer state serves after "+f.name, 20*time.Second, sim.servedBy(newer))
 	}

@@ -79,10 +79,10 @@ type edgeHost struct {
 	pendingListStart time.Time // the start of a listing that has not finished
 	listings         int       // how often the tracker has asked for a new listing
 	tracker          *served.Tracker
-	sent             served.Report
+	sent             served.Report // the last report that this host has sent to the others
 	fitness          Fitness
-	machines         [2]*machine
-	published        [2]*message
+	machines         [2]*machine // by group
+	published        [2]*message // the last message of each machine
 }
 
 func newSite(t *testing.T, seed uint64, hosts int, v VIP) *site {
@@ -157,17 +157,26 @@ func (s *site) elect(group int) {
 	for changed := true; changed; { // first, every host publishes its health, so that no host decides on outdated information
 		changed = false
 		for _, e := range s.edges {
-			if !e.off && e.updateHealth(group) {
+			if e.off {
+				continue
+			}
+			hasNews := e.updateHealth(group)
+			if hasNews {
 				e.publish(group, s.now)
 				changed = true
 			}
 		}
 	}
-	for round, busy := 0, true; busy && round < 4; round++ {
+	busy := true
+	for round := 0; busy && round < 4; round++ {
 		now := s.now.Add(time.Duration(round) * joinDelay)
 		busy = false
 		for _, e := range s.edges {
-			if !e.off && e.decide(group, now) {
+			if e.off {
+				continue
+			}
+			isMoving := e.decide(group, now)
+			if isMoving {
 				e.publish(group, now)
 				busy = true
 			}
@@ -177,7 +186,8 @@ func (s *site) elect(group int) {
 
 // updateHealth passes the host's health to its state machine, and reports whether the machine has something new to publish.
 func (e *edgeHost) updateHealth(group int) bool {
-	m, last := e.machines[group], e.published[group]
+	m := e.machines[group]
+	last := e.published[group]
 	newGrade := !m.grade.Equal(e.fitness.Assessment)
 	if newGrade {
 		m.setGrade(e.site.now, e.fitness.Assessment)
@@ -188,20 +198,25 @@ func (e *edgeHost) updateHealth(group int) bool {
 		state.priorityLowered = lowered
 		return true
 	}
-	return newGrade || last == nil || last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) ||
-		last.Draining != m.draining
+	if newGrade || last == nil {
+		return true
+	}
+	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
 }
 
 // decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.
 func (e *edgeHost) decide(group int, now time.Time) bool {
 	m := e.machines[group]
 	state := m.vipStates[0]
-	claim, offered := m.claimOf(state), state.offer.to
+	claimBefore := m.claimOf(state)
+	successorBefore := state.offer.to
 	m.decide(state, now)
 	if state.takeoverProbe.token != 0 {
 		m.handleProbeResult(now, probeResult{token: state.takeoverProbe.token, vip: state.id})
 	}
-	return claim != m.claimOf(state) || offered != state.offer.to || !state.bgp.leavingSince.IsZero() || !state.freeSince.IsZero()
+	changed := claimBefore != m.claimOf(state) || successorBefore != state.offer.to
+	waitsForTimer := !state.bgp.leavingSince.IsZero() || !state.freeSince.IsZero()
+	return changed || waitsForTimer
 }
 
 // publish delivers the host's message to all other running hosts.
@@ -211,7 +226,8 @@ func (e *edgeHost) publish(group int, now time.Time) {
 		if other == e || other.off {
 			continue
 		}
-		m, host := other.machines[group], election.Host(e.name)
+		m := other.machines[group]
+		host := election.Host(e.name)
 		if m.members[host] == nil {
 			m.members[host] = newMember(host, now)
 		}
@@ -279,7 +295,7 @@ func (s *site) updateMembers() {
 		}
 		if !e.off {
 			e.tracker.SetMembers(alive, len(s.edges)-1)
-			e.sent = served.Report{AsOf: -1}
+			e.sent = served.Report{AsOf: -1} // differs from every real report
 			e.published = [2]*message{}
 		}
 	}
@@ -291,19 +307,19 @@ func (e *edgeHost) readCluster() {
 	switch {
 	case e.noSource:
 		e.pendingListStart = s.now // the daemon lists again when the API server is back
-	case e.failingPush || e.slowBuild:
-	case !e.pendingListStart.IsZero() && !e.stalledLists:
+	case e.failingPush || e.slowBuild: // No change reaches the proxy.
+	case !e.pendingListStart.IsZero() && !e.stalledLists: // A listing finishes.
 		e.lastListStart = e.pendingListStart
 		e.pendingListStart = time.Time{}
 		e.serveVersion(len(s.versions) - 1)
-	case e.state != nil && !e.stalledWatch:
+	case e.state != nil && !e.stalledWatch: // The watches deliver the changes that are due.
 		for e.version+1 < len(s.versions) && s.now.Sub(s.versions[e.version+1].at) > e.lateBy {
 			e.serveVersion(e.version + 1)
 		}
 	}
 	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
 		{Bit: served.HomeBit, Failing: e.noSource || e.slowReadyz, Listed: e.lastListStart},
-		{Bit: 2, Failing: e.noStandby, Listed: e.lastListStart},
+		{Bit: 2, Failing: e.noStandby, Listed: e.lastListStart}, // the standby cluster
 	}})
 	if e.tracker.StartListing(s.now) {
 		e.pendingListStart = s.now
@@ -316,6 +332,7 @@ func (e *edgeHost) serveVersion(version int) {
 	for len(e.appliedAt) <= version {
 		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
+	// Only states with the same Scope can be compared. Shares stands for the weights of the clusters, and Shift counts their changes.
 	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", Shift: 2}
 	e.misconfigured = e.otherCluster || e.oldShares || e.empty
 	switch {
@@ -349,7 +366,8 @@ func (e *edgeHost) exchangeReports() {
 func (e *edgeHost) assessHealth() {
 	now := e.site.now
 	if !e.hasDaemon() {
-		if now.Sub(e.daemonStoppedAt) >= 8*time.Second {
+		const daemonLostAfter = 8 * time.Second
+		if now.Sub(e.daemonStoppedAt) >= daemonLostAfter {
 			e.fitness.Assessment = e.fitness.Assessment.With(grade.DaemonLost, "")
 			e.fitness.LoadedConfig.Flags &^= served.Changing
 		}
@@ -363,7 +381,8 @@ func (e *edgeHost) assessHealth() {
 	}
 	add(grade.Starting, e.state == nil)
 	add(grade.Source, e.noSource || e.slowReadyz || e.noStandby)
-	add(grade.Behind, e.failingPush && e.version < len(e.site.versions)-1 || e.tracker.Finding(now).Fault != "")
+	proxyLags := e.failingPush && e.version < len(e.site.versions)-1
+	add(grade.Behind, proxyLags || e.tracker.Finding(now).Fault != "")
 	add(grade.Files, e.noFiles)
 	add(grade.Disk, e.fullDisk)
 	add(grade.Network, e.lostNodes && e.state != nil)

@@ -133,7 +133,8 @@ func (m *machine) snapshot(now time.Time) Status {
 			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
 			other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
 			// Old releases send no grade (Graded), so they cannot be compared. Steadier is the lowest verdict that justifies moving a VIP.
-			status.ServesBetter = peer.alive && peer.lastMessage.Ready && peer.lastMessage.Graded && served.Compare(&own, &other) >= served.Steadier
+			canCompare := peer.alive && peer.lastMessage.Ready && peer.lastMessage.Graded
+			status.ServesBetter = canCompare && served.Compare(&own, &other) >= served.Steadier
 		}
 		s.Members = append(s.Members, status)
 	}
@@ -193,9 +194,11 @@ func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 		return "serves it"
 	case vip.state == Active:
 		return "serves it and defends it against " + macString(vip.rivalMAC)
-	case owner != nil && !vip.Independent && m.proxyHealth.Ready && m.degradedReason() != "":
-		return "stands by, because this host is " + string(m.grade.Grade)
 	case owner != nil:
+		// An independent VIP needs no proxy, so this host's health does not matter for it.
+		if !vip.Independent && m.proxyHealth.Ready && m.degradedReason() != "" {
+			return "stands by, because this host is " + string(m.grade.Grade)
+		}
 		return "stands by"
 	case !m.healthFor(vip).Ready:
 		return "waits for the proxy: " + m.proxyHealth.Reason
@@ -211,5 +214,6 @@ func macString(a net.HardwareAddr) string { return a.String() }
 
 // String returns the name that the status shows.
 func (c claimState) String() string {
-	return []string{"none", "adopting", "probing", "active"}[c&3]
+	names := []string{"none", "adopting", "probing", "active"}
+	return names[c&0b11] // A claimState has two bits.
 }

@@ -52,16 +52,22 @@ func (h *simHost) sendState() {
 		return
 	}
 	for _, other := range h.sim.hosts {
-		if other == h || !h.reaches(other) || !h.heartbeatsTo[other.index] || h.sim.chance(h.sim.loss) {
+		if other == h || !h.reaches(other) || !h.heartbeatsTo[other.index] {
+			continue
+		}
+		isLost := h.sim.chance(h.sim.loss)
+		if isLost {
 			continue
 		}
 		copies := 1
 		if h.sim.chance(h.sim.duplicates) {
 			copies = 2
 		}
-		state, boot := bytes.Clone(h.state), h.boot
+		state := bytes.Clone(h.state)
+		boot := h.boot
 		for range copies {
-			h.sim.after(h.sim.randomDuration(50*time.Microsecond, h.sim.maxDelay), func() { other.receive(h, boot, state) })
+			delay := h.sim.randomDuration(50*time.Microsecond, h.sim.maxDelay)
+			h.sim.after(delay, func() { other.receive(h, boot, state) })
 		}
 	}
 }
@@ -71,11 +77,15 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 		// Like vip/heartbeat, drop a packet if its process is known to have crashed, if a newer process has replaced it, or if it ended
 		// before any of its packets was accepted.
 		senderAlive := from.machine != nil && from.boot == boot
-		if h.crashedBoot[from.index] == boot || boot < h.acceptedBoot[from.index] || !senderAlive && boot != h.acceptedBoot[from.index] {
+		knownCrashed := h.crashedBoot[from.index] == boot
+		replaced := boot < h.acceptedBoot[from.index]
+		endedUnheard := !senderAlive && boot != h.acceptedBoot[from.index]
+		if knownCrashed || replaced || endedUnheard {
 			return
 		}
 		h.acceptedBoot[from.index] = boot
-		h.lastHeard[from.index], h.alive[from.index] = h.sim.now, true
+		h.lastHeard[from.index] = h.sim.now
+		h.alive[from.index] = true
 		if h.ungraded {
 			state = h.sim.withoutGrade(state)
 		}

@@ -63,7 +63,8 @@ type simHost struct {
 }
 
 func (h *simHost) running() bool {
-	return h.machine != nil && !h.paused && !h.isFrozen && !h.off
+	suspended := h.paused || h.isFrozen
+	return h.machine != nil && !suspended && !h.off
 }
 
 func (h *simHost) vipState(v VIP) *vipState {
@@ -77,7 +78,8 @@ func (h *simHost) vipState(v VIP) *vipState {
 
 // clock is the host's own monotonic clock.
 func (h *simHost) clock() time.Time {
-	return time.Unix(0, 0).Add(h.clockOffset + time.Duration(float64(h.kernelNow())*h.clockRate))
+	elapsed := time.Duration(float64(h.kernelNow()) * h.clockRate)
+	return time.Unix(0, 0).Add(h.clockOffset + elapsed)
 }
 
 // start starts a new process, unless one is running or the host is off.
@@ -94,11 +96,15 @@ func (h *simHost) start() {
 		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
 		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.serve, Resumed: h.boot > 1,
 	}
-	h.routers.routes, h.routers.firstRoutes, h.routers.servers = nil, nil, map[string][]Server{}
-	for i := range h.lastHeard {
-		h.lastHeard[i], h.alive[i], h.acceptedBoot[i] = 0, false, 0
-	}
-	h.machine = newMachine(c, uint64(h.index+1)<<32|h.boot)
+	// A new process has announced no BGP routes, and has heard from no other host.
+	h.routers.routes = nil
+	h.routers.firstRoutes = nil
+	h.routers.servers = map[string][]Server{}
+	clear(h.lastHeard)
+	clear(h.alive)
+	clear(h.acceptedBoot)
+	bootID := uint64(h.index+1)<<32 | h.boot // unique across hosts and restarts
+	h.machine = newMachine(c, bootID)
 	h.machine.launchProbe = h.simulateProbe
 	h.sim.addTrace("%s starts", h.name)
 	h.machine.start(h.clock())
@@ -112,7 +118,7 @@ func (h *simHost) start() {
 // deliver passes an event to the process with the given boot number, and runs a step. A paused process gets the event when it resumes.
 func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 	switch {
-	case h.machine == nil || h.boot != boot || h.off:
+	case h.machine == nil || h.boot != boot || h.off: // That process has ended, so the event is dropped.
 	case h.paused || h.isFrozen:
 		if len(h.waiting) < 1000 {
 			h.waiting = append(h.waiting, func() { h.deliver(boot, do) })
@@ -137,7 +143,9 @@ func (h *simHost) step() {
 		h.kill()
 		return
 	}
-	wait := time.Duration(float64(min(next.Sub(h.clock()), maxSleep))/h.clockRate) + h.sim.randomDuration(0, 2*time.Millisecond)
+	waitOnOwnClock := min(next.Sub(h.clock()), maxSleep)
+	jitter := h.sim.randomDuration(0, 2*time.Millisecond)
+	wait := time.Duration(float64(waitOnOwnClock)/h.clockRate) + jitter
 	boot := h.boot
 	var serial uint64
 	serial = h.sim.after(max(wait, time.Microsecond), func() {
@@ -176,20 +184,28 @@ func (h *simHost) kill() {
 		return
 	}
 	boot := h.boot
-	h.machine, h.paused, h.state = nil, false, nil
+	h.machine = nil
+	h.paused = false
+	h.state = nil
 	for _, other := range h.sim.hosts {
-		if other == h || !h.reaches(other) || !other.reaches(h) || !h.heartbeatsTo[other.index] || !other.heartbeatsTo[h.index] || h.isFrozen {
+		if other == h || h.isFrozen {
+			continue
+		}
+		heartbeatsFlow := h.heartbeatsTo[other.index] && other.heartbeatsTo[h.index]
+		if !h.reaches(other) || !other.reaches(h) || !heartbeatsFlow {
 			continue
 		}
 		h.sim.after(h.sim.randomDuration(5*time.Millisecond, 15*time.Millisecond), func() {
-			if !h.reaches(other) || !other.reaches(h) || h.boot != boot && h.machine != nil {
+			restarted := h.boot != boot && h.machine != nil
+			if !h.reaches(other) || !other.reaches(h) || restarted {
 				return // the crash cannot be detected if the network has failed or a new process has started
 			}
 			other.deliver(other.boot, func(m *machine) {
 				if other.crashedBoot[h.index] == boot || !other.alive[h.index] {
 					return
 				}
-				other.crashedBoot[h.index], other.alive[h.index] = boot, false
+				other.crashedBoot[h.index] = boot
+				other.alive[h.index] = false
 				m.handleMemberEvent(other.clock(), MemberEvent{Host: h.name, Kind: MemberCrashed, Reason: "connection refused"})
 			})
 		})
@@ -198,7 +214,11 @@ func (h *simHost) kill() {
 
 // powerOff ends everything on the host.
 func (h *simHost) powerOff() {
-	h.off, h.machine, h.paused, h.isFrozen, h.state = true, nil, false, false, nil
+	h.off = true
+	h.machine = nil
+	h.paused = false
+	h.isFrozen = false
+	h.state = nil
 	h.kernel = map[netip.Addr]simAddress{}
 	clear(h.drainDeadlines)
 }

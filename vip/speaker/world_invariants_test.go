@@ -63,7 +63,7 @@ type ownerPair struct {
 	a, b int
 }
 
-// limitSplitBrain tracks in since when a pair's split brain began, and fails the test if it lasts longer than limit.
+// limitSplitBrain fails the test if a pair's split brain lasts longer than limit. The map startTimes records when each one began.
 func (w *simulation) limitSplitBrain(since map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration) {
 	begin, wasSplit := since[pair]
 	switch {
@@ -102,23 +102,34 @@ func (w *simulation) holders(v VIP) []election.Host {
 }
 
 func (h *simHost) isOwner(v VIP) bool {
-	return len(h.kernel) > 0 && h.running() && h.vipState(v).state == Active && h.hasAddress(v.Addresses[0].IP)
+	if len(h.kernel) == 0 || !h.running() {
+		return false
+	}
+	return h.vipState(v).state == Active && h.hasAddress(v.Addresses[0].IP)
 }
 
 // serves reports that a client that sends to this host is served.
 func (h *simHost) serves(v VIP) bool {
-	if v.Mode.BGP() {
-		return h.announces(v.Addresses[0].IP) && (v.Independent || h.proxyServes())
+	if !v.Independent && !h.proxyServes() { // An independent VIP needs no proxy.
+		return false
 	}
-	return h.hasAddress(v.Addresses[0].IP) && (v.Independent || h.proxyServes()) && h.linkUp && !h.off && !h.isFrozen
+	if v.Mode.BGP() {
+		return h.announces(v.Addresses[0].IP)
+	}
+	isOnline := h.linkUp && !h.off && !h.isFrozen
+	return isOnline && h.hasAddress(v.Addresses[0].IP)
 }
 
 // observe records a state change of a VIP. It fails the test if the host drops a VIP because of its proxy although that helps nobody.
 func (h *simHost) observe(t Transition) {
 	h.sim.addTrace("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
-	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" &&
-		h.machine.proxyHealth.Why != MustNotServe && !h.givingUpHelps(t.VIP) {
-		h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
+	droppedWithoutSuccessor := t.From == Active && t.Reason == ProxyNotReady && t.Member == ""
+	if droppedWithoutSuccessor {
+		hasSingleOwner := h.vipState(VIP{Name: t.VIP}).Mode != ByAll
+		mayServe := h.machine.proxyHealth.Why != MustNotServe
+		if hasSingleOwner && mayServe && !h.givingUpHelps(t.VIP) {
+			h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
+		}
 	}
 	if t.From == Active && t.Reason == HandedOver {
 		h.drainDeadlines[t.VIP] = h.clock().Add(h.sim.keepFlows)
@@ -132,7 +143,11 @@ func (h *simHost) observe(t Transition) {
 func (h *simHost) givingUpHelps(vip string) bool {
 	state, _ := h.machine.findVIP(vip)
 	for _, peer := range h.machine.members {
-		if peer.alive && peer.canOwn(peer.lastMessage.find(state.id)) || !peer.alive && !peer.crashed && h.machine.proxyHealth.Why == ProxyDead {
+		if peer.alive && peer.canOwn(peer.lastMessage.find(state.id)) {
+			return true
+		}
+		isSilent := !peer.alive && !peer.crashed
+		if isSilent && h.machine.proxyHealth.Why == ProxyDead {
 			return true
 		}
 	}

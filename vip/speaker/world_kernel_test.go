@@ -29,7 +29,8 @@ func (h *simHost) kernelNow() time.Duration { return h.sim.now - h.frozenFor }
 
 // reaches reports whether Ethernet frames from this host arrive at the other host.
 func (h *simHost) reaches(other *simHost) bool {
-	return h.linkUp && other.linkUp && h.l2To[other.index] && !h.off && !other.off && !h.isFrozen && !other.isFrozen
+	isOnline := func(host *simHost) bool { return host.linkUp && !host.off && !host.isFrozen }
+	return isOnline(h) && isOnline(other) && h.l2To[other.index] // l2To is false during a partition.
 }
 
 // Apply implements Kernel.
@@ -72,12 +73,16 @@ func (h *simHost) Announce(a Address) error {
 	if h.linkUp && !h.off {
 		h.sim.arpCache[a.IP] = h
 	}
-	h.dying, h.diesAfterAnnouncing = h.dying || h.diesAfterAnnouncing, false
+	if h.diesAfterAnnouncing { // A test has asked to kill the process at the end of this step.
+		h.dying = true
+		h.diesAfterAnnouncing = false
+	}
 	for _, other := range h.sim.hosts {
 		if other == h || !h.reaches(other) || h.sim.chance(h.sim.loss) {
 			continue
 		}
-		h.sim.after(h.sim.randomDuration(20*time.Microsecond, time.Millisecond), func() { other.receiveAnnouncement(Conflict{a.IP, h.hardware}) })
+		delay := h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
+		h.sim.after(delay, func() { other.receiveAnnouncement(Conflict{a.IP, h.hardware}) })
 	}
 	return nil
 }
@@ -98,7 +103,7 @@ func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, e
 
 // simulateProbe sends two ARP queries, 20 ms apart. It delivers the first response, or an empty result after 40 ms.
 func (h *simHost) simulateProbe(p probe) {
-	boot := h.boot
+	boot := h.boot // identifies the current process, so that a later one does not get the result
 	done := false
 	finish := func(responses []probeResponse) {
 		if !done {
@@ -111,15 +116,23 @@ func (h *simHost) simulateProbe(p probe) {
 	for n := range 2 {
 		h.sim.after(time.Duration(n)*probeEvery, func() {
 			for _, a := range p.addresses {
-				if h.sim.foreign[a.IP] && h.linkUp {
-					h.sim.after(time.Millisecond, func() { finish([]probeResponse{{a, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}}}) })
+				if h.sim.foreign[a.IP] && h.linkUp { // A machine outside the group uses the address.
+					response := probeResponse{a, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}}
+					h.sim.after(time.Millisecond, func() { finish([]probeResponse{response}) })
 				}
 				for _, other := range h.sim.hosts {
-					// Loss is drawn twice: for the query and for the response.
-					if other != h && h.reaches(other) && other.reaches(h) && other.hasAddress(a.IP) && !h.sim.chance(h.sim.loss) &&
-						!h.sim.chance(h.sim.loss) {
-						h.sim.after(h.sim.randomDuration(20*time.Microsecond, time.Millisecond), func() { finish([]probeResponse{{a, other.hardware}}) })
+					isNeighbour := other != h && h.reaches(other) && other.reaches(h)
+					if !isNeighbour || !other.hasAddress(a.IP) {
+						continue
 					}
+					if h.sim.chance(h.sim.loss) {
+						continue // The query is lost.
+					}
+					if h.sim.chance(h.sim.loss) {
+						continue // The response is lost.
+					}
+					delay := h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
+					h.sim.after(delay, func() { finish([]probeResponse{{a, other.hardware}}) })
 				}
 			}
 		})

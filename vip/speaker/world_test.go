@@ -54,7 +54,10 @@ type eventQueue []event
 
 func (e eventQueue) Len() int { return len(e) }
 func (e eventQueue) Less(i, j int) bool {
-	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].serial < e[j].serial
+	if e[i].at != e[j].at {
+		return e[i].at < e[j].at
+	}
+	return e[i].serial < e[j].serial
 }
 func (e eventQueue) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
 func (e *eventQueue) Push(x any)   { *e = append(*e, x.(event)) }
@@ -84,7 +87,8 @@ func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulatio
 		}
 		h.routers.host = h
 		for range hosts {
-			h.heartbeatsTo, h.l2To = append(h.heartbeatsTo, true), append(h.l2To, true)
+			h.heartbeatsTo = append(h.heartbeatsTo, true)
+			h.l2To = append(h.l2To, true)
 		}
 		sim.hosts = append(sim.hosts, h)
 	}
@@ -138,5 +142,6 @@ func (w *simulation) addTrace(format string, args ...any) {
 // fail ends the test, and prints the last 80 lines of the trace.
 func (w *simulation) fail(format string, args ...any) {
 	w.t.Helper()
-	w.t.Fatalf("at %.3fs: %s\n%s", w.now.Seconds(), fmt.Sprintf(format, args...), strings.Join(w.trace[max(0, len(w.trace)-80):], "\n"))
+	lastLines := w.trace[max(0, len(w.trace)-80):]
+	w.t.Fatalf("at %.3fs: %s\n%s", w.now.Seconds(), fmt.Sprintf(format, args...), strings.Join(lastLines, "\n"))
 }
