@@ -113,6 +113,7 @@ func mappingEntry(node *yaml.Node, key string) (*yaml.Node, *yaml.Node) {
 	if node == nil || node.Kind != yaml.MappingNode {
 		return nil, nil
 	}
+	// Content holds keys and values in turn.
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		if node.Content[i].Value == key {
 			return node.Content[i], node.Content[i+1]

@@ -90,7 +90,7 @@ func TestParse(t *testing.T) {
 			"fault f:1 Ingress a: there is no kind Ingress in apiVersion v1: write apiVersion: networking.k8s.io/v1 and kind: Ingress",
 		}},
 		{
-			"others' kinds of our names",
+			"a kind named Service in another API group",
 			"apiVersion: serving.knative.dev/v1\nkind: Service\nmetadata: {name: a}\n---\napiVersion: serving.knative.dev/v1\nkind: Service\n" +
 				"metadata: {name: b}\n", []string{
 				"warning manifests: objects of these kinds are not read: Service (2); headgate reads " + kindNames(),
@@ -219,7 +219,7 @@ metadata: {name: tls}
 type: kubernetes.io/tls
 `)
 	if port := s.Services[0].Ports[0]; port.Protocol != "TCP" || s.Services[0].Type != snapshot.ServiceClusterIP {
-		t.Errorf("service: %+v", s.Services[0])
+		t.Errorf("want the type ClusterIP and the protocol TCP, got %+v", s.Services[0])
 	}
 	merged, tls := s.Secrets[0], s.Secrets[1]
 	if string(merged.Data["a"]) != "new" || string(merged.Data["b"]) != "kept" || merged.Type != "Opaque" {
@@ -265,11 +265,21 @@ spec: {controller: headgate.io/ingress}
 			"write apiVersion: networking.k8s.io/v1")
 	spec := s.Ingresses[0].Spec
 	first, second := spec.Rules[0].HTTP.Paths[0], spec.Rules[0].HTTP.Paths[1]
-	switch {
-	case spec.DefaultBackend.Service.Port.Name != "http", spec.TLS[0].SecretName != "s", *spec.IngressClassName != "x",
-		*first.PathType != networkingv1.PathTypeImplementationSpecific, first.Backend.Service.Port.Number != 80,
-		*second.PathType != networkingv1.PathTypeExact, second.Backend.Resource.Name != "b":
-		t.Errorf("converted to %+v", spec)
+	for _, field := range []struct {
+		name      string
+		got, want any
+	}{
+		{"port of the default backend", spec.DefaultBackend.Service.Port.Name, "http"},
+		{"TLS Secret", spec.TLS[0].SecretName, "s"},
+		{"class", *spec.IngressClassName, "x"},
+		{"type of the first path", *first.PathType, networkingv1.PathTypeImplementationSpecific},
+		{"port of the first path", first.Backend.Service.Port.Number, int32(80)},
+		{"type of the second path", *second.PathType, networkingv1.PathTypeExact},
+		{"resource of the second path", second.Backend.Resource.Name, "b"},
+	} {
+		if field.got != field.want {
+			t.Errorf("%s: converted to %v, want %v", field.name, field.got, field.want)
+		}
 	}
 }
 

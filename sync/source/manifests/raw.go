@@ -27,7 +27,8 @@ type Raw struct {
 // values, are skipped. For a syntax error, it returns only a Fault.
 func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
 	all, err := parseDocuments(name, content)
-	if syntax := (*syntaxError)(nil); errors.As(err, &syntax) {
+	var syntax *syntaxError
+	if errors.As(err, &syntax) {
 		return nil, &snapshot.Fault{Origin: formatOrigin(name, syntax.line), Message: syntax.text}
 	}
 	var objects []Raw
@@ -42,7 +43,9 @@ func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
 func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	var h header
 	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // A partial header is enough here; Read reports the error.
-	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
+	lacksType := h.APIVersion == "" || h.Kind == ""
+	inTypedList := outer != (header{})
+	if lacksType && inTypedList {
 		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
 		h.Kind = cmp.Or(h.Kind, outer.Kind)
 		d.json = withTypeMeta(d.json, h)
@@ -54,7 +57,11 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 		Items []json.RawMessage `json:"items"`
 	}
 	itemKind, isList := strings.CutSuffix(h.Kind, "List")
-	if !isList || kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list) != nil {
+	if isList {
+		err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list)
+		isList = err == nil // A List with malformed items is returned as a single object.
+	}
+	if !isList {
 		key := snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}
 		return append(objects, Raw{
 			APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(name, d.line), JSON: d.json, file: name, document: d,

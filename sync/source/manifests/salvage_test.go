@@ -68,10 +68,13 @@ func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 			broken := strings.Replace(ingressWithAuth, c.old, c.typo, 1)
 			list, err := parseDocuments("f", []byte(service+"---\n"+broken+"---\n"+service))
 			if err == nil || len(list) != 3 {
-				t.Fatalf("%d documents, error %v", len(list), err)
+				t.Fatalf("%d documents, error %v; want 3 documents and a syntax error", len(list), err)
 			}
-			if list[0].salvaged || !list[1].salvaged || list[2].salvaged || !strings.HasSuffix(string(list[1].text), broken) {
-				t.Errorf("the second document alone must be salvaged, with its text: %+v", list)
+			if list[0].salvaged || !list[1].salvaged || list[2].salvaged {
+				t.Errorf("only the second document must be salvaged: %+v", list)
+			}
+			if !strings.HasSuffix(string(list[1].text), broken) {
+				t.Errorf("the salvaged document must keep its original text, got %q", list[1].text)
 			}
 			if got, want := string(list[1].json), string(clean[0].json); got != want {
 				t.Errorf("got  %s\nwant %s", got, want)

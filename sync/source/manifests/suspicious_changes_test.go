@@ -8,7 +8,7 @@ import (
 )
 
 // Some changes suggest that objects vanished by accident: an emptied file, or a missing, replaced or empty folder. Health must report
-// these in Troubled and Trouble, so that a mass deletion can be held back. Ordinary edits must not be reported.
+// these in LastFault and FaultReason, so that a mass deletion can be held back. Ordinary edits must not be reported.
 func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "site")
 	must := func(err error) {
@@ -25,7 +25,7 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 	write("a.yaml", service)
 	write("b.yaml", "")
 	env := newTestEnv(t, Config{Folders: []string{folder}})
-	// scanAndExpect scans the folder and checks the trouble that this scan reports; "" means none.
+	// scanAndExpect scans the folder and checks the fault that this scan reports; "" means none.
 	scanAndExpect := func(step, want string) {
 		t.Helper()
 		env.now = env.now.Add(time.Minute)
@@ -34,8 +34,12 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 		if !h.Listed.Equal(env.now) {
 			t.Errorf("%s: listed at %v, scanned at %v", step, h.Listed, env.now)
 		}
-		if reported := h.LastFault.Equal(env.now); reported != (want != "") || (reported && h.FaultReason != want) {
-			t.Errorf("%s: %q at %v (now %v), want %q", step, h.FaultReason, h.LastFault, env.now, want)
+		reported := h.LastFault.Equal(env.now)
+		wantReported := want != ""
+		if reported != wantReported {
+			t.Errorf("%s: the last fault is %q at %v (now %v), want %q", step, h.FaultReason, h.LastFault, env.now, want)
+		} else if reported && h.FaultReason != want {
+			t.Errorf("%s: the reason is %q, want %q", step, h.FaultReason, want)
 		}
 	}
 	scanAndExpect("first", "")

@@ -80,7 +80,9 @@ func (d diskStore) read(name string, version int) (record, error) {
 	if err != nil {
 		return r, fmt.Errorf("read an applied manifest: %w", err)
 	}
-	if json.Unmarshal(text, &r) != nil || r.Text == "" && !r.Deleted {
+	err = json.Unmarshal(text, &r)
+	lacksText := r.Text == "" && !r.Deleted // Only the record of a deletion may be empty.
+	if err != nil || lacksText {
 		r = record{Version: Version{Damaged: true}}
 	}
 	r.Name = name
@@ -113,7 +115,8 @@ func (d diskStore) prune(name string, keep int) error {
 	if err != nil {
 		return err
 	}
-	for _, n := range slices.Backward(numbers[min(keep, len(numbers)):]) {
+	surplus := numbers[min(keep, len(numbers)):]
+	for _, n := range slices.Backward(surplus) {
 		if err := os.Remove(d.file(name, n)); err != nil {
 			return err
 		}

@@ -59,8 +59,10 @@ func alsoIn(s *snapshot.Snapshot, objects []manifests.Object) (both []manifests.
 
 // exists reports whether o is a real object, rather than nil or the placeholder for an unreadable ConfigMap.
 func exists(o snapshot.Object) bool {
-	c, isConfigMap := o.(*snapshot.ConfigMap)
-	return o != nil && (!isConfigMap || c.Unreadable == "")
+	if configMap, ok := o.(*snapshot.ConfigMap); ok {
+		return configMap.Unreadable == ""
+	}
+	return o != nil
 }
 
 // patch returns a copy of base with the objects added or replaced, and the faults appended.

@@ -64,10 +64,18 @@ func TestCreationTimeSurvivesPruningOfTheFirstVersion(t *testing.T) {
 	applied, s := openStore(t, dir)
 	history, err := applied.History("shop")
 	must(t, err)
-	if len(history) != keptVersions || s.Services[0].Ports[0].Number != 90 || !s.Services[0].Created.Equal(first.Services[0].Created) {
-		t.Errorf("%d versions, and %+v after %+v", len(history), s.Services[0], first.Services[0])
+	if len(history) != keptVersions {
+		t.Errorf("%d versions are kept, want %d", len(history), keptVersions)
 	}
-	info, err := os.Stat(applied.disk.file("shop", 11))
+	service := s.Services[0]
+	if port := service.Ports[0].Number; port != 80+keptVersions {
+		t.Errorf("the port is %d, want that of the last version", port)
+	}
+	if want := first.Services[0].Created; !service.Created.Equal(want) {
+		t.Errorf("created at %v, want %v as in the first version", service.Created, want)
+	}
+	const lastVersion = 1 + keptVersions
+	info, err := os.Stat(applied.disk.file("shop", lastVersion))
 	must(t, err)
 	if info.Mode().Perm() != 0o600 {
 		t.Errorf("a version has the mode %s", info.Mode())
@@ -79,16 +87,17 @@ func TestADamagedVersionIsReportedAndCanBeRolledBack(t *testing.T) {
 	applied, _ := openStore(t, dir)
 	must(t, applyService(applied, 80))
 	must(t, applyService(applied, 81))
-	must(t, os.Truncate(applied.disk.file("shop", 2), 30))
+	must(t, os.Truncate(applied.disk.file("shop", 2), 30)) // Cut version 2 off in the middle of its JSON.
 	applied, s := openStore(t, dir)
 	if len(s.Services) != 0 || len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "headgate rollback shop") {
-		t.Fatalf("%+v", s)
+		t.Fatalf("want no Service and one fault that suggests a rollback, got %+v", s)
 	}
 	draft, err := applied.Rollback(shopRequest, 0)
 	must(t, err)
 	must(t, applied.Commit(draft))
-	if _, s = openStore(t, dir); len(s.Faults) != 0 || s.Services[0].Ports[0].Number != 80 {
-		t.Errorf("%+v", s)
+	_, s = openStore(t, dir)
+	if len(s.Faults) != 0 || s.Services[0].Ports[0].Number != 80 {
+		t.Errorf("after the rollback, want port 80 and no faults, got %+v", s)
 	}
 }
 

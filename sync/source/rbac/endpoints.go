@@ -20,6 +20,7 @@ func (o Options) ForEndpoints() Options {
 func (o Options) watchedKinds() []snapshot.Kind {
 	return slices.DeleteFunc(snapshot.KindsFor(o.Features), func(kind snapshot.Kind) bool {
 		locatesPods := kind.Feature == snapshot.NodeAddresses || kind.Feature == snapshot.PodBlocks
-		return o.EndpointsOnly && !locatesPods && kind.Name != "Service" && kind.Name != "EndpointSlice"
+		neededForEndpoints := locatesPods || kind.Name == "Service" || kind.Name == "EndpointSlice"
+		return o.EndpointsOnly && !neededForEndpoints
 	})
 }

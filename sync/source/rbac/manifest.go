@@ -80,7 +80,8 @@ func describeRole(role string) string {
 // namespacesToCreate returns headgate's own namespaces: for its ServiceAccount, its Leases and its ACME Secrets.
 func namespacesToCreate(o Options) []string {
 	list := []string{o.Account.Namespace}
-	if (o.Status || o.Companions) && !slices.Contains(list, o.LeaseNamespace) { // Both features elect one host through a Lease.
+	needsLease := o.Status || o.Companions // Both features elect one host through a Lease.
+	if needsLease && !slices.Contains(list, o.LeaseNamespace) {
 		list = append(list, o.LeaseNamespace)
 	}
 	if o.ACMENamespace != "" && !slices.Contains(list, o.ACMENamespace) {

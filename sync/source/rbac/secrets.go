@@ -41,5 +41,6 @@ func (o Options) configuredSecrets() []Rule {
 }
 
 func (o Options) readsSecretsOf(namespace string) bool {
-	return !o.GrantedSecrets && (len(o.Namespaces) == 0 || slices.Contains(o.Namespaces, namespace))
+	watched := len(o.Namespaces) == 0 || slices.Contains(o.Namespaces, namespace)
+	return watched && !o.GrantedSecrets
 }

@@ -55,7 +55,8 @@ func (a *fakeAPIServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if strings.Contains(r.URL.Path, "/leases") {
 		code, response = a.handleLease(r.Method, body)
 	} else {
-		code, response = a.handleEvent(r.Method, r.URL.Path[strings.LastIndex(r.URL.Path, "/")+1:], body)
+		eventName := r.URL.Path[strings.LastIndex(r.URL.Path, "/")+1:]
+		code, response = a.handleEvent(r.Method, eventName, body)
 	}
 	if reason, failed := response.(metav1.StatusReason); failed {
 		response = metav1.Status{
@@ -91,9 +92,10 @@ func (a *fakeAPIServer) handleEvent(method, name string, body []byte) (int, any)
 		if a.noPatch {
 			return http.StatusForbidden, metav1.StatusReasonForbidden
 		}
-		if event = a.events[name]; !a.expires[name].After(now) {
+		if !a.expires[name].After(now) {
 			return http.StatusNotFound, metav1.StatusReasonNotFound
 		}
+		event = a.events[name]
 	}
 	before, _ := json.Marshal(event)
 	if err := json.Unmarshal(body, event); err != nil {
@@ -109,7 +111,8 @@ func (a *fakeAPIServer) handleEvent(method, name string, body []byte) (int, any)
 		return http.StatusUnprocessableEntity, metav1.StatusReasonInvalid
 	}
 	if after, _ := json.Marshal(event); !bytes.Equal(before, after) { // a patch without changes does not restart the TTL
-		a.events[event.Name], a.expires[event.Name] = event, now.Add(a.ttl)
+		a.events[event.Name] = event
+		a.expires[event.Name] = now.Add(a.ttl)
 		a.names[event.Name] = true
 	}
 	return http.StatusOK, event
@@ -143,7 +146,8 @@ func (a *fakeAPIServer) takeWriteCounts() (total, peakPerMinute int) {
 		}
 		peakPerMinute = max(peakPerMinute, i-first+1)
 	}
-	total, a.writes = len(a.writes), nil
+	total = len(a.writes)
+	a.writes = nil
 	return total, peakPerMinute
 }
 
@@ -261,6 +265,7 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 
 func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	const problemCount = 1500
+	const maxWritesPerMinute = 11 * 60
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeAPIServer(time.Hour)
 		problems := make([]problem.Problem, problemCount)
@@ -273,7 +278,7 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 			if shown := len(server.visibleEvents()); shown != problemCount {
 				t.Errorf("after %d hours %d of %d Problems are visible", hour, shown, problemCount)
 			}
-			if total, peakPerMinute := server.takeWriteCounts(); total > 3*problemCount || peakPerMinute > 11*60 {
+			if total, peakPerMinute := server.takeWriteCounts(); total > 3*problemCount || peakPerMinute > maxWritesPerMinute {
 				t.Errorf("after %d hours: %d writes, up to %d a minute", hour, total, peakPerMinute)
 			}
 			advanceClock(time.Hour)
@@ -294,7 +299,7 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 				t.Errorf("after a change of the leader %d of %d Problems are visible", shown, problemCount)
 			}
 		}
-		if _, peakPerMinute := server.takeWriteCounts(); peakPerMinute > 11*60 {
+		if _, peakPerMinute := server.takeWriteCounts(); peakPerMinute > maxWritesPerMinute {
 			t.Errorf("up to %d writes a minute after a change of the leader", peakPerMinute)
 		}
 	})
@@ -305,25 +310,28 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 func TestTheLeaseListsIngressesWithoutAClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeAPIServer(time.Hour)
-		// annotation returns the annotation's value, directly followed by "true" if it exists.
+		// annotation returns the annotation's value. It fails the test if the annotation is missing.
 		annotation := func() string {
 			server.mu.Lock()
 			defer server.mu.Unlock()
 			text, exists := server.lease.Annotations[snapshot.ClasslessAnnotation]
-			return fmt.Sprint(text, exists)
+			if !exists {
+				t.Error("the Lease lacks the annotation")
+			}
+			return text
 		}
 		w, stop := server.startWriter(t, "host-1")
 		defer stop()
 		synctest.Wait()
-		if got := annotation(); got != "true" {
+		if got := annotation(); got != "" {
 			t.Errorf("%q is noted at first, want an empty list", got)
 		}
 		d := desiredWithProblems()
 		d.Classless = []snapshot.Key{{Namespace: "shop", Name: "a"}, {Namespace: "shop", Name: "b"}}
 		w.Update(d)
 		advanceClock(defaultRetryPeriod + time.Second)
-		if got := annotation(); got != "shop/a shop/btrue" {
-			t.Errorf("%q is noted", got)
+		if got := annotation(); got != "shop/a shop/b" {
+			t.Errorf("the annotation is %q, want both Ingresses", got)
 		}
 	})
 }

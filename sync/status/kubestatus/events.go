@@ -191,8 +191,10 @@ func (n *trackedEvent) eventName() string {
 	for _, part := range []string{n.key.uid, string(n.key.reason), n.key.message} {
 		_, _ = fmt.Fprintf(hash, "%d %s", len(part), part) // the length keeps different splits of the same text from colliding
 	}
-	object := n.object.Name
-	return strings.TrimRight(object[:min(len(object), 200)], ".-") + ".headgate." + hex.EncodeToString(hash.Sum(nil)[:8])
+	const maxPrefixLength = 200
+	prefix := n.object.Name[:min(len(n.object.Name), maxPrefixLength)]
+	digest := hex.EncodeToString(hash.Sum(nil)[:8])
+	return strings.TrimRight(prefix, ".-") + ".headgate." + digest
 }
 
 func objectReference(o problem.Object) corev1.ObjectReference {
