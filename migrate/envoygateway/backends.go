@@ -16,7 +16,7 @@ import (
 
 // This file converts Envoy Gateway's Backends and HTTPRouteFilters. Reading a framework.Field, or calling Use, marks it as converted;
 // Peek does not. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
-//
+
 // convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
 func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule) {
 	// rule.Extensions are the rule's ExtensionRef filters. A filter that is not marked as used makes the rule fail closed.
@@ -28,9 +28,12 @@ func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule
 		e.Field.Use()
 		rule.From = append(rule.From, o.Field) // findings about the filter now affect this rule
 		if f := o.Get("spec.directResponse"); f.Exists() {
-			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, framework.Map{"respond": withoutEmpty(framework.Map{
-				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.responseBody(f.Key("body")), "contentType": f.Key("contentType").Text(),
-			})}))
+			response := withoutEmpty(framework.Map{
+				"status":      cmp.Or(f.Key("statusCode").Int(), 200),
+				"body":        c.responseBody(f.Key("body")),
+				"contentType": f.Key("contentType").Text(),
+			})
+			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, framework.Map{"respond": response}))
 		}
 	}
 }
@@ -57,9 +60,13 @@ func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 	}
 	if o := c.Find("ConfigMap", f.Object().Namespace, ref.Key("name").Text()); o != nil {
 		data := o.Key("data")
-		if keys := data.Keys(); len(keys) == 1 || slices.Contains(keys, key) {
+		keys := data.Keys()
+		if len(keys) == 1 {
+			key = keys[0]
+		}
+		if slices.Contains(keys, key) {
 			ref.Use()
-			return data.Key(keys[max(0, slices.Index(keys, key))]).Text() // index 0 if the only key has another name
+			return data.Key(key).Text()
 		}
 	}
 	ref.Differs("the input lacks this ConfigMap or its key %s, so the text is left out", key)
@@ -97,12 +104,14 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 	port := withoutEmpty(framework.Map{"port": portNumber, "appProtocol": appProtocol(o.Key("spec"))})
 	spec := framework.Map{"ports": []framework.Map{port}}
 	address, err := netip.ParseAddr(host)
-	if err != nil { // the host is a name, not an IP address
-		spec["type"], spec["externalName"] = "ExternalName", host
+	hostIsIP := err == nil
+	if !hostIsIP {
+		spec["type"] = "ExternalName"
+		spec["externalName"] = host
 	}
 	// c.Add adds an object to the output, and returns its final name.
 	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", framework.Map{"spec": spec})}
-	if err == nil {
+	if hostIsIP {
 		family := "IPv6"
 		if address.Is4() {
 			family = "IPv4"
@@ -135,10 +144,11 @@ func appProtocol(spec framework.Field) string {
 // addBackendTLSPolicy generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts
 // the Backend's spec.tls.
 func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snapshot.Key, port int, host string) {
+	namesBackend := func(target framework.Field) bool {
+		return target.Key("kind").Peek() == "Backend" && target.Key("name").Peek() == backend.Name
+	}
 	for _, p := range c.Objects("BackendTLSPolicy") {
-		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
-			return t.Key("kind").Peek() == "Backend" && t.Key("name").Peek() == backend.Name
-		}) {
+		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), namesBackend) {
 			c.Add(backend, p.APIVersion, p.Kind, p.Namespace, service.Name, framework.Map{"spec": framework.Map{
 				"targetRefs": []framework.Map{{"group": "", "kind": "Service", "name": service.Name}}, "validation": p.Get("spec.validation").Peek(),
 			}})
@@ -180,12 +190,18 @@ func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
 
 // mayUseBackendTLS reports whether a rule uses a Backend, or mentions any target of a BackendTLSPolicy.
 func (c conversion) mayUseBackendTLS(rule *framework.Rule) bool {
+	if slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) {
+		return true
+	}
 	// Search the rule's JSON for the targets' names, which also finds the backends of filters.
 	ruleJSON := report.Compact(rule.HTTPRouteRule)
-	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||
-		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *framework.Object) bool {
-			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
-				return strings.Contains(ruleJSON, report.Compact(t.Key("name").Peek()))
-			})
-		})
+	for _, policy := range c.Objects("BackendTLSPolicy") {
+		for _, target := range policy.Get("spec.targetRefs").Items() {
+			quotedName := report.Compact(target.Key("name").Peek())
+			if strings.Contains(ruleJSON, quotedName) {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -5,7 +5,11 @@ import "headgate/migrate/report"
 // A finding reports something that the migration could not convert exactly. Its field "at" is the position in the input object. Its
 // level is Closed if the affected routes reject all requests, Different if they behave differently, or Alike for a mere note.
 // Closed and Different findings have a cause ID, which the user can pass to --accept after reviewing them.
-//
+
+func (f *finding) needsUserReview() bool {
+	return f.level == report.Closed || f.level == report.Different
+}
+
 // causeIDs returns the two IDs that a finding can have. When it is listed under its own object, the ID omits the object's name, so
 // that one --accept covers the same annotation on many Ingresses. Under any other route, the ID includes that name.
 func (f *finding) causeIDs() (underOwnObject, elsewhere string) {
@@ -29,7 +33,7 @@ func (f *finding) reviewedValue() string {
 
 // downgradeIfAccepted turns a finding into a mere note (level Alike) if the user has accepted it. It then blocks no route.
 func (f *finding) downgradeIfAccepted() {
-	if f.level != report.Closed && f.level != report.Different {
+	if !f.needsUserReview() {
 		return
 	}
 	own, elsewhere := f.causeIDs()
@@ -58,7 +62,7 @@ func (f *finding) withCause(shown report.Finding, under *Object) report.Finding 
 	case f.acceptedAs != "":
 		shown.Message = report.AcceptedMessage(f.acceptedAs, shown.Message)
 	// Only findings that need a review get an ID. A finding without an object is about the product's defaults, and cannot be accepted.
-	case f.at.object != nil && (f.level == report.Closed || f.level == report.Different):
+	case f.at.object != nil && f.needsUserReview():
 		own, elsewhere := f.causeIDs()
 		shown.Cause = elsewhere
 		if f.at.object == under {

@@ -11,7 +11,7 @@ import (
 )
 
 // This file collects the changes that a migration needs besides routes: settings in headgate.yaml, edits to Services, and new Secrets.
-//
+
 // settingRequest asks for a value in headgate.yaml. from is the input field that needs it.
 type settingRequest struct {
 	from   Field
@@ -19,16 +19,19 @@ type settingRequest struct {
 	values []string
 }
 
-// Set requests a setting in headgate.yaml. If the value is invalid or contradicts an earlier request, Field.Differs adds a warning
-// about the input field from to the migration report.
+// Set requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an earlier
+// request, that field gets a warning in the migration report (Field.Differs).
 func (c *Conversion) Set(from Field, key string, values ...string) {
 	first := c.settings[key]
+	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
 	switch {
 	case first == nil:
 		c.settings[key] = &settingRequest{from, key, values}
 		c.pendingSettings = append(c.pendingSettings, c.settings[key])
-	case strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s"): // Lists such as acme.domains are merged.
-		first.values = slices.Compact(slices.Sorted(slices.Values(slices.Concat(first.values, values))))
+	case isACMEList:
+		merged := slices.Concat(first.values, values)
+		slices.Sort(merged)
+		first.values = slices.Compact(merged)
 		c.pendingSettings = append(c.pendingSettings, first)
 	case !slices.Equal(first.values, values):
 		from.Differs("%s of headgate.yaml holds for all Gateways, and has the value of %s", key, first.from.origin())
@@ -67,7 +70,8 @@ func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 // AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. The first value wins.
 func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, value string) {
 	all := c.changeOf(namespace, name).Annotations
-	if all[annotation] = cmp.Or(all[annotation], value); all[annotation] != value {
+	all[annotation] = cmp.Or(all[annotation], value)
+	if all[annotation] != value {
 		from.Differs("%s holds for all routes of Service %s/%s, and another one needs the value %q", annotation, namespace, name, all[annotation])
 	}
 }
@@ -75,7 +79,8 @@ func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, va
 // AppProtocol requests an appProtocol for a Service's port. The migration plan gets a kubectl command for it. The first value wins.
 func (c *Conversion) AppProtocol(from Field, namespace, name string, port int, protocol string) {
 	all := c.changeOf(namespace, name).AppProtocols
-	if all[port] = cmp.Or(all[port], protocol); all[port] != protocol {
+	all[port] = cmp.Or(all[port], protocol)
+	if all[port] != protocol {
 		from.Differs("port %d of Service %s/%s has one appProtocol, and another route needs %s", port, namespace, name, all[port])
 	}
 }
@@ -135,7 +140,8 @@ func (s Secret) Manifest(in *Input) *Manifest {
 			line := v.Text + v.Hidden // At most one of the two is set.
 			if v.Secret != "" {
 				source, _ := in.SecretData(snapshot.Key{Namespace: cmp.Or(v.Namespace, s.Namespace), Name: v.Secret})
-				if line = source[v.Key]; line == "" {
+				line = source[v.Key]
+				if line == "" {
 					return nil
 				}
 			}

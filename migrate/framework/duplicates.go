@@ -29,8 +29,11 @@ func (c *Conversion) closeOpenDuplicates() {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
 				other := protected[key]
-				// Conflicts within one route are decided by the order of its rules. A redirect is harmless, because it reaches no backend.
-				if other != nil && other != r && !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+				if other == nil || other == r { // Conflicts within one route are decided by the order of its rules.
+					continue
+				}
+				// A redirect is harmless, because it reaches no backend.
+				if !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
 					c.Verdicts[r.Source].AddFindings(report.Finding{
 						Level:   report.Closed,
@@ -55,9 +58,9 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
-				// The key is JSON. layout.Key names the parent's Gateway, and rule.methods holds the matches of a GRPCRoute.
-				keys = append(keys,
-					report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}))
+				gateway := r.Gateways[i].layout.Key // r.Parents and r.Gateways are parallel lists.
+				parts := []any{gateway, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}
+				keys = append(keys, report.Compact(parts)) // as JSON
 			}
 		}
 	}
@@ -66,8 +69,15 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 
 // PathOf returns the path of a match, with the defaults of Gateway API.
 func PathOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.PathMatchType, string) {
-	path := cmp.Or(m.Path, &gatewayv1.HTTPPathMatch{})
-	return *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)), *cmp.Or(path.Value, new("/"))
+	kind := gatewayv1.PathMatchPathPrefix
+	if m.Path != nil && m.Path.Type != nil {
+		kind = *m.Path.Type
+	}
+	value := "/"
+	if m.Path != nil && m.Path.Value != nil {
+		value = *m.Path.Value
+	}
+	return kind, value
 }
 
 // normalizeMatch returns a canonical form of a match, so that equivalent matches compare as equal.
@@ -81,7 +91,8 @@ func normalizeMatch(m gatewayv1.HTTPRouteMatch) (parts []string) {
 		parts = append(parts, fmt.Sprint("header ", strings.ToLower(string(h.Name)), " ", matchType, " ", h.Value))
 	}
 	for _, q := range m.QueryParams {
-		parts = append(parts, fmt.Sprint("query ", q.Name, " ", *cmp.Or(q.Type, new(gatewayv1.QueryParamMatchExact)), " ", q.Value))
+		matchType := *cmp.Or(q.Type, new(gatewayv1.QueryParamMatchExact))
+		parts = append(parts, fmt.Sprint("query ", q.Name, " ", matchType, " ", q.Value))
 	}
 	slices.Sort(parts)
 	return append(parts, string(kind), value, report.Compact(m.Method))

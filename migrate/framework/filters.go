@@ -12,7 +12,8 @@ func SetHeader(f *gatewayv1.HTTPHeaderFilter, name, value string) {
 	f.Set = slices.DeleteFunc(f.Set, func(old gatewayv1.HTTPHeader) bool { return strings.EqualFold(string(old.Name), name) })
 	f.Remove = slices.DeleteFunc(f.Remove, func(old string) bool { return strings.EqualFold(old, name) })
 	// Collapse whitespace, because a YAML block scalar has line breaks.
-	if value = strings.Join(strings.Fields(value), " "); value == "" {
+	value = strings.Join(strings.Fields(value), " ")
+	if value == "" {
 		f.Remove = append(f.Remove, name)
 	} else {
 		f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})

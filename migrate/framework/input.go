@@ -55,8 +55,10 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 	o := &Object{Origin: origin, Labels: map[string]string{}, used: map[string]bool{}, entered: map[string]bool{}}
 	o.Field = Field{object: o, value: manifest}
 	meta := o.Key("metadata")
-	o.APIVersion, o.Kind, o.Name, o.Namespace = o.Key("apiVersion").peekText(), o.Key("kind").peekText(), meta.Key("name").peekText(),
-		cmp.Or(meta.Key("namespace").peekText(), namespace)
+	o.APIVersion = o.Key("apiVersion").peekText()
+	o.Kind = o.Key("kind").peekText()
+	o.Name = meta.Key("name").peekText()
+	o.Namespace = cmp.Or(meta.Key("namespace").peekText(), namespace)
 	if group, _, grouped := strings.Cut(o.APIVersion, "/"); grouped {
 		o.Group = group
 	}
@@ -129,7 +131,8 @@ func (in *Input) Add(o *Object) {
 	if o.Annotation(FromAnnotation).Exists() || o.Name == "" {
 		return
 	}
-	if key := (snapshot.Key{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Secret" && o.Group == "" {
+	if o.Kind == "Secret" && o.Group == "" {
+		key := snapshot.Key{Namespace: o.Namespace, Name: o.Name}
 		if in.secrets[key] == nil && !o.Key("sops").Exists() { // Skip a Secret whose values SOPS has encrypted.
 			in.secrets[key] = o
 		}
@@ -139,7 +142,7 @@ func (in *Input) Add(o *Object) {
 	if at < 0 {
 		return
 	}
-	if in.kinds[at].ClusterScoped { // The kind is cluster-scoped.
+	if in.kinds[at].ClusterScoped {
 		o.Namespace = ""
 	}
 	if o.Group == snapshot.GatewayGroup {
@@ -164,17 +167,20 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	productAnnotationDiffers := func(name string) bool {
 		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
 	}
+	isNetworkPolicy := netpol.Reads(o.Group, o.Kind)
+	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
+	neverRestrictsAccess := slices.Contains(kind.Harmless, "spec")
+	allAnnotations := append(o.Annotations(""), other.Annotations("")...)
 	// at.Close makes the affected routes reject all requests, whereas at.Differs only adds a warning.
 	switch {
-	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), productAnnotationDiffers):
+	case o.Kind == "Service" && slices.ContainsFunc(allAnnotations, productAnnotationDiffers):
 		// The versions differ in an annotation of a gateway product, which may restrict access.
 		at.Close(message, other.Origin)
-	case netpol.Reads(o.Group, o.Kind),
+	case isNetworkPolicy,
 		slices.Contains([]string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
 		// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
 		o.UnreliableReason = fmt.Sprintf(message, other.Origin)
-	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(kind.Harmless, "spec"):
-		// Only warn about Gateway API kinds other than routes, and about kinds whose whole spec never restricts access.
+	case isGatewayAPINonRoute, neverRestrictsAccess:
 		at.Differs(message, other.Origin)
 	case isPolicy, annotationsOf(o) != annotationsOf(other), o.Kind != "Ingress":
 		at.Close(message, other.Origin)

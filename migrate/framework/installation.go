@@ -46,7 +46,8 @@ type Scope struct {
 
 // Includes reports whether an object has a namespace and labels that the installation watches.
 func (s Scope) Includes(o *Object) bool {
-	return s.IncludesNamespace(o.Namespace) && (s.Labels == nil || s.Labels.Matches(labels.Set(o.Labels)))
+	labelsMatch := s.Labels == nil || s.Labels.Matches(labels.Set(o.Labels))
+	return labelsMatch && s.IncludesNamespace(o.Namespace)
 }
 
 // IncludesNamespace reports whether the installation watches a namespace.
@@ -93,7 +94,8 @@ func (c *Conversion) installationsOf(class string) []*Installation {
 func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	candidates := c.installationsOf(class)
 	if len(candidates) == 0 {
-		return c.AddInstallation(&Installation{Name: cmp.Or(class, c.product.Command), Scope: Scope{Classes: strings.Fields(class)}})
+		scope := Scope{Classes: strings.Fields(class)} // The list is empty if class is "".
+		return c.AddInstallation(&Installation{Name: cmp.Or(class, c.product.Command), Scope: scope})
 	}
 	for _, installation := range candidates {
 		if installation.Scope.Includes(o) {
@@ -111,7 +113,8 @@ func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 		return label
 	}
 	// Find the installation's position among those that serve its first class.
-	position := slices.Index(c.installationsOf(cmp.Or(installation.Scope.Classes...)), installation)
+	firstClass := cmp.Or(installation.Scope.Classes...)
+	position := slices.Index(c.installationsOf(firstClass), installation)
 	if position <= 0 {
 		return label
 	}
@@ -121,7 +124,8 @@ func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 // Assign gives each route its installation. classOf returns the class that a route asks for.
 func (c *Conversion) Assign(classOf func(*Route) string) {
 	for _, r := range c.routes {
-		if r.Installation = c.InstallationOf(r.Source, classOf(r)); r.Installation == nil {
+		r.Installation = c.InstallationOf(r.Source, classOf(r))
+		if r.Installation == nil {
 			c.LeaveUnwatched(r.Source)
 		}
 	}

@@ -106,7 +106,8 @@ func Kinds(products []Product) []Kind {
 	names := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
 		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
-		if !known && (k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(names, k.Name)) {
+		needed := k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(names, k.Name)
+		if needed && !known {
 			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, ClusterScoped: !k.Namespaced})
 		}
 	}

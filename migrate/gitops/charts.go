@@ -17,13 +17,15 @@ import (
 func (s *stage) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
 	for _, c := range k.HelmCharts {
 		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
-		r.files = slices.DeleteFunc(append([]string{c.ValuesFile}, c.AdditionalValuesFiles...), func(name string) bool { return name == "" })
+		r.files = append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
+		r.files = slices.DeleteFunc(r.files, func(name string) bool { return name == "" })
 		manifest := r.manifest(func(name string) []byte {
 			content, _ := s.readFile(resolve(folder.folder, name)) // a missing file stays in valuesFrom
 			return content
 		})
 		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
-		k.Resources = append(k.Resources, s.write(folder, s.stageObject(folder, folder.file, s.displayName(folder.file), manifest)))
+		document := s.stageObject(folder, folder.file, s.displayName(folder.file), manifest)
+		k.Resources = append(k.Resources, s.write(folder, document))
 		s.incomplete = true // the objects that the chart would generate are missing
 	}
 	k.HelmCharts = nil
@@ -62,9 +64,12 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 		}
 		name := p.Charts[0]
 		word := regexp.QuoteMeta(name)
-		// This matches, for example, kong/values.yaml, kong/helm/values.yaml, kong-values.yaml, values-kong.yaml and values/kong.yaml.
-		valuesFile := regexp.MustCompile(`(^|/)(` + word + `/(helm/)?[^/]*values[^/]*|([^/]*[-_.])?` + word +
-			`[-_.][^/]*values[^/]*|[^/]*values[-_.]` + word + `|values/` + word + `)\.ya?ml$`)
+		valuesFile := regexp.MustCompile(`(^|/)(` +
+			word + `/(helm/)?[^/]*values[^/]*|` + // kong/values.yaml, kong/helm/values.yaml
+			`([^/]*[-_.])?` + word + `[-_.][^/]*values[^/]*|` + // kong-values.yaml, prod-kong-values.yaml
+			`[^/]*values[-_.]` + word + `|` + // values-kong.yaml
+			`values/` + word + // values/kong.yaml
+			`)\.ya?ml$`)
 		var files []string
 		content := map[string][]byte{}
 		for _, file := range f.order {
@@ -88,8 +93,11 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
 			var values framework.Map
 			text := f.substitute(content[file], nil) // replaces template variables
-			// A wrapper chart nests the values under the name of the product's chart.
-			if yaml.Unmarshal(text, &values) == nil && (values[name] != nil || values == nil) {
+			if err := yaml.Unmarshal(text, &values); err != nil {
+				return text
+			}
+			// A wrapper chart nests the values under the name of the product's chart. An empty file takes the same branch.
+			if values[name] != nil || values == nil {
 				return []byte(report.Compact(framework.ToMap(values[name])))
 			}
 			return text

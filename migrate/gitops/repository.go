@@ -34,12 +34,13 @@ func (f *Files) displayName(file string) string {
 	if err != nil {
 		relative = file
 	}
-	return cmp.Or(f.names[file], relative) // f.names has the names under which the user has added files
+	return cmp.Or(f.names[file], relative) // prefer the name that the user wrote
 }
 
 // load returns the content of a file, from the input or else from the repository.
 func (f *Files) load(file string) (content []byte, found bool) {
-	if content, found = f.content[file]; found || f.Repository == nil {
+	content, found = f.content[file]
+	if found || f.Repository == nil {
 		return content, found
 	}
 	content, err := f.Repository.ReadFile(file)
@@ -52,7 +53,7 @@ func (f *Files) load(file string) (content []byte, found bool) {
 
 // listFolder returns the files and subfolders in a folder, sorted. It skips hidden entries, unless the user has added them.
 func (f *Files) listFolder(folder string) (files, folders []string) {
-	for _, file := range f.order { // the files that the user has added
+	for _, file := range f.order {
 		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
 			if first, _, nested := strings.Cut(rest, "/"); nested {
 				folders = append(folders, path.Join(folder, first))
@@ -65,7 +66,8 @@ func (f *Files) listFolder(folder string) (files, folders []string) {
 		entries, _ := f.Repository.ReadDir(folder) // callers report a folder without entries as missing
 		for _, entry := range entries {
 			switch name := path.Join(folder, entry.Name()); {
-			case strings.HasPrefix(entry.Name(), "."): // hidden
+			case strings.HasPrefix(entry.Name(), "."):
+				continue // hidden
 			case entry.IsDir():
 				folders = append(folders, name)
 			default:
@@ -114,14 +116,21 @@ func (f *Files) folderOf(file, wanted string) string {
 			return path.Join(root, wanted)
 		}
 	}
+	if wanted == "." {
+		return ""
+	}
 	// The user may have copied only a part of the repository, so leading elements of the path may be missing. For clusters/prod/apps,
-	// also try prod/apps. Do not try apps, because a single remaining name is too likely to match by chance.
-	for rest := wanted; rest != "." && (rest == wanted || strings.Contains(rest, "/")); _, rest, _ = strings.Cut(rest, "/") {
+	// also try prod/apps.
+	rest := wanted
+	for {
 		for above := file; above != path.Dir(above); above = path.Dir(above) {
 			if folder := path.Join(path.Dir(above), rest); f.hasFolder(folder) {
 				return folder
 			}
 		}
+		_, rest, _ = strings.Cut(rest, "/")
+		if !strings.Contains(rest, "/") { // A single remaining name, such as apps, is too likely to match by chance.
+			return ""
+		}
 	}
-	return ""
 }

@@ -24,16 +24,20 @@ var (
 // no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
 // variable, such as the regex group ${1}.
 func (f *Files) standInFor(name string) string {
-	// A name that starts with a digit is a regex group. Without Flux, only upper-case names count, and none do with KeepVariables,
-	// because they may belong to a shell or to nginx.
-	if name[0] <= '9' || !f.usesFlux && (f.KeepVariables || name != strings.ToUpper(name)) {
+	if name[0] <= '9' { // A name that starts with a digit is a regex group.
+		return ""
+	}
+	// Without Flux, the variable may belong to a shell or to nginx. Only upper-case names count then, and none do with KeepVariables.
+	mayBeForeign := f.KeepVariables || name != strings.ToUpper(name)
+	if mayBeForeign && !f.usesFlux {
 		return ""
 	}
 	for f.standIns[name] == "" {
 		text := standIn(name, f.nextStandIn)
 		f.nextStandIn++
 		// An address or a port may really occur in a file, and then the next number is tried. The names "xvar…" need no such check.
-		if text[0] == 'x' || !slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }) {
+		containsText := func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }
+		if strings.HasPrefix(text, "xvar") || !slices.ContainsFunc(f.order, containsText) {
 			f.standIns[name] = text
 		}
 	}
@@ -60,23 +64,26 @@ func standIn(name string, n int) string {
 // deployment, and those over the values from ConfigMaps.
 func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
 	return variable.ReplaceAllFunc(content, func(whole []byte) []byte {
-		parts := variable.FindSubmatch(whole) // 1: the name, 2: the operator before a default, 3: the default
-		if whole[1] == '$' {                  // an escaped variable, which only Flux unescapes
+		parts := variable.FindSubmatch(whole)
+		name := string(parts[1])
+		hasDefault := len(parts[2]) > 0 // the operator, such as ":="
+		defaultValue := parts[3]
+		if bytes.HasPrefix(whole, []byte("$$")) { // an escaped variable, which only Flux unescapes
 			if f.usesFlux {
 				return whole[1:]
 			}
 			return whole
 		}
 		for _, values := range []map[string]string{f.Variables, deploymentValues, f.configMapVariables} {
-			if value, known := values[string(parts[1])]; known {
+			if value, known := values[name]; known {
 				return []byte(strings.ReplaceAll(value, "\n", " "))
 			}
 		}
-		switch text := f.standInFor(string(parts[1])); {
+		switch text := f.standInFor(name); {
 		case text == "": // not a variable
 			return whole
-		case len(parts[2]) > 0:
-			return f.substitute(parts[3], deploymentValues)
+		case hasDefault:
+			return f.substitute(defaultValue, deploymentValues)
 		default:
 			return []byte(text)
 		}
@@ -85,8 +92,8 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 
 // recordUsedStandIns notes the variables whose placeholders occur in a text, so that restorer can report them.
 func (f *Files) recordUsedStandIns(text string) {
-	for name, standIn := range f.standIns {
-		if strings.Contains(text, standIn) {
+	for name, placeholder := range f.standIns {
+		if strings.Contains(text, placeholder) {
 			f.variablesInOutput[name] = true
 		}
 	}

@@ -33,8 +33,8 @@ func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 		case "cert-manager.io":
 			addFinding(&t.Lost, c, "cert-manager stops renewing the certificate when the Ingress is deleted; write a Certificate for its Secret")
 		default:
-			if strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy") ||
-				prefix == "konghq.com" {
+			soundsLikeController := strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy")
+			if soundsLikeController || prefix == "konghq.com" {
 				addFinding(&t.Lost, c, "annotation %s is for another controller; check that it does not control access", fullName)
 			}
 		}

@@ -73,9 +73,9 @@ func (t *translation) listFindings(result *framework.Result) {
 		for _, f := range v.Findings {
 			line := source.String() + ": " + f.Message
 			switch {
-			case strings.HasPrefix(f.Subject, closedField): // listed already
-			// Closed: the rule rejects all requests.
-			case f.Level == verdict.Closed:
+			case strings.HasPrefix(f.Subject, closedField):
+				continue // the caller of closeRule has already listed it
+			case f.Level == verdict.Closed: // the rule rejects all requests
 				t.Closed = append(t.Closed, line)
 			case f.Level != verdict.NotServed:
 				t.Notes = append(t.Notes, line)
@@ -87,11 +87,12 @@ func (t *translation) listFindings(result *framework.Result) {
 // secureListener returns the HTTPS listener of a host, or nil. A host without TLS shares the listener of a wildcard that covers it,
 // because the wildcard's rules would otherwise serve it there.
 func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
-	// covers reports whether another host matches this hostname and terminates TLS. The fields tls and passthrough are nil unless an
-	// Ingress asks for TLS or for TLS passthrough on that host.
+	// covers reports whether another host matches this hostname and terminates TLS. The fields tlsIngress and passthrough are nil unless
+	// an Ingress asks for TLS or for TLS passthrough on that host.
 	covers := func(other *host) bool {
 		suffix, isWildcard := strings.CutPrefix(string(other.name), "*")
-		matches := other.name == model.AnyHost || isWildcard && strings.HasSuffix(string(h.name), suffix)
+		wildcardMatches := isWildcard && strings.HasSuffix(string(h.name), suffix)
+		matches := other.name == model.AnyHost || wildcardMatches
 		return matches && other.tls != nil && other.passthrough == nil
 	}
 	switch {

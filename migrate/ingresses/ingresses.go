@@ -76,7 +76,8 @@ func (m *Migration) YAML() ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("write %s %s: %w", o.Kind, o.Metadata.Name, err)
 		}
-		out = append(append(out, "---\n"...), text...)
+		out = append(out, "---\n"...)
+		out = append(out, text...)
 	}
 	return out, nil
 }
@@ -131,17 +132,22 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 		if other := chosen[in.Key]; other != nil {
 			return nil, fmt.Errorf("%s and %s both define Ingress %s; remove one", other.Origin, in.Origin, in.Key)
 		}
-		// The class comes from spec.ingressClassName, which may be nil, or else from the annotation.
-		class := cmp.Or(*cmp.Or(in.Spec.IngressClassName, new("")), in.Annotations[annotations.IngressClass], NoClass)
+		var classInSpec string
+		if in.Spec.IngressClassName != nil {
+			classInSpec = *in.Spec.IngressClassName
+		}
+		class := cmp.Or(classInSpec, in.Annotations[annotations.IngressClass], NoClass)
 		classes[class] = true
 		if t.Class == "" || slices.Contains(strings.Split(t.Class, ","), class) {
 			chosen[in.Key] = in
 		}
 	}
-	switch all := strings.Join(slices.Sorted(maps.Keys(classes)), ","); {
-	case len(classes) == 0:
+	if len(classes) == 0 {
 		return nil, errors.New("the input has no Ingress")
-	case len(chosen) == 0 || t.Class == "" && len(classes) > 1:
+	}
+	ambiguous := t.Class == "" && len(classes) > 1
+	if ambiguous || len(chosen) == 0 {
+		all := strings.Join(slices.Sorted(maps.Keys(classes)), ",")
 		return nil, fmt.Errorf("the Ingresses have the classes %s; choose with --class those that belong on one Gateway", all)
 	}
 	var claims []*claim.Claim
