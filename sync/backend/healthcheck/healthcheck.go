@@ -31,7 +31,7 @@ const (
 	defaultConcurrency = 512
 	// maxFirstDelay limits the delay before the first check of a new peer, however long its interval is.
 	maxFirstDelay = 10 * time.Second
-	// voidRetryDelay is the longest delay before an inconclusive check (see Stats.Void) is repeated.
+	// inconclusiveRetryDelay is the longest delay before an inconclusive check is repeated.
 	voidRetryDelay = time.Second
 	// If this process was not running for more than longStall, the overdue checks are spread out again.
 	longStall = time.Second
@@ -74,8 +74,8 @@ type Stats struct {
 	// Running counts the checks in progress. Late is the delay of the most overdue check.
 	Running int
 	Late    time.Duration
-	// Succeeded, Failed and Void count checks since the start. A void check is inconclusive: it failed while this process was stalled, or
-	// because this host lacked resources.
+	// Succeeded, Failed and Inconclusive count checks since the start. A check is inconclusive if it failed while this process was
+	// stalled, or because this host lacked resources.
 	Succeeded, Failed, Void uint64
 	// WentDown and CameUp count changes of state.
 	WentDown, CameUp uint64
@@ -93,7 +93,7 @@ func New(config Config) *Checker {
 			if ctx.Err() != nil {
 				return errShutdown
 			}
-			return StableError(err)
+			return StableError(err) // removes details that vary between attempts
 		}
 	}
 	if c.concurrency <= 0 {
@@ -133,8 +133,12 @@ type outcome struct {
 	stallTotalAtStart time.Duration // value of stalls.total when the check started
 }
 
-// scheduler holds the state of Run, and is accessed only by its goroutine. Each probe is the recurring check of one peer with one set
-// of settings, its policy. Several upstreams can share a probe, and are then its users.
+// scheduler holds the state of Run, and is accessed only by its goroutine. It works with three related things:
+//   - A compose.Check asks for all peers of one upstream (a Service port) to be checked.
+//   - A policy holds the validated settings, such as "GET /healthz every 10 s".
+//   - A probe applies one policy to one peer, such as 10.244.1.7:8080, again and again.
+//
+// Upstreams with the same peer and policy share one probe, and are called its users.
 type scheduler struct {
 	*Checker
 	applied         sorted.List[*compose.Check] // the wanted checks that probes currently reflects
@@ -222,7 +226,7 @@ func (w *scheduler) publishStats(now time.Time) {
 func (w *scheduler) spreadOverdueChecks(now time.Time) {
 	for p := w.queue.popDue(now); p != nil; p = w.queue.popDue(now) {
 		// Add 1 ns, so that the probe is no longer due and this loop does not pop it again.
-		p.due = now.Add(1 + randomDelay(min(p.policy.Interval, maxFirstDelay)))
+		p.due = now.Add(time.Nanosecond + randomDelay(min(p.policy.Interval, maxFirstDelay)))
 		w.queue.add(p)
 	}
 }
@@ -281,7 +285,8 @@ func (p *probe) nextDelay() time.Duration {
 	if p.checkCount == 1 && p.policy.Interval > maxFirstDelay {
 		return randomDelay(p.policy.Interval)
 	}
-	return time.Duration(float64(p.policy.Interval) * (1 - jitter + 2*jitter*rand.Float64()))
+	factor := 1 - jitter + 2*jitter*rand.Float64() // between 0.95 and 1.05
+	return time.Duration(float64(p.policy.Interval) * factor)
 }
 
 // randomDelay returns a random duration between 0 and limit.
@@ -375,7 +380,8 @@ func (w *scheduler) applyCheck(check compose.Check) {
 		next.policy = old.policy
 	} else {
 		var err error
-		if next.policy, err = newPolicy(check.Check); err != nil {
+		next.policy, err = newPolicy(check.Check)
+		if err != nil {
 			w.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
 		}
 	}
@@ -409,7 +415,9 @@ func (w *scheduler) acquireProbes(check compose.Check, p *policy, old *checkedUp
 		if _, known := peerProbe.users[check.Upstream]; !known {
 			peerProbe.users[check.Upstream] = struct{}{}
 			// Verdicts are listed per upstream, so a new user of a probe that is down adds one.
-			w.verdictsChanged = w.verdictsChanged || peerProbe.state == down
+			if peerProbe.state == down {
+				w.verdictsChanged = true
+			}
 		}
 		probes = append(probes, peerProbe)
 	}
@@ -430,17 +438,22 @@ func (w *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
 	for _, p := range after {
 		kept[p] = struct{}{}
 	}
-	w.releaseProbes(id, slices.DeleteFunc(slices.Clone(before), func(p *probe) bool {
-		_, ok := kept[p]
-		return ok
-	}))
+	var unused []*probe
+	for _, p := range before {
+		if _, isKept := kept[p]; !isKept {
+			unused = append(unused, p)
+		}
+	}
+	w.releaseProbes(id, unused)
 }
 
 // releaseProbes removes an upstream from the users of the probes, and deletes each probe that has no user left.
 func (w *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.users, id)
-		w.verdictsChanged = w.verdictsChanged || p.state == down
+		if p.state == down {
+			w.verdictsChanged = true
+		}
 		if len(p.users) > 0 {
 			continue
 		}

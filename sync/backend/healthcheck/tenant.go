@@ -20,8 +20,8 @@ type tenant struct {
 // totalSlots returns the limit on concurrent checks of all namespaces together.
 func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 
-// tenantOf returns the namespace that a check counts against. If upstreams of several namespaces share the probe, it picks the least
-// busy one. So a namespace cannot delay another's check by configuring the same check.
+// tenantOf returns the namespace that a probe, the recurring check of one endpoint, counts against. If upstreams of several namespaces
+// share the probe, it picks the least busy namespace. So a namespace cannot delay another's check by configuring the same check.
 func (w *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.users { // the upstreams that share the probe
@@ -30,12 +30,20 @@ func (w *scheduler) tenantOf(p *probe) *tenant {
 		if t == nil {
 			t = &tenant{name: name}
 		}
-		if leastBusy == nil || cmp.Or(cmp.Compare(t.running, leastBusy.running), cmp.Compare(t.name, leastBusy.name)) < 0 {
+		if leastBusy == nil || t.isLessBusyThan(leastBusy) {
 			leastBusy = t
 		}
 	}
 	w.tenants[leastBusy.name] = leastBusy
 	return leastBusy
+}
+
+// isLessBusyThan reports whether t runs fewer checks than other. The name breaks a tie.
+func (t *tenant) isLessBusyThan(other *tenant) bool {
+	if t.running != other.running {
+		return t.running < other.running
+	}
+	return cmp.Less(t.name, other.name)
 }
 
 func namespaceOf(id model.UpstreamID) string {
@@ -47,7 +55,8 @@ func namespaceOf(id model.UpstreamID) string {
 // returns false.
 func (w *scheduler) acquireSlot(p *probe) bool {
 	t := w.tenantOf(p)
-	if t.running >= w.totalSlots()-w.running {
+	freeSlots := w.totalSlots() - w.running
+	if t.running >= freeSlots {
 		t.waiting.add(p)
 		p.waitingIn = t
 		return false
@@ -65,8 +74,11 @@ func (w *scheduler) releaseSlot(p *probe, now time.Time) {
 	t.running--
 	w.running--
 	p.tenant = nil
+	freeSlots := w.totalSlots() - w.running
+	unusedShare := freeSlots - t.running
 	// If that was the namespace's last running check, move all of its waiting probes, because no later call would do it.
-	for free := w.totalSlots() - w.running - t.running; free > 0 || t.running == 0; free-- {
+	moveAll := t.running == 0
+	for moved := 0; moveAll || moved < unusedShare; moved++ {
 		next := t.waiting.popDue(now)
 		if next == nil {
 			break
@@ -93,8 +105,12 @@ func (w *scheduler) dequeue(p *probe) {
 func (w *scheduler) earliestDue() time.Time {
 	var due time.Time
 	consider := func(q queue) {
-		if len(q) > 0 && (due.IsZero() || q[0].due.Before(due)) {
-			due = q[0].due
+		if len(q) == 0 {
+			return
+		}
+		first := q[0] // a queue keeps its earliest probe at the front
+		if due.IsZero() || first.due.Before(due) {
+			due = first.due
 		}
 	}
 	consider(w.queue)

@@ -21,7 +21,8 @@ const (
 	// retryDelay is the time until a failed callback is repeated.
 	retryDelay = time.Second
 	// The pause between two callbacks grows with the number of routes, so that constant route changes cannot keep a CPU core busy.
-	minPause, pausePerRoute = 5 * time.Millisecond, 20 * time.Microsecond
+	minPause      = 5 * time.Millisecond
+	pausePerRoute = 20 * time.Microsecond
 )
 
 // Events is a netlink subscription that runs a callback whenever the host's links or routes may have changed.
@@ -76,8 +77,9 @@ func (e *Events) Run(ctx context.Context, onChange func() bool) error {
 func (e *Events) listen(ctx context.Context) error {
 	for ctx.Err() == nil {
 		messages, err := e.conn.Receive()
+		eventsDropped := errors.Is(err, unix.ENOBUFS)
 		switch {
-		case errors.Is(err, unix.ENOBUFS), slices.ContainsFunc(messages, e.isRelevant): // ENOBUFS: the kernel dropped events
+		case eventsDropped || slices.ContainsFunc(messages, e.isRelevant):
 			e.Trigger()
 		case err != nil && ctx.Err() == nil:
 			return fmt.Errorf("read events of links and routes: %w", err)
@@ -91,7 +93,8 @@ func (e *Events) listen(ctx context.Context) error {
 // routes that appear and disappear when a virtual IP moves.
 func (e *Events) isRelevant(m netlink.Message) bool {
 	// Link events are always relevant, and so are messages that are too short to parse.
-	if m.Header.Type != unix.RTM_NEWROUTE && m.Header.Type != unix.RTM_DELROUTE || len(m.Data) < unix.SizeofRtMsg {
+	isRouteEvent := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE
+	if !isRouteEvent || len(m.Data) < unix.SizeofRtMsg {
 		return true
 	}
 	if table := nl.DeserializeRtMsg(m.Data).Table; table != unix.RT_TABLE_LOCAL {
@@ -100,7 +103,8 @@ func (e *Events) isRelevant(m netlink.Message) bool {
 	attributes, _ := nl.ParseRouteAttr(m.Data[unix.SizeofRtMsg:]) // an unparsable event counts as relevant
 	for _, a := range attributes {
 		if a.Attr.Type == unix.RTA_DST {
-			return !e.reader.vips[Addr(a.Value)]
+			destination := Addr(a.Value)
+			return !e.reader.vips[destination]
 		}
 	}
 	return true

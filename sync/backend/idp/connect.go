@@ -30,7 +30,7 @@ func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.
 	if err != nil {
 		return nil, err
 	}
-	// a.fetch holds the provider's settings. The server is normally the URL's own host, but the setting internalURL can replace it.
+	// The server is normally the URL's own host, but the setting internalURL can replace it.
 	server := a.fetch.ServerOf(u)
 	tlsConfig := &tls.Config{ServerName: server.Host, MinVersion: tls.VersionTLS12}
 	if a.fetch.CA != nil {
@@ -49,8 +49,9 @@ func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.
 	return transport, nil
 }
 
-// awaitEndpoints returns the endpoints of an origin such as "https://id.example.com". It publishes the origin, so that the next build
-// of the routing model resolves it, and waits for a build in which it has endpoints.
+// awaitEndpoints returns the endpoints of an origin such as "https://id.example.com". This package does not resolve names itself. The
+// daemon does so whenever it builds its routing model, the table of all routes and backends. awaitEndpoints therefore adds the origin
+// to the provider's cache entry, which the next build reads, and waits for a build in which the origin has endpoints.
 func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]model.Peer, error) {
 	cache := a.cache
 	a.origins = withOrigin(a.origins, origin)
@@ -66,11 +67,12 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 		if fetch != nil {
 			server = fetch.Servers[origin]
 		}
-		if server.RefusalReason != "" { // the reason why this server must not be contacted
+		if server.RefusalReason != "" {
 			return nil, errors.New(server.RefusalReason)
 		}
-		if u := upstreams.Find(server.Upstream.SortKey()); u != nil && len(u.PeersInUse()) > 0 {
-			return u.PeersInUse(), nil
+		upstream := upstreams.Find(server.Upstream.SortKey())
+		if upstream != nil && len(upstream.PeersInUse()) > 0 {
+			return upstream.PeersInUse(), nil
 		}
 		select {
 		case <-built:
@@ -82,10 +84,12 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 
 // withOrigin returns a sorted copy of origins that includes origin.
 func withOrigin(origins []string, origin string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(append(slices.Clip(origins), origin))))
+	all := append(slices.Clone(origins), origin)
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
-// dial tries the peers in random order, the healthy ones first.
+// dial tries the endpoints in random order, the healthy ones first.
 func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err error) {
 	var healthy, others []model.Peer
 	for _, i := range rand.Perm(len(peers)) {
@@ -98,11 +102,13 @@ func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err err
 	dialer := net.Dialer{Timeout: connectTimeout}
 	for _, p := range append(healthy, others...) {
 		var failure error
-		if connection, failure = dialer.DialContext(ctx, "tcp", p.Address.String()); failure == nil {
+		connection, failure = dialer.DialContext(ctx, "tcp", p.Address.String())
+		if failure == nil {
 			return connection, nil
 		}
 		// On a host without IPv6, dialing an IPv6 endpoint fails locally. Prefer to report an error that concerns the provider.
-		if err == nil || !errors.Is(failure, syscall.ENETUNREACH) && !errors.Is(failure, syscall.EADDRNOTAVAIL) {
+		failedLocally := errors.Is(failure, syscall.ENETUNREACH) || errors.Is(failure, syscall.EADDRNOTAVAIL)
+		if err == nil || !failedLocally {
 			err = failure
 		}
 	}

@@ -32,13 +32,13 @@ const (
 // fetchAttempt is one attempt to fetch an identity provider's OpenID metadata and signing keys.
 type fetchAttempt struct {
 	cache   *Cache
-	fetch   *provider.Fetch // the provider's settings, such as its issuer and trusted CAs
+	fetch   *provider.Fetch // such as the provider's issuer and trusted CAs
 	origins []string        // the servers that this attempt has needed so far
 }
 
 // fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
 type fetchResult struct {
-	endpoints snapshot.ProviderEndpoints
+	endpoints snapshot.ProviderEndpoints // the provider's URLs; Keys is the URL of its key set
 	keys      []jwk.Key
 	lifetime  time.Duration // time until the next refresh
 	origins   []string
@@ -59,7 +59,8 @@ func (a *fetchAttempt) run(ctx context.Context) (r fetchResult, err error) {
 	defer func() { r.origins = a.origins }()
 	r.endpoints.Keys = a.fetch.KeysURL
 	if r.endpoints.Keys == "" {
-		if r.endpoints, err = a.discover(ctx); err != nil {
+		r.endpoints, err = a.discover(ctx)
+		if err != nil {
 			return r, err
 		}
 	}
@@ -67,10 +68,12 @@ func (a *fetchAttempt) run(ctx context.Context) (r fetchResult, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.keys, err = jwk.FromProviderSet(keySet.body); err != nil {
+	r.keys, err = jwk.FromProviderSet(keySet.body)
+	if err != nil {
 		return r, errorAtURL(keySet.url, err)
 	}
-	r.endpoints.Keys, r.lifetime = keySet.url, cacheLifetime(keySet.header)
+	r.endpoints.Keys = keySet.url // the final URL, after redirects
+	r.lifetime = cacheLifetime(keySet.header)
 	return r, nil
 }
 
@@ -94,7 +97,8 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		return endpoints, err
 	}
 	var m metadata
-	if json.Unmarshal(found.body, &m) != nil || m.Issuer == "" {
+	parseErr := json.Unmarshal(found.body, &m)
+	if parseErr != nil || m.Issuer == "" {
 		return endpoints, errorAtURL(found.url, errors.New("it is not the metadata of an OpenID provider"))
 	}
 	if m.Issuer != a.fetch.Issuer {
@@ -115,8 +119,11 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 	}
 	endpoints.Keys = required("jwks_uri", m.Keys)
 	if a.fetch.Login {
-		endpoints.Authorization, endpoints.Token = required("authorization_endpoint", m.Authorization), required("token_endpoint", m.Token)
-		endpoints.UserInfo, endpoints.Revocation, endpoints.EndSession = optional(m.UserInfo), optional(m.Revocation), optional(m.EndSession)
+		endpoints.Authorization = required("authorization_endpoint", m.Authorization)
+		endpoints.Token = required("token_endpoint", m.Token)
+		endpoints.UserInfo = optional(m.UserInfo)
+		endpoints.Revocation = optional(m.Revocation)
+		endpoints.EndSession = optional(m.EndSession)
 		endpoints.Offline = slices.Contains(m.Scopes, "offline_access")
 		for _, method := range []string{"client_secret_basic", "client_secret_post", "client_secret_jwt", "private_key_jwt", "none"} {
 			if slices.Contains(m.AuthMethods, method) {
@@ -127,7 +134,7 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 	return endpoints, err
 }
 
-// parseReferencedURL parses the URL to, which the response from the URL from has named. It rejects a downgrade from https to http.
+// parseReferencedURL parses target, a URL that was found in the response from referrer. It rejects a downgrade from https to http.
 func parseReferencedURL(from, to string) (provider.URL, error) {
 	u, err := provider.ParseURL(to)
 	switch {
@@ -203,6 +210,7 @@ func errorAtURL(url string, cause error) error {
 	return fmt.Errorf("%.200s: %w", url, cause)
 }
 
+// maxAge captures the seconds in a Cache-Control header such as "public, max-age=300".
 var maxAge = regexp.MustCompile(`(?i)(?:^|[ ,])max-age=([0-9]{1,9})`)
 
 func cacheLifetime(h http.Header) time.Duration {

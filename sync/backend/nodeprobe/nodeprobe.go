@@ -51,7 +51,7 @@ type Prober struct {
 
 // entry is the state of one key.
 type entry struct {
-	verdict                  // whether the path is Up, with the attempts of the last round
+	verdict                  // has Up, and the Attempts of the last round, in its embedded reach.Probe
 	targets []netip.AddrPort // nil: the key was removed
 	timer   *time.Timer
 	busy    bool // queued or in a round, instead of waiting for timer
@@ -82,14 +82,18 @@ func (p *Prober) Set(keys map[reach.ProbeKey][]netip.AddrPort) {
 	for key, e := range p.entries {
 		if len(keys[key]) == 0 {
 			e.stopTimer()
-			e.targets, p.results = nil, nil
+			e.targets = nil // marks the entry as removed, in case a round is in progress
+			p.results = nil
 			delete(p.entries, key)
 		}
 	}
 	for key, targets := range keys {
 		targets = targets[:min(len(targets), reach.MaxProbeTargets)]
+		if len(targets) == 0 {
+			continue
+		}
 		e := p.entries[key]
-		if len(targets) == 0 || e != nil && slices.Equal(e.targets, targets) {
+		if e != nil && slices.Equal(e.targets, targets) {
 			continue
 		}
 		if e == nil {
@@ -137,7 +141,9 @@ func (p *Prober) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if e, targets := p.dequeue(); e != nil {
 			rounds.Go(func() {
-				if p.finishRound(e, p.runRound(ctx, targets)) {
+				attempts := p.runRound(ctx, targets)
+				changed := p.finishRound(e, attempts)
+				if changed {
 					p.config.Changed()
 				}
 			})
@@ -159,10 +165,11 @@ func (e *entry) stopTimer() {
 
 // enqueue schedules a round for the entry, or requests a rerun if the entry is busy. The caller must hold p.mu.
 func (p *Prober) enqueue(e *entry) {
-	e.rerun = e.busy
 	if e.busy {
+		e.rerun = true
 		return
 	}
+	e.rerun = false
 	e.stopTimer()
 	e.busy = true
 	p.queue = append(p.queue, e)
@@ -185,7 +192,8 @@ func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
 	return e, e.targets
 }
 
-// runRound connects to all targets in parallel. It returns nil if no target responded and at least one attempt was inconclusive.
+// runRound connects to all targets in parallel. An attempt is inconclusive if it says nothing about the path, for example because it
+// was cancelled. runRound returns nil if no target responded and at least one attempt was inconclusive.
 func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -34,10 +34,12 @@ func byPort(service, control reach.Outcome) responder {
 	}
 }
 
-// fakeCluster runs the Service prober against three simulated nodes, on a fake clock.
+// fakeCluster runs the Service prober against three simulated nodes, on a fake clock. The prober connects to a few pods of each
+// Service to find out whether a NetworkPolicy blocks this host. Its verdict is "open" if a pod accepts the connection, "blocked" if
+// the network drops or rejects it, and "silent" if connections time out for a reason that the prober cannot determine.
 type fakeCluster struct {
 	*Services
-	probes reach.ServiceProbes
+	probes reach.ServiceProbes // the prober's input
 
 	lock     sync.Mutex // guards the fields below
 	respond  responder
@@ -51,6 +53,7 @@ func withFakeCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 		c.probes.Host.Networks = []reach.Network{{Prefix: netip.MustParsePrefix("10.50.0.0/24"), Interface: "eth0", Source: hostAddress}}
 		c.probes.Table = &reach.Table{Nodes: map[string]*reach.NodeState{}}
 		for i := range 3 {
+			// Each node is reachable, and an IP route leads to its pods. The arrays hold IPv4 first, and IPv6 is unset.
 			c.probes.Table.Nodes[fmt.Sprint("n", i)] = &reach.NodeState{
 				Pods:      []reach.PrefixState{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
 				Addresses: [2]netip.Addr{netip.AddrFrom4([4]byte{10, 50, 0, byte(11 + i)})},
@@ -90,7 +93,8 @@ func (c *fakeCluster) locked(change func()) {
 	change()
 }
 
-// backend returns the nth Service, which has five pods.
+// backend returns the nth Service, which has five pods. The middle two bytes of their addresses encode n: Service 0 has 10.128.0.2 to
+// 10.128.0.6, Service 1 starts at 10.128.1.2, and so on.
 func backend(n int) *reach.Backend {
 	service := snapshot.Key{Namespace: "shop", Name: fmt.Sprint("web", n)}
 	b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(service.String() + "/80"), Service: service}}
@@ -101,6 +105,7 @@ func backend(n int) *reach.Backend {
 	return b
 }
 
+// setPaths sets the network paths to probe. A path leads to one Service, either from this host's address or from a load balancer's VIP.
 func (c *fakeCluster) setPaths(paths ...reach.ServicePath) {
 	c.probes.Paths = func() []reach.ServicePath { return paths }
 	c.Set(c.probes)
@@ -143,8 +148,11 @@ func TestOnlyABlockedServiceIsCalledBlocked(t *testing.T) {
 				c.locked(func() { c.respond = test.respond })
 				c.setPaths(reach.ServicePath{Backend: backend(0)})
 				c.expectVerdicts(t, "10.50.0.101 "+string(test.want))
-				if failing := c.Failing(); (len(failing) > 0) != (test.want == reach.ServiceBlocked) {
-					t.Errorf("failing: %v", failing)
+				failing := c.Failing()
+				isFailing := len(failing) > 0
+				wantFailing := test.want == reach.ServiceBlocked
+				if isFailing != wantFailing {
+					t.Errorf("failing Services: %v; want the Service listed only if it is blocked", failing)
 				}
 			})
 		})
@@ -232,31 +240,41 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 		for n := range services {
 			paths = append(paths, reach.ServicePath{Backend: backend(n)})
 		}
+		// Pod addresses ascend with the Service's number, so all lower addresses belong to the blocked Services.
+		firstOpenAddress := paths[blocked].Backend.Endpoints[0].Address.Addr()
 		c.locked(func() {
 			c.respond = func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
-				if to.Addr().Less(paths[blocked].Backend.Endpoints[0].Address.Addr()) { // the first 100 Services
+				if to.Addr().Less(firstOpenAddress) {
 					return reach.ProbeTimedOut
 				}
 				return reach.ProbeConnected
 			}
 		})
 		c.setPaths(paths...)
-		for range 45 {
+		const minutesToProbeAll = 45
+		for range minutesToProbeAll {
 			<-time.After(time.Minute)
 			c.locked(func() {
-				const batchesPerMinute = 13
-				if limit := batchesPerMinute * batchSize * 2 * reach.MaxProbeTargets; c.attempts > limit {
+				// The prober works through the Services in batches, and tries up to MaxProbeTargets pods of each Service.
+				const maxBatchesPerMinute = 13
+				const portsPerPod = 2 // the Service's port and the control port
+				limit := maxBatchesPerMinute * batchSize * reach.MaxProbeTargets * portsPerPod
+				if c.attempts > limit {
 					t.Errorf("%d connections in a minute, want at most %d", c.attempts, limit)
 				}
 				c.attempts = 0
 			})
 		}
-		if judged, failing := len(c.Verdicts()), len(c.Failing()); judged != services || failing != blocked {
-			t.Errorf("%d Services are judged and %d blocked, want %d and %d", judged, failing, services, blocked)
+		if got := len(c.Verdicts()); got != services {
+			t.Errorf("%d Services have a verdict, want %d", got, services)
+		}
+		if got := len(c.Failing()); got != blocked {
+			t.Errorf("%d Services are blocked, want %d", got, blocked)
 		}
 	})
 }
 
+// A burst of updates must make the prober call Paths only once.
 func TestManySyncRunsListThePathsOnce(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.setPaths(reach.ServicePath{Backend: backend(0)})

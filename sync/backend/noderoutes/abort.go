@@ -16,7 +16,8 @@ import (
 const (
 	// For activePeriod after the set of unreachable addresses has changed, stuck connections are searched twice per second. After that,
 	// they are searched only every idleScanInterval, because the proxy opens no new connections to these addresses.
-	activePeriod, idleScanInterval = 30 * time.Second, 10 * time.Second
+	activePeriod     = 30 * time.Second
+	idleScanInterval = 10 * time.Second
 	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
 	pausePerSocket = 20 * time.Microsecond
 )
@@ -54,7 +55,10 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 	stuck, listed, err := a.findSockets(func(s tcpSocket) bool {
 		// After activePeriod, a new connection is not a request, but a probe that tests whether the node is back.
 		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changedAt) > activePeriod
-		return s.retransmits() && !isProbe && slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
+		if isProbe || !s.retransmits() {
+			return false
+		}
+		return slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
 	})
 	a.nextScan = time.Now().Add(time.Duration(listed) * pausePerSocket)
 	if time.Since(a.changedAt) > activePeriod {
@@ -88,8 +92,9 @@ func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 // destroySockets destroys the sockets that findSockets has returned, and logs the result. err is the error of findSockets.
 func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 	for _, s := range stuck {
-		a.config.Yield() // lets this real-time process pause
-		_, failure := a.newDiagRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id()).Execute(unix.NETLINK_SOCK_DIAG, 0)
+		a.config.Yield() // this process has real-time priority, so it must pause during long loops
+		request := a.newDiagRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id())
+		_, failure := request.Execute(unix.NETLINK_SOCK_DIAG, 0)
 		err = cmp.Or(err, ignoreNotFound(failure))
 	}
 	switch {
@@ -109,18 +114,21 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 	}
 	listening := map[uint16]bool{}
 	edgeHosts := a.config.OtherEdgeHosts()
+	// visit handles one socket of the kernel's list. It always returns true, to continue with the next socket.
 	visit := func(message []byte) bool {
 		a.config.Yield()
 		listed++
 		if len(message) < len(tcpSocket{}) {
 			return true
 		}
-		switch s := tcpSocket(message); {
-		case s.state() == netlink.TCP_LISTEN:
+		s := tcpSocket(message)
+		if s.state() == netlink.TCP_LISTEN {
 			listening[s.localPort()] = true
-		case !a.config.IsProxy(s.uid()): // the socket belongs to another user
-		case slices.Contains(edgeHosts, s.remote()): // aborting a heartbeat connection to another edge host would look like a crash
-		case isStuck(s):
+			return true
+		}
+		// Spare connections to other edge hosts, because an aborted heartbeat connection would look like a crash.
+		mayAbort := a.config.IsProxy(s.uid()) && !slices.Contains(edgeHosts, s.remote())
+		if mayAbort && isStuck(s) {
 			stuck = append(stuck, s)
 		}
 		return true
@@ -142,11 +150,12 @@ func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []by
 	const states = 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_SYN_SENT | 1<<netlink.TCP_LISTEN
 	r := nl.NewNetlinkRequest(kind, flags)
 	r.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: a.socket}
-	r.AddRawData(slices.Concat([]byte{family, unix.IPPROTO_TCP, 0, 0}, nl.Uint32Attr(states), id))
+	header := []byte{family, unix.IPPROTO_TCP, 0, 0} // the zeros are idiag_ext (no extra information) and padding
+	r.AddRawData(slices.Concat(header, nl.Uint32Attr(states), id))
 	return r
 }
 
-// tcpSocket is a struct inet_diag_msg; see sock_diag(7).
+// tcpSocket is a struct inet_diag_msg; see sock_diag(7). Its methods read the struct's fields at their byte offsets.
 type tcpSocket [72]byte
 
 func (s tcpSocket) family() byte       { return s[0] }

@@ -72,6 +72,7 @@ func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 	}
 	link := g.links[r.Interface]
 	onLink := func(n reach.Network) bool { return n.Interface == r.Interface && n.Prefix.Contains(r.Via) }
+	usesTunnel := r.Tunnel != reach.Tunnel{}
 	switch {
 	case link == nil:
 		return nil, fmt.Errorf("this host has no interface %q", r.Interface)
@@ -79,8 +80,7 @@ func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 		return nil, fmt.Errorf("%s is down", r.Interface)
 	case !slices.Contains(g.host.Addresses, r.Source):
 		return nil, fmt.Errorf("the source %s is not a fixed address of this host", r.Source)
-	// without a tunnel, the node must be directly connected
-	case r.Tunnel == reach.Tunnel{} && !slices.ContainsFunc(g.host.Networks, onLink):
+	case !usesTunnel && !slices.ContainsFunc(g.host.Networks, onLink): // without a tunnel, the node must be directly connected
 		return nil, fmt.Errorf("the node %s is not on a network of %s", r.Via, r.Interface)
 	}
 	return link, nil
@@ -111,13 +111,14 @@ func checkWellFormed(r reach.Route) error {
 	if to.Is6() {
 		shortest = minBits6
 	}
+	// A large prefix can start at a routable address and still include 169.254.0.0/16.
+	coversLinkLocal := r.To.Contains(netip.AddrFrom4([4]byte{169, 254, 0, 0}))
 	switch {
 	case !r.To.IsValid() || r.To != r.To.Masked():
 		return fmt.Errorf("the destination %s is not a network address", r.To)
 	case r.To.Bits() < shortest:
 		return fmt.Errorf("%s is too large for the pods of a node: the limit is /%d", r.To, shortest)
-	case !isRoutableUnicast(to) || r.To.Contains(netip.AddrFrom4([4]byte{169, 254})):
-		// The second test catches a prefix that starts below the link-local range 169.254.0.0/16, but includes it.
+	case !isRoutableUnicast(to) || coversLinkLocal:
 		return fmt.Errorf("%s holds loopback, link-local, multicast or unspecified addresses", r.To)
 	case !isRoutableUnicast(r.Via):
 		return fmt.Errorf("the node's address %s is not a routable unicast address", r.Via)

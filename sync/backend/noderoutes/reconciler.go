@@ -31,8 +31,8 @@ type Config struct {
 	OtherEdgeHosts func() []netip.Addr
 	// IsProxy reports whether the proxy may run as this user. Connections of other users are never aborted.
 	IsProxy func(uid int) bool
-	// LowerPriority is called when the daemon's request to make this host a less preferred owner of VIPs changes or expires. why is empty
-	// if there is no such request.
+	// LowerPriority makes this host a less preferred owner of VIPs, at the daemon's request. It is called whenever the reason, why,
+	// changes. An empty reason restores the normal priority.
 	LowerPriority func(ctx context.Context, why string)
 	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
@@ -59,7 +59,7 @@ type Reconciler struct {
 
 	mu                sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
 	desired           reach.Desired
-	generation        uint64         // number of desired states received from the daemon; while 0, the routes are inherited
+	generation        uint64         // the number of desired states received from the daemon
 	appliedGeneration uint64         // the generation that the last completed pass has applied
 	lastContact       time.Time      // time of the daemon's last request
 	host              hostnet.State  // the host's networks as of the last pass, for the neighbour checks
@@ -138,8 +138,10 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 	generation := k.generation
 	before := k.observed.Routes
 	k.mu.Unlock()
+	isFirstPass := before == nil
 	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
-	if before != nil && len(before)+len(desired.Routes)+len(desired.Watch) == 0 && !k.failing {
+	nothingToManage := len(before) == 0 && len(desired.Routes) == 0 && len(desired.Watch) == 0
+	if nothingToManage && !isFirstPass && !k.failing {
 		k.publish(desired.Routes, generation, hostnet.State{}, before)
 		return nil
 	}
@@ -147,7 +149,7 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 	if err != nil {
 		return err
 	}
-	if before == nil && generation == 0 { // the first pass, before the daemon has sent anything
+	if isFirstPass && generation == 0 { // the daemon has not sent anything yet
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
 	p := &reconcilePass{
@@ -182,21 +184,22 @@ func (k *Reconciler) publish(routes []reach.Route, generation uint64, host hostn
 		k.desired.Routes = routes
 	}
 	if k.observed.Routes == nil || !maps.Equal(k.observed.Routes, states) {
-		k.observed.Routes, k.version = states, rand.Text()
+		k.observed.Routes = states
+		k.version = rand.Text()
 	}
 	k.appliedGeneration = generation
 	k.host = hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
 	k.notifyWaiters()
 }
 
-// notifyWaiters wakes the HTTP requests that wait for a new state. The caller must hold k.mu.
+// notifyWaiters wakes the daemon's long-polling HTTP requests, which wait for a new state. The caller must hold the mutex.
 func (k *Reconciler) notifyWaiters() {
 	close(k.updated)
 	k.updated = make(chan struct{})
 }
 
-// timeUntilNextCheck returns the time until the next tick of the neighbour check. It skips a tick that is very close, because nodes
-// are declared dead by the number of checks without a reply.
+// timeUntilNextCheck returns the time until the next tick of the neighbour check. It skips a tick that is very close: a node is
+// declared dead after several checks without a reply, so it needs time to reply between them.
 func timeUntilNextCheck() time.Duration {
 	wait := tick.Until(checkInterval)
 	if wait < checkInterval/2 {
@@ -228,7 +231,8 @@ func (k *Reconciler) monitor(ctx context.Context) {
 		verdicts := k.neighbours.check(desired.Watch, host)
 		k.mu.Lock()
 		if !maps.Equal(k.observed.Neighbours, verdicts) {
-			k.observed.Neighbours, k.version = verdicts, rand.Text()
+			k.observed.Neighbours = verdicts
+			k.version = rand.Text()
 			k.notifyWaiters()
 		}
 		k.mu.Unlock()
