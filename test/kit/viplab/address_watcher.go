@@ -65,7 +65,7 @@ func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 	})
 	for _, h := range l.Hosts {
 		for _, a := range h.Namespace.Addresses(t, Interface) {
-			w.recordEvent(Event{time.Now(), h.Name, a.Addr(), true})
+			w.recordEvent(Event{At: time.Now(), Host: h.Name, IP: a.Addr(), Added: true})
 		}
 	}
 	return w
@@ -75,10 +75,11 @@ func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 // namespaces that have such an ID.
 func (k *AddressWatcher) registerHost(h *Host, id int) error {
 	var handle *os.File
-	if err := h.Namespace.Do(func() (err error) {
+	err := h.Namespace.Do(func() (err error) {
 		handle, err = os.Open("/proc/thread-self/ns/net")
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	defer func() { _ = handle.Close() }() // nothing was written
@@ -159,7 +160,8 @@ const loopback = 1
 
 // handleNotification records one netlink message. An empty host means the watcher's own namespace, where Mark adds its marker addresses.
 func (k *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
-	if m.Header.Type != unix.RTM_NEWADDR && m.Header.Type != unix.RTM_DELADDR || len(m.Data) < unix.SizeofIfAddrmsg {
+	isAddressChange := m.Header.Type == unix.RTM_NEWADDR || m.Header.Type == unix.RTM_DELADDR
+	if !isAddressChange || len(m.Data) < unix.SizeofIfAddrmsg {
 		return
 	}
 	head := nl.DeserializeIfAddrmsg(m.Data)
@@ -180,9 +182,9 @@ func (k *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessag
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.marks[ip] = now
-	case host == "":
+	case host == "": // Mark has removed its marker address
 	case head.Index != loopback:
-		k.recordEvent(Event{now, host, ip, m.Header.Type == unix.RTM_NEWADDR})
+		k.recordEvent(Event{At: now, Host: host, IP: ip, Added: m.Header.Type == unix.RTM_NEWADDR})
 	}
 }
 
@@ -276,7 +278,8 @@ func (k *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var stats OwnershipStats
-	holders, periodStart := 0, since
+	holders := 0
+	periodStart := since
 	endPeriod := func(periodEnd time.Time) {
 		d := periodEnd.Sub(periodStart)
 		switch {
@@ -292,23 +295,21 @@ func (k *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 		if e.IP != ip {
 			continue
 		}
+		holdersAfter := holders - 1
+		if e.Added {
+			holdersAfter = holders + 1
+		}
+		// Earlier events only determine the number of holders at the start.
 		if !e.At.Before(since) {
-			holdersBefore := holders
-			holdersAfter := holdersBefore - 1
 			if e.Added {
 				stats.Changes++
-				holdersAfter = holdersBefore + 1
 			}
-			if ownershipState(holdersBefore) != ownershipState(holdersAfter) {
+			if ownershipState(holders) != ownershipState(holdersAfter) {
 				endPeriod(e.At)
 				periodStart = e.At
 			}
 		}
-		if e.Added {
-			holders++
-		} else {
-			holders--
-		}
+		holders = holdersAfter
 	}
 	endPeriod(end)
 	return stats

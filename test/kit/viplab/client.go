@@ -32,8 +32,8 @@ type Client struct {
 	interval  time.Duration
 	timeout   time.Duration // for one attempt
 	finishing chan struct{} // closed to stop new attempts
-	stop      chan struct{}
-	ended     chan struct{}
+	stop      chan struct{} // closed to abort all attempts
+	ended     chan struct{} // closed when run has returned
 
 	mu            sync.Mutex // guards what follows
 	attempts      []Attempt
@@ -42,15 +42,15 @@ type Client struct {
 
 	// Only the goroutine that calls run uses these fields.
 	epoll int
-	open  map[int]*connection
-	queue []*connection // the attempts in progress, the oldest first
+	open  map[int]*connection // by file descriptor
+	queue []*connection       // the attempts in progress, the oldest first
 }
 
 type connection struct {
 	fd    int
 	began time.Time
-	sent  bool
-	done  bool
+	sent  bool // the request has been written
+	done  bool // the result has been recorded; the socket may still be open
 }
 
 // The errors of an attempt that timed out.
@@ -85,9 +85,11 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 		open: map[int]*connection{},
 	}
 	if ip.Is4() {
-		c.domain, c.to = unix.AF_INET, &unix.SockaddrInet4{Port: port, Addr: ip.As4()}
+		c.domain = unix.AF_INET
+		c.to = &unix.SockaddrInet4{Port: port, Addr: ip.As4()}
 	} else {
-		c.domain, c.to = unix.AF_INET6, &unix.SockaddrInet6{Port: port, Addr: ip.As16()}
+		c.domain = unix.AF_INET6
+		c.to = &unix.SockaddrInet6{Port: port, Addr: ip.As16()}
 	}
 	go func() {
 		defer close(c.ended)
@@ -139,9 +141,11 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 // MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, Cut includes all earlier attempts.
 const MaxAttemptTime = attemptTimeout + 50*time.Millisecond
 
+// run is the event loop. It handles all connections on the one thread that has entered the client's network namespace.
 func (c *Client) run() error {
 	var err error
-	if c.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	c.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
 		return fmt.Errorf("epoll: %w", err)
 	}
 	defer func() {
@@ -157,7 +161,8 @@ func (c *Client) run() error {
 		case <-c.stop:
 			return nil
 		case <-c.finishing:
-			if finishing = true; len(c.queue) == 0 {
+			finishing = true
+			if len(c.queue) == 0 {
 				return nil
 			}
 		default:
@@ -219,11 +224,11 @@ func (c *Client) handleEvent(conn *connection) {
 	var b [256]byte
 	n, err := unix.Read(conn.fd, b[:])
 	switch {
-	case errors.Is(err, unix.EAGAIN):
+	case errors.Is(err, unix.EAGAIN): // nothing to read yet
 	case conn.done && (n == 0 || err != nil):
 		delete(c.open, conn.fd)
 		_ = unix.Close(conn.fd) // the server has closed its side
-	case conn.done:
+	case conn.done: // discard the rest of the response
 	case err != nil:
 		c.abort(conn, "read: "+err.Error())
 	case bytes.HasPrefix(b[:n], []byte(expectedStatusLine)):
@@ -262,7 +267,8 @@ func (c *Client) expire() {
 			c.abort(conn, noAnswer)
 		}
 	}
-	if c.queue = slices.DeleteFunc(c.queue, func(conn *connection) bool { return conn.done }); len(c.queue) > 0 {
+	c.queue = slices.DeleteFunc(c.queue, func(conn *connection) bool { return conn.done })
+	if len(c.queue) > 0 {
 		completeUntil = c.queue[0].began
 	}
 	c.mu.Lock()
@@ -331,7 +337,8 @@ func Assess(attempts []Attempt) Damage {
 			d.Refused++
 		}
 		if firstFailure.IsZero() || a.Began.Before(firstFailure) {
-			firstFailure, d.First = a.Began, a.Error
+			firstFailure = a.Began
+			d.First = a.Error
 		}
 		if a.Began.After(lastFailure) {
 			lastFailure = a.Began
@@ -342,7 +349,10 @@ func Assess(attempts []Attempt) Damage {
 	}
 	var recovered time.Time
 	for _, a := range attempts {
-		if a.Error == "" && a.Began.After(lastFailure) && (recovered.IsZero() || a.Ended.Before(recovered)) {
+		if a.Error != "" || !a.Began.After(lastFailure) {
+			continue
+		}
+		if recovered.IsZero() || a.Ended.Before(recovered) {
 			recovered = a.Ended
 		}
 	}
@@ -399,16 +409,19 @@ func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn 
 			_ = conn.Close() // it may already be closed
 		}
 	})
-	if err := from.Do(func() error {
+	dialer := net.Dialer{Timeout: flowTimeout}
+	address := netip.AddrPortFrom(ip, 80).String()
+	err := from.Do(func() error {
 		for range n {
-			conn, err := (&net.Dialer{Timeout: flowTimeout}).DialContext(t.Context(), "tcp", netip.AddrPortFrom(ip, 80).String())
+			conn, err := dialer.DialContext(t.Context(), "tcp", address)
 			if err != nil {
 				return err
 			}
 			conns = append(conns, conn)
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatalf("open connections: %v", err)
 	}
 	return conns
@@ -416,15 +429,16 @@ func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn 
 
 // CountResponding sends a request on each connection. It returns how many got a response, and the first error.
 func CountResponding(conns []net.Conn) (int, string) {
-	answered, why := 0, ""
+	responding := 0
+	firstError := ""
 	for _, conn := range conns {
 		if err := sendRequest(conn, flowTimeout); err == nil {
-			answered++
-		} else if why == "" {
-			why = err.Error()
+			responding++
+		} else if firstError == "" {
+			firstError = err.Error()
 		}
 	}
-	return answered, why
+	return responding, firstError
 }
 
 // Close closes all connections. It may be called more than once.

@@ -15,6 +15,8 @@ import (
 
 // This file has the chaos scenarios in which the Kubernetes API server, or the daemon's connection to it, fails.
 // Client load runs during each scenario, and stopping the load checks that no request has failed.
+// env.applyChange replaces one Ingress by another, to show whether updates reach nginx. env.Kill kills the daemon.
+// ingress takes a name, a host and a Service. A target is a URL and the name of the Service that must respond.
 
 // isSourceUnhealthy reports whether the daemon has read the cluster before, but cannot read it now.
 func isSourceUnhealthy(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
@@ -67,6 +69,7 @@ func testWatchHistoryLost(env *environment) {
 	env.api.network.disconnect()
 	env.Await(env.t, "cut off", isSourceUnhealthy)
 	env.cluster.Delete(env.t, lost)
+	// Advance the cluster's resourceVersion well beyond the last version that the daemon has seen.
 	for n := range 20 {
 		env.cluster.Apply(env.t, ingress("passing", fmt.Sprintf("passing-%d.test", n), "b"))
 	}
@@ -131,7 +134,10 @@ func testMassRouteLoss(env *environment) {
 	env.api.network.restore()
 	env.Await(env.t, "the loss is held back", func(s admin.Status) bool {
 		held := s.LossGuard.Held
-		return held != nil && held.Before.Routes >= ingressCount && held.Now.Routes < ingressCount/2 && len(s.Degraded()) > 0
+		if held == nil || len(s.Degraded()) == 0 {
+			return false
+		}
+		return held.Before.Routes >= ingressCount && held.Now.Routes < ingressCount/2
 	})
 	env.awaitServed(target{"http://doubtful-0.test/", "b"})
 	env.awaitServed(target{"http://" + env.lastChangeHost() + "/", "b"}) // new routes are served even while old routes are held
@@ -261,7 +267,8 @@ func testCredentialsReplaced(env *environment) {
 	logOffset = env.logOffset()
 	env.replaceKubeconfig(env.api.kubeconfig(env.newToken("headgate")))
 	env.awaitNewKubeconfig(logOffset)
-	if s = env.Await(env.t, "the daemon is healthy", isHealthy); s.PID != pid {
+	s = env.Await(env.t, "the daemon is healthy", isHealthy)
+	if s.PID != pid {
 		env.t.Errorf("the daemon was restarted: %d, was %d", s.PID, pid)
 	}
 	clients.stopAndCheck()
@@ -289,8 +296,12 @@ func testClockSkew(env *environment) {
 	for _, skew := range []struct {
 		notBefore time.Duration
 		reason    string
-	}{{time.Hour, "CertificateNotYetValid"}, {-25 * time.Hour, "CertificateExpired"}} {
-		env.cluster.Apply(env.t, product.TLSSecret("tls", newCertificate(env.t, "tls.test", time.Now().Add(skew.notBefore))))
+	}{
+		{time.Hour, "CertificateNotYetValid"},
+		{-25 * time.Hour, "CertificateExpired"}, // the test's certificates are valid for 24 hours
+	} {
+		certificate := newCertificate(env.t, "tls.test", time.Now().Add(skew.notBefore))
+		env.cluster.Apply(env.t, product.TLSSecret("tls", certificate))
 		env.Await(env.t, skew.reason+" is reported", func(s admin.Status) bool {
 			for _, p := range s.Problems {
 				if p.Reason == skew.reason && p.Warning {
@@ -301,7 +312,8 @@ func testClockSkew(env *environment) {
 		})
 		clients.awaitRequests(30)
 	}
-	env.cluster.Apply(env.t, product.TLSSecret("tls", newCertificate(env.t, "tls.test", time.Now().Add(-time.Hour))))
+	valid := newCertificate(env.t, "tls.test", time.Now().Add(-time.Hour))
+	env.cluster.Apply(env.t, product.TLSSecret("tls", valid))
 	env.Await(env.t, "no problem is left", func(s admin.Status) bool { return isHealthy(s) && len(s.Problems) == 0 })
 	clients.stopAndCheck()
 }

@@ -47,6 +47,7 @@ func permanentTargets() []target {
 	return []target{{"http://plain.test/", "a"}, {"https://tls.test/", "a"}}
 }
 
+// newEnvironment starts the API server and the gateway. rate is the client load in requests per second.
 func newEnvironment(t *testing.T, rate int) *environment {
 	t.Helper()
 	env := &environment{cluster: apiserver.Start(t), kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
@@ -58,7 +59,8 @@ proxy: {mode: managed, workerProcesses: 2}
 publish: {addresses: [192.0.2.1]}
 `)
 	env.cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
-	env.cluster.Apply(t, baseManifests(newCertificate(t, "tls.test", time.Now().Add(-time.Hour))))
+	certificate := newCertificate(t, "tls.test", time.Now().Add(-time.Hour))
+	env.cluster.Apply(t, baseManifests(certificate))
 	env.replaceKubeconfig(env.api.kubeconfig(env.newToken("headgate")))
 	env.startDaemon()
 	env.Await(env.t, "served for the first time", isHealthy)
@@ -221,8 +223,10 @@ func (w *environment) awaitStateLogInSync() {
 		if !maps.Equal(pointers, keys.Pointers) {
 			return fmt.Errorf("on disk %v, in nginx %v", pointers, keys.Pointers)
 		}
-		if have := slices.Sorted(slices.Values(keys.Bodies)); !slices.Equal(have, slices.Sorted(maps.Keys(bodies))) {
-			return fmt.Errorf("bodies on disk %v, in nginx %v", slices.Sorted(maps.Keys(bodies)), have)
+		onDisk := slices.Sorted(maps.Keys(bodies))
+		inNginx := slices.Sorted(slices.Values(keys.Bodies))
+		if !slices.Equal(onDisk, inNginx) {
+			return fmt.Errorf("bodies on disk %v, in nginx %v", onDisk, inNginx)
 		}
 		return nil
 	})
@@ -234,7 +238,9 @@ func (w *environment) awaitNoStrayProcesses(status admin.Status) {
 	product.Eventually(w.t, func() error {
 		all := w.nginxProcesses()
 		for _, p := range all {
-			if p.isMaster() && p.pid != status.Proxy.MasterPID || p.isActiveWorker() && p.parent != status.Proxy.MasterPID {
+			isStrayMaster := p.isMaster() && p.pid != status.Proxy.MasterPID
+			isStrayWorker := p.isActiveWorker() && p.parent != status.Proxy.MasterPID
+			if isStrayMaster || isStrayWorker {
 				return fmt.Errorf("nginx processes %v, the daemon's master is %d", all, status.Proxy.MasterPID)
 			}
 		}

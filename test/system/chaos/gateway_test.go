@@ -66,8 +66,11 @@ func (g *gateway) startDaemon() {
 // isHealthy reports whether the daemon has read all objects and has no error, and whether both nginx and the state log on disk have
 // the latest revision of the configuration.
 func isHealthy(s admin.Status) bool {
-	return s.Ready && s.Source.Synced && s.Source.Healthy && !s.LastKnownGood && s.Error == "" && s.RivalDaemon == "" &&
-		s.Proxy.Reachable && s.StateLog.Error == "" && s.Revision.Desired == s.Revision.Applied && s.StateLog.Revision == s.Revision.Applied
+	sourceIsCurrent := s.Source.Synced && s.Source.Healthy && !s.LastKnownGood
+	daemonIsReady := s.Ready && s.Error == "" && s.RivalDaemon == ""
+	proxyIsCurrent := s.Proxy.Reachable && s.Revision.Desired == s.Revision.Applied
+	stateLogIsCurrent := s.StateLog.Error == "" && s.StateLog.Revision == s.Revision.Applied
+	return sourceIsCurrent && daemonIsReady && proxyIsCurrent && stateLogIsCurrent
 }
 
 // proxyState queries nginx's control socket directly, bypassing the daemon.
@@ -149,17 +152,26 @@ func (g *gateway) nginxProcesses() []nginxProcess {
 		if errors.Join(err1, err2) != nil {
 			continue
 		}
-		// In /proc/PID/stat, the command in parentheses is followed by the state and the parent's PID. The states Z and X mean dead.
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		parent, err := strconv.Atoi(fields[1])
+		state, parentText := parseProcStat(stat)
+		parent, err := strconv.Atoi(parentText)
 		title := strings.TrimRight(strings.ReplaceAll(string(line), "\x00", " "), " ")
-		if err != nil || fields[0] == "Z" || fields[0] == "X" || !strings.Contains(title, "nginx") {
+		if err != nil || isDeadProcessState(state) || !strings.Contains(title, "nginx") {
 			continue
 		}
 		found = append(found, nginxProcess{pid, parent, title})
 	}
 	return found
 }
+
+// parseProcStat returns the state and the parent's PID from the content of /proc/PID/stat: "S" and "1" for "42 (nginx) S 1 ...".
+func parseProcStat(stat []byte) (state, parent string) {
+	commandEnd := bytes.LastIndexByte(stat, ')')
+	fields := strings.Fields(string(stat[commandEnd+1:]))
+	return fields[0], fields[1]
+}
+
+// isDeadProcessState reports whether the state is Z (zombie) or X (dead).
+func isDeadProcessState(state string) bool { return state == "Z" || state == "X" }
 
 func (g *gateway) masterPIDs() (pids []int) {
 	for _, p := range g.nginxProcesses() {
@@ -185,7 +197,8 @@ func (g *gateway) awaitSingleMaster() int {
 	g.t.Helper()
 	var pids []int
 	product.Eventually(g.t, func() error {
-		if pids = g.masterPIDs(); len(pids) != 1 {
+		pids = g.masterPIDs()
+		if len(pids) != 1 {
 			return fmt.Errorf("%d masters: %v", len(pids), g.nginxProcesses())
 		}
 		return nil
@@ -207,7 +220,7 @@ func killProcesses(t testing.TB, pids ...int) {
 			if err != nil {
 				continue
 			}
-			if state := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))[0]; state != "Z" && state != "X" {
+			if state, _ := parseProcStat(stat); !isDeadProcessState(state) {
 				return fmt.Errorf("process %d does not die", pid)
 			}
 		}

@@ -55,7 +55,8 @@ func testWebSocketSurvivesReloads(env *environment) {
 		product.Must(env.t, syscall.Kill(master, syscall.SIGHUP))
 		product.Eventually(env.t, func() error {
 			now := env.workerPIDs()
-			if len(now) != 2 || slices.ContainsFunc(now, func(pid int) bool { return slices.Contains(before, pid) }) {
+			oldWorkerIsActive := slices.ContainsFunc(now, func(pid int) bool { return slices.Contains(before, pid) })
+			if len(now) != 2 || oldWorkerIsActive {
 				return fmt.Errorf("workers %v, before the reload %v", now, before)
 			}
 			return nil
@@ -90,7 +91,11 @@ func testNginxKilled(env *environment) {
 		clients.allowInFlightFailures(env.killNginx)
 		env.startNginx()
 	})
-	if now := env.mustProxyState(); now.Loaded.From != "log" || now.Revision != before.Revision || now.Boot == before.Boot {
+	now := env.mustProxyState()
+	if now.Boot == before.Boot {
+		env.t.Errorf("nginx still has the boot ID %v, want a new ID after the restart", now.Boot)
+	}
+	if now.Loaded.From != "log" || now.Revision != before.Revision {
 		env.t.Errorf("nginx came up with %+v, want revision %d from the state log", now, before.Revision)
 	}
 	env.awaitChangeServed()
@@ -172,11 +177,14 @@ func (p *rawPush) writeHeaders(pusher string, revision, base uint64, part string
 func (w *environment) beginPush(pusher string) *rawPush {
 	w.t.Helper()
 	revision := w.mustProxyState().Revision
-	p, body := w.dialControlSocket(), unusedRecord()
-	product.Must(w.t, errors.Join(p.writeHeaders(pusher, revision+1, revision, "1/2", len(body)), writeBody(p, body)))
+	p := w.dialControlSocket()
+	body := unusedRecord()
+	product.Must(w.t, p.writeHeaders(pusher, revision+1, revision, "1/2", len(body)))
+	product.Must(w.t, writeBody(p, body))
 	res, err := http.ReadResponse(p.responses, nil)
 	product.Must(w.t, err)
-	if _ = res.Body.Close(); res.StatusCode != http.StatusAccepted {
+	_ = res.Body.Close()
+	if res.StatusCode != http.StatusAccepted {
 		w.t.Fatalf("the first part got %d", res.StatusCode)
 	}
 	return p
@@ -193,7 +201,8 @@ func unusedRecord() []byte {
 	key, value := strings.Repeat("ab", 16), bytes.Repeat([]byte("x"), 8<<10)
 	record := binary.BigEndian.AppendUint16([]byte{'B'}, uint16(len(key)))
 	record = binary.BigEndian.AppendUint32(record, uint32(len(value)))
-	return append(append(record, key...), value...)
+	record = append(record, key...)
+	return append(record, value...)
 }
 
 // testWorkersKilledDuringPush kills the workers in the middle of a push. That push must have no effect, and the next push must succeed.
@@ -202,9 +211,11 @@ func testWorkersKilledDuringPush(env *environment) {
 	clients.awaitRequests(20)
 	revision := env.mustProxyState().Revision
 	_ = env.beginPush("half").Close() // nginx closes the connection after each part
-	p, body := env.dialControlSocket(), unusedRecord()
+	p := env.dialControlSocket()
 	defer func() { _ = p.Close() }()
-	product.Must(env.t, errors.Join(p.writeHeaders("half", revision+1, revision, "2/2", len(body)), writeBody(p, body[:9])))
+	body := unusedRecord()
+	product.Must(env.t, p.writeHeaders("half", revision+1, revision, "2/2", len(body)))
+	product.Must(env.t, writeBody(p, body[:9])) // only the first bytes, so that a worker waits for the rest
 	clients.allowInFlightFailures(func() { killProcesses(env.t, env.workerPIDs()...) })
 	if now := env.mustProxyState().Revision; now != revision {
 		env.t.Errorf("half a push changed the revision to %d from %d", now, revision)
@@ -221,9 +232,11 @@ func testTruncatedPush(env *environment) {
 	clients.awaitRequests(20)
 	revision := env.mustProxyState().Revision
 	for _, part := range []string{"1/1", "1/2"} {
-		p, body := env.dialControlSocket(), unusedRecord()
-		product.Must(env.t,
-			errors.Join(p.writeHeaders("cut", revision+1, revision, part, len(body)), writeBody(p, body[:len(body)/2]), p.Close()))
+		p := env.dialControlSocket()
+		body := unusedRecord()
+		product.Must(env.t, p.writeHeaders("cut", revision+1, revision, part, len(body)))
+		product.Must(env.t, writeBody(p, body[:len(body)/2]))
+		product.Must(env.t, p.Close())
 	}
 	if now := env.mustProxyState().Revision; now != revision {
 		env.t.Errorf("a truncated push changed the revision to %d from %d", now, revision)
@@ -241,9 +254,12 @@ func testTwoDaemons(env *environment) {
 	second := env.Command("run")
 	out, err := second.CombinedOutput()
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(string(out), "PID "+strconv.Itoa(env.Cmd.Process.Pid)) ||
-		!strings.Contains(string(out), "stop it first") {
-		env.t.Errorf("a second daemon says %q and ends with %v; it should be told which PID to stop", out, err)
+	if !errors.As(err, &exit) || exit.ExitCode() != 1 {
+		env.t.Errorf("a second daemon ends with %v, want exit status 1", err)
+	}
+	runningPID := "PID " + strconv.Itoa(env.Cmd.Process.Pid)
+	if !strings.Contains(string(out), runningPID) || !strings.Contains(string(out), "stop it first") {
+		env.t.Errorf("a second daemon says %q, want the advice to stop %s first", out, runningPID)
 	}
 
 	// Another sender is in the middle of a push.
@@ -291,7 +307,10 @@ func testNginxBinaryUpgrade(env *environment) {
 		if len(masters) != 2 {
 			return fmt.Errorf("masters %v", masters)
 		}
-		newMaster = masters[0] + masters[1] - oldMaster // whichever of the two PIDs is not the old one
+		newMaster = masters[0]
+		if newMaster == oldMaster {
+			newMaster = masters[1]
+		}
 		return nil
 	})
 	env.applyChange() // a change while both masters run

@@ -24,11 +24,15 @@ import (
 // If text is empty, it waits until DSR is ready.
 func awaitObstacle(t *testing.T, h *viplab.Host, text string) {
 	t.Helper()
+	wantReady := text == ""
 	product.Until(t, h.Name+" has the verdict "+text, func() bool {
-		return !slices.ContainsFunc(dsrServices()[:2], func(s forward.Service) bool {
+		for _, s := range dsrServices()[:2] {
 			verdict := h.Daemon(t).Verdicts()[s.Key]
-			return verdict.Ready != (text == "") || !strings.Contains(verdict.Obstacle, text)
-		})
+			if verdict.Ready != wantReady || !strings.Contains(verdict.Obstacle, text) {
+				return false
+			}
+		}
+		return true
 	})
 }
 
@@ -72,9 +76,12 @@ func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) 
 func awaitPath(t *testing.T, lab *viplab.Lab, direct bool) {
 	t.Helper()
 	product.Until(t, "the path has changed", func() bool {
-		return !slices.ContainsFunc(openFlows(t, lab.Client, 1, dsrServices()...), func(f *viplab.Flow) bool {
-			return podSeesClient(f) != direct
-		})
+		for _, f := range openFlows(t, lab.Client, 1, dsrServices()...) {
+			if podSeesClient(f) != direct { // only DSR preserves the client's address
+				return false
+			}
+		}
+		return true
 	})
 }
 
@@ -88,7 +95,9 @@ func steerClientTo(t *testing.T, lab *viplab.Lab, h *viplab.Host) {
 // startTwoHosts starts two edge hosts and four nodes. The timeouts are long, so that a busy machine does not cause a failover.
 func startTwoHosts(t *testing.T, config viplab.Config) (lab *viplab.Lab, a, b *viplab.Host, nodes map[int]*viplab.Pods) {
 	t.Parallel()
-	config.Binary, config.Hosts, config.Pool = headgateBinary, []string{"a", "b"}, true
+	config.Binary = headgateBinary
+	config.Hosts = []string{"a", "b"}
+	config.Pool = true
 	lab = viplab.New(t, config)
 	for _, h := range lab.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "heartbeat: 100ms", "misses: 100", "proxyTimeout: 10s")
@@ -118,18 +127,23 @@ func TestGroup(t *testing.T) {
 // a host that has never seen it. Only UDP flows of a removed node may move.
 func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, _ := startTwoHosts(t, viplab.Config{Proxy: proxy})
+	// Node 51 gets three times the weight of node 50.
 	lab.Serve(t, modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
 	lab.MoveAllVIPs(t, a)
 	steerClientTo(t, lab, a)
 	awaitPath(t, lab, true)
-	flows := openFlows(t, lab.Client, 100, dsrServices()...)
+	flows := openFlows(t, lab.Client, 100, dsrServices()...) // 100 for each of the four services
 	onNode50 := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return nodeOf(f) != 50 })
 	if n := len(onNode50); n < 50 || n > 150 { // 100 of 400 are expected, give or take about six standard deviations
 		t.Errorf("the node with a quarter of the pods has %d of %d flows", n, len(flows))
 	}
 	stats, err := a.Daemon(t).Figures(t.Context())
-	if err != nil || stats[dsrServices()[0].Key].Active < 100 || stats[dsrServices()[1].Key].Connections < 100 {
-		t.Errorf("the statistics miss flows: %+v, %v", stats, err)
+	product.Must(t, err)
+	if tcp := stats[dsrServices()[0].Key]; tcp.Active < 100 {
+		t.Errorf("TCP statistics: %+v, want at least 100 active flows", tcp)
+	}
+	if udp := stats[dsrServices()[1].Key]; udp.Connections < 100 {
+		t.Errorf("UDP statistics: %+v, want at least 100 connections", udp)
 	}
 
 	lab.Serve(t, dsrServices(51, 52, 53)...)
@@ -168,7 +182,8 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	lab.MoveAllVIPs(t, a)
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(dsrServices(50, 51)...))
 	natFlows := openFlows(t, lab.Client, 5, dsrServices()...)
-	if slices.ContainsFunc(natFlows, podSeesClient) || len(a.Daemon(t).Verdicts()) > 0 && a.Daemon(t).Verdicts()[dsrServices()[0].Key].Ready {
+	tcpIPv4, tcpIPv6 := dsrServices()[0], dsrServices()[2]
+	if slices.ContainsFunc(natFlows, podSeesClient) || a.Daemon(t).Verdicts()[tcpIPv4.Key].Ready {
 		t.Fatal("host a uses DSR before host b is configured for it")
 	}
 
@@ -181,18 +196,20 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, natServices...)
 	awaitPath(t, lab, false)
 	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, flows))
-	awaitPins(t, lab.Hosts, dsrServices()[0], dsrServices()[2])
+	awaitPins(t, lab.Hosts, tcpIPv4, tcpIPv6)
 	product.Until(t, "the host without connections knows that the port is in use", func() bool {
-		return b.Daemon(t).Verdicts()[dsrServices()[0].Key].InUse
+		return b.Daemon(t).Verdicts()[tcpIPv4.Key].InUse
 	})
 	steerClientTo(t, lab, b)
 	requireFlowsIntact(t, "another host gets the packets", flows)
 	steerClientTo(t, lab, a)
 
 	// Only host b has an obstacle, a node in another subnet. Host a must report it too.
-	a.Daemon(t).Set(t.Context(), viplab.DesiredState(modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })...))
-	b.Daemon(t).Set(t.Context(), viplab.DesiredState(modifyEach(dsrServices(50)[:2],
-		func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
+	servicesOfA := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })
+	a.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfA...))
+	remoteNode := netip.MustParseAddrPort("198.51.100.7:0")
+	servicesOfB := modifyEach(dsrServices(50)[:2], func(s *forward.Service) { s.Direct.Nodes[0].Address = remoteNode })
+	b.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfB...))
 	awaitObstacle(t, a, "the node 198.51.100.7 is in another subnet than edge host b")
 
 	// Simulate kube-proxy in IPVS mode without strictARP: the node replies to ARP requests for Service addresses, which rules DSR out.
@@ -231,8 +248,9 @@ func testActiveActive(t *testing.T, proxy *viplab.Proxy) {
 		flows = openFlows(t, lab.Client, 120, dsrServices()...)
 		return !slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return !podSeesClient(f) })
 	})
+	// Node 50 is about to be removed, and its UDP flows may then move.
 	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
-	// update only host a first, so that the pins must come from it
+	// Update only host a first, so that the pins must come from it.
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(dsrServices(51, 52, 53)...))
 	awaitPins(t, lab.Hosts, dsrServices()...)
 	lab.Serve(t, dsrServices(51, 52, 53)...)
