@@ -41,7 +41,9 @@ const (
 	duplicatePriority, mayFragmentPriority = 0x68680000, 0x68680001
 )
 
-// directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list.
+// directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list. A client's packet enters
+// at "known" if its flow already has a node, and otherwise at "direct". Both lead to "send", and then to "hand_over". An ICMP error
+// enters at "error".
 func directChains() []string { return []string{"hand_over", "send", "known", "direct", "error"} }
 
 // directPort writes the rules of one port.
@@ -71,7 +73,13 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 		t.directChanged = true // the port is new to DSR, so the base chains must be rewritten
 	}
 	slots := s.Direct.Slots()
-	p := directPort{t, s, serviceObjectName(s.Key, "ready"), serviceObjectName(s.Key, "node_slots"+strconv.Itoa(len(slots))), len(slots)}
+	p := directPort{
+		table:     t,
+		Service:   s,
+		ready:     serviceObjectName(s.Key, "ready"),
+		slots:     serviceObjectName(s.Key, "node_slots"+strconv.Itoa(len(slots))),
+		slotCount: len(slots),
+	}
 	sets := append(p.writeSets(slots), p.objectName(nodesMap), p.objectName(pinsMap))
 	p.writeSend()
 	p.writeKnown()
@@ -154,7 +162,9 @@ func (p directPort) deleteFlow() part {
 }
 
 func (p directPort) changeFlowTable(d *expr.Dynset) part {
-	d.SrcRegKey, d.SrcRegData, d.SetName = regFirst, regSpare, p.objectName(flowsMap)
+	d.SetName = p.objectName(flowsMap)
+	d.SrcRegKey = regFirst
+	d.SrcRegData = regSpare
 	return slices.Concat(meta(expr.MetaKeyPRIORITY, regFirst), meta(expr.MetaKeyMARK, regSpare), part{d})
 }
 
@@ -189,7 +199,8 @@ func (p directPort) writeSend() {
 	addRule(lookupInMap(meta(expr.MetaKeyMARK, regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
 	addRule(drop())
 
-	addRule, handOver := p.newChain("send"), goTo(p.objectName("hand_over"))
+	addRule = p.newChain("send")
+	handOver := goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
 	if p.Affinity > 0 {
 		// Also record the node under the client's hash, and then switch back to the flow's hash.

@@ -48,7 +48,9 @@ func (t *table) writePins(s *forward.Service) {
 	if s.Direct == nil { // the service does not use DSR
 		return
 	}
-	state, pins, name := t.direct[s.Key], t.pins[s.Key], serviceObjectName(s.Key, pinsMap)
+	pins := t.pins[s.Key]
+	name := serviceObjectName(s.Key, pinsMap)
+	state := t.direct[s.Key]
 	if state == nil {
 		state = t.initDirectState(s.Key)
 	}
@@ -123,22 +125,24 @@ func elementValue(element nfnetlink.Attributes) nfnetlink.Attributes {
 // readNodes reads a port's nodesMap from the kernel.
 func (t *table) readNodes(k forward.Key) (map[uint32]netip.Addr, error) {
 	nodes := map[uint32]netip.Addr{}
-	return nodes, t.listElements(serviceObjectName(k, nodesMap), func(key, e nfnetlink.Attributes) {
-		nodes[binary.NativeEndian.Uint32(key)], _ = netip.AddrFromSlice(elementValue(e))
+	err := t.listElements(serviceObjectName(k, nodesMap), func(key, element nfnetlink.Attributes) {
+		mark := binary.NativeEndian.Uint32(key)
+		nodes[mark], _ = netip.AddrFromSlice(elementValue(element))
 	})
+	return nodes, err
 }
 
 // readFlowMap reads flowsMap or pinsMap.
 func (t *table) readFlowMap(k forward.Key, mapName string) (list []dsr.Flow, err error) {
 	nodes, err := t.readNodes(k)
-	err = errors.Join(err, t.listElements(serviceObjectName(k, mapName), func(key, e nfnetlink.Attributes) {
-		if node := nodes[binary.NativeEndian.Uint32(elementValue(e))]; node.IsValid() {
-			list = append(list,
-				dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, ExpiresIn: time.Duration(
-					e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
+	listErr := t.listElements(serviceObjectName(k, mapName), func(key, element nfnetlink.Attributes) {
+		mark := binary.NativeEndian.Uint32(elementValue(element))
+		if node := nodes[mark]; node.IsValid() {
+			expiresIn := time.Duration(element.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond
+			list = append(list, dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, ExpiresIn: expiresIn})
 		}
-	}))
-	return list, err
+	})
+	return list, errors.Join(err, listErr)
 }
 
 // DirectFlows reads the flow table of a DSR port, and calls yield regularly while it does. It may run concurrently with the methods of
@@ -156,13 +160,14 @@ func DirectFlows(k forward.Key, yield func()) ([]dsr.Flow, error) {
 // IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
 func IsOpen(k forward.Key, f dsr.Flow) bool {
 	// An entry with ClientBit records a client's session affinity, and is no flow.
-	return f.Established() || k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
+	isUDPFlow := k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
+	return f.Established() || isUDPFlow
 }
 
 // DirectPorts lists the ports that have rules for direct return in the kernel, each with its pins.
 func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 	ports := map[forward.Key]*dsr.Pins{}
-	errs := []error(nil)
+	var errs []error
 	for _, t := range r.tables {
 		var keys []forward.Key
 		errs = append(errs, t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {

@@ -21,9 +21,10 @@ func directHooks() (known, errors, copies *nftables.Chain) {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
 	// known runs just before the chains that pass draining connections to other hosts. copies runs before all other output chains.
-	return hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting,
-			afterConntrack),
-		hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
+	known = hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
+	errors = hook("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
+	copies = hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
+	return known, errors, copies
 }
 
 // unhookDirect removes the jumps from the base chains to the ports' chains, so that those chains can be deleted. Until
@@ -132,8 +133,12 @@ type quotedPacket struct {
 // quotedPackets returns the supported layouts for a service port. Packets with IPv4 options, or with IPv6 extension headers other than
 // the fragment header, are not supported.
 func (f family) quotedPackets(k forward.Key) []quotedPacket {
-	// The sizes of the ICMP header and of IPv6's fragment header, and the offsets of the protocol number in the IPv4 and IPv6 headers.
-	const icmpBytes, fragmentBytes, protocol4At, protocol6At = 8, 8, 9, 6
+	const (
+		icmpBytes     = 8 // the size of the ICMP header
+		fragmentBytes = 8 // the size of IPv6's fragment header
+		protocol4At   = 9 // the offset of the protocol number in the IPv4 header
+		protocol6At   = 6 // the same in the IPv6 header
+	)
 	// load reads bytes of the quoted packet, which follows the ICMP header.
 	load := func(offset, length, register uint32) part {
 		return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: icmpBytes + offset, Len: length}}
@@ -141,10 +146,13 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	// layout describes a packet with its protocol number and its ports at the given offsets. It matches the protocol and the source port,
 	// and loads the destination address and port.
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
+		hasProtocol := compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k))
+		isFromServicePort := compare(load(portsAt, 2, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)
+		clientAddress := load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst)
+		clientPort := load(portsAt+2, 2, f.regAfterAddress())
 		return quotedPacket{
-			slices.Concat(precondition, compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k)),
-				compare(load(portsAt, 2, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)),
-			clientFields{load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst), load(portsAt+2, 2, f.regAfterAddress())},
+			matches:  slices.Concat(precondition, hasProtocol, isFromServicePort),
+			receiver: clientFields{clientAddress, clientPort},
 		}
 	}
 	headerBytes := f.sourceOffset + 2*f.address.Bytes // an IP header ends with its two addresses
@@ -154,8 +162,8 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	all := []quotedPacket{layout(nil, protocol6At, headerBytes)}
 	// A large UDP response may have a fragment header, whose first byte then holds the protocol number.
 	if k.Transport == model.UDP {
-		all = append(all,
-			layout(compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))
+		isFragment := compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT)
+		all = append(all, layout(isFragment, headerBytes, headerBytes+fragmentBytes))
 	}
 	return all
 }

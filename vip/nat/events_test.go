@@ -33,6 +33,7 @@ type eventLab struct {
 
 func lanAddress(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
 
+// newEventLab connects the gateway host (192.0.2.1, which is also the VIP), the pod (.2) and the client (.3), and installs the rules.
 func newEventLab(t *testing.T) *eventLab {
 	netns.Require(t)
 	l := &eventLab{T: t, client: netns.New(t), listeners: map[uint16]net.Listener{}}
@@ -57,8 +58,8 @@ func newEventLab(t *testing.T) *eventLab {
 		defer r.Close()
 		r.LimitEvents()
 		links, err := net.Interfaces()
-		return errors.Join(err,
-			r.Apply(map[forward.Key]*forward.Service{s.Key: s}, &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, Returns: []Return{{}}}))
+		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, Returns: []Return{{}}}
+		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, network))
 	}))
 	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
 	t.Cleanup(l.events.Close)
@@ -66,7 +67,10 @@ func newEventLab(t *testing.T) *eventLab {
 	t.Cleanup(l.table.Close)
 	l.must(edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
 	t.Cleanup(l.updates.Close)
-	l.must(l.updates.Subscribe(1<<(unix.NFNLGRP_CONNTRACK_UPDATE-1), []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}}, 1<<20))
+	const updateGroup = 1 << (unix.NFNLGRP_CONNTRACK_UPDATE - 1)
+	const bufferBytes = 1 << 20
+	acceptAll := []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}}
+	l.must(l.updates.Subscribe(updateGroup, acceptAll, bufferBytes))
 	return l
 }
 
@@ -107,7 +111,7 @@ func (l *eventLab) awaitEvent(client net.Conn, want conntrack.Change) {
 
 // reportedStates returns the TCP states for which the kernel has sent events since the last call.
 func (l *eventLab) reportedStates() (all []uint64) {
-	const protoInfo, tcp, state = 4, 1, 1
+	const protoInfo, tcp, state = 4, 1, 1 // the nested netlink attributes that lead to the TCP state
 	l.must(l.updates.Drain(100, func(m nfnetlink.Message) { all = append(all, m.Attributes.At(protoInfo).At(tcp).At(state).Number()) }))
 	return all
 }
@@ -122,7 +126,7 @@ func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), c
 
 // The end of a forwarded connection must be reported whichever side closes or resets it, but without the intermediate states.
 func TestEveryKindOfCloseIsReported(t *testing.T) {
-	const synReceived, finWait, lastACK = 2, 4, 6
+	const synReceived, finWait, lastACK = 2, 4, 6 // conntrack's numbers for these TCP states
 	l := newEventLab(t)
 	l.must(closeInTurn(l.connect(81)))
 	if got := l.reportedStates(); len(got) > 0 {
@@ -192,7 +196,8 @@ func TestAConnectionThatArrivesInMidStreamIsReported(t *testing.T) {
 func TestWaitingForEventsEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	l := newEventLab(t)
-	if cancel(); l.events.Wait(ctx) == nil {
+	cancel()
+	if l.events.Wait(ctx) == nil {
 		t.Error("there are events without a connection")
 	}
 }

@@ -174,11 +174,14 @@ func isLocal(e packetEnd, op expr.CmpOp) part {
 // bridged matches frames that a bridge passes from port to port, and that br_netfilter also sends through the forward hook. They have
 // the packet type "host" like routed packets, so only their destination MAC address distinguishes them.
 func bridged() part {
-	const oifKind, hardwareBytes = 27, 6 // NFT_META_OIFKIND
+	const oifKind = 27      // NFT_META_OIFKIND, the kind of the outgoing interface
+	const hardwareBytes = 6 // the size of a MAC address
 	hardware := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
-	return slices.Concat(compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...),
-		compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
-		notInSet(hardware, hardwareSet)) // not addressed to an interface of this host
+	leavesByBridge := compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...)
+	ethernet := binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)
+	arrivedByEthernet := compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, ethernet...)
+	isForAnotherHost := notInSet(hardware, hardwareSet)
+	return slices.Concat(leavesByBridge, arrivedByEthernet, isForAnotherHost)
 }
 
 // interfaceText pads the name or kind of an interface to the fixed length with which the kernel compares it.

@@ -40,40 +40,66 @@ func expectNoError(t *testing.T, err error) {
 	}
 }
 
-// serviceVariant returns four services: for IPv4 and IPv6, on one address and on the wildcard address. The bits of features select
-// their settings. Bits 8, 32 and 64 apply only to the services on one address.
-//
-//	1   22 backends instead of 2
-//	2   session affinity
-//	4   restricted source ranges
-//	8   served by a local process
-//	16  UDP instead of TCP
-//	32  direct server return
-//	64  direct server return without any nodes
+// These bits select the settings of the services that serviceVariant returns.
+const (
+	withManyBackends = 1 << iota // 22 backends instead of 2
+	withAffinity
+	withSourceRanges
+	withLocalProcess // a process on the host serves the port
+	withUDP
+	withDSR      // direct server return
+	withEmptyDSR // direct server return without any nodes
+)
+
+// serviceVariant returns four services: for IPv4 and IPv6, on one address and on the wildcard address. The wildcard services never
+// have a local process or direct server return.
 func serviceVariant(features int) map[forward.Key]*forward.Service {
 	all := map[forward.Key]*forward.Service{}
-	for i, address := range []string{"192.0.2.1:53", "0.0.0.0:53", "[2001:db8::1]:53", "[::]:53"} {
-		s := &forward.Service{
-			Key: forward.Key{Address: netip.MustParseAddrPort(address), Transport: []model.Transport{model.TCP, model.UDP}[features>>4&1]},
-		}
-		ip := netip.MustParseAddr([]string{"10.0.0.0", "fd00::"}[i/2])
-		s.Local, s.Affinity = features&8 != 0 && i%2 == 0, time.Duration(features&2)*time.Minute
-		if s.Restricted = features&4 != 0; s.Restricted {
-			s.Sources = []netip.Prefix{netip.PrefixFrom(ip, 8+features%8)}
-		}
-		for range 2 + 20*(features&1) {
-			ip = ip.Next()
-			s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(ip, 53), Weight: 1})
-		}
-		if features&96 != 0 && i%2 == 0 {
-			s.Direct = &forward.Direct{}
-			for _, p := range s.Peers[:len(s.Peers)*(features>>5&1)] {
-				s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(p.Address.Addr(), 0), Weight: 1})
-			}
-		}
+	for _, address := range []string{"192.0.2.1:53", "0.0.0.0:53", "[2001:db8::1]:53", "[::]:53"} {
+		s := serviceWithFeatures(netip.MustParseAddrPort(address), features)
 		all[s.Key] = s
 	}
 	return all
+}
+
+func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service {
+	has := func(feature int) bool { return features&feature != 0 }
+	s := &forward.Service{Key: forward.Key{Address: address, Transport: model.TCP}}
+	if has(withUDP) {
+		s.Transport = model.UDP
+	}
+	if has(withAffinity) {
+		s.Affinity = 2 * time.Minute
+	}
+	ip := netip.MustParseAddr("10.0.0.0")
+	if address.Addr().Is6() {
+		ip = netip.MustParseAddr("fd00::")
+	}
+	if has(withSourceRanges) {
+		s.Restricted = true
+		s.Sources = []netip.Prefix{netip.PrefixFrom(ip, 8+features%8)} // the prefix length varies between the variants
+	}
+	backends := 2
+	if has(withManyBackends) {
+		backends = 22
+	}
+	for range backends {
+		ip = ip.Next()
+		s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(ip, 53), Weight: 1})
+	}
+	if address.Addr().IsUnspecified() {
+		return s
+	}
+	s.Local = has(withLocalProcess)
+	if has(withDSR) || has(withEmptyDSR) {
+		s.Direct = &forward.Direct{}
+	}
+	if has(withDSR) {
+		for _, p := range s.Peers {
+			s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(p.Address.Addr(), 0), Weight: 1})
+		}
+	}
+	return s
 }
 
 // Applying a series of changes must leave the same rules as applying only the last state to an empty kernel. Each series starts as a
@@ -81,11 +107,13 @@ func serviceVariant(features int) map[forward.Key]*forward.Service {
 func TestChangesEqualAFreshStart(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
-		file, n := filepath.Join(t.TempDir(), "settings"), &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
+		file := filepath.Join(t.TempDir(), "settings")
+		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
 		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		applyAndList := func(variants ...int) []string {
 			r, err := Open(file, func() {})
-			if expectNoError(t, err); err != nil {
+			if err != nil {
+				t.Error(err)
 				return nil
 			}
 			defer r.Close()
@@ -97,7 +125,21 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 			shell("nft flush set ip " + TableName + " " + keptSet + "; nft flush set ip6 " + TableName + " " + keptSet)
 			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
 		}
-		for _, variants := range [][]int{{0, 7, 6}, {4}, {6, 14}, {14, 2}, {22}, {22, 0}, {32, 39}, {39, 0}, {54}, {0, 64}, {0}} {
+		const plain = 0
+		const stickyAndRestricted = withAffinity | withSourceRanges
+		for _, variants := range [][]int{
+			{plain, stickyAndRestricted | withManyBackends, stickyAndRestricted},
+			{withSourceRanges},
+			{stickyAndRestricted, stickyAndRestricted | withLocalProcess},
+			{stickyAndRestricted | withLocalProcess, withAffinity},
+			{stickyAndRestricted | withUDP},
+			{stickyAndRestricted | withUDP, plain},
+			{withDSR, withDSR | stickyAndRestricted | withManyBackends},
+			{withDSR | stickyAndRestricted | withManyBackends, plain},
+			{withDSR | stickyAndRestricted | withUDP},
+			{plain, withEmptyDSR},
+			{plain},
+		} {
 			changed := applyAndList(variants...)
 			shell("nft flush ruleset")
 			if !slices.Equal(changed, applyAndList(variants[len(variants)-1])) {
@@ -117,13 +159,13 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 		shell("nft 'add table ip headgate_flows; add set ip headgate_flows kept { type ipv4_addr; elements = { 192.0.2.2 }; }; " +
 			"add map ip headgate_flows old_owner { type ipv4_addr : ipv4_addr; elements = { 192.0.2.3 : 10.0.0.1 }; }'")
 		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
-		if expectNoError(t, err); err != nil {
+		if err != nil {
+			t.Error(err)
 			return
 		}
 		defer r.Close()
 		n := &Network{Pooled: []netip.Addr{lanAddress(1), lanAddress(2), lanAddress(3)}, VIPs: []netip.Addr{lanAddress(4)}}
-		const local = 8
-		for _, step := range []struct{ features, wantCount int }{{0, 3}, {local, 4}, {0, 4}} {
+		for _, step := range []struct{ features, wantCount int }{{0, 3}, {withLocalProcess, 4}, {0, 4}} {
 			expectNoError(t, r.Apply(serviceVariant(step.features), n))
 			if got := shell("nft list set ip " + TableName + " " + keptSet); strings.Count(got, "192.0.2.") != step.wantCount {
 				t.Errorf("variant %d: want %d addresses in %s", step.features, step.wantCount, got)
@@ -136,18 +178,23 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 	inNamespace(t, func(shell func(string) string) {
 		const settings = "cd /proc/sys/net/ipv6/conf; grep . */forwarding */accept_ra"
-		before, sysctls := shell("ip link add eth0 type veth peer eth1;"+settings), forwardingSysctls{conf: "ipv6/conf/"}
+		before := shell("ip link add eth0 type veth peer eth1;" + settings)
+		sysctls := forwardingSysctls{conf: "ipv6/conf/"}
 		links, err := net.Interfaces()
 		expectNoError(t, err)
 		scope := sysctls.neededScope(forwardingScope{}, links)
 		for _, value := range []string{"1", "0"} {
 			expectNoError(t, sysctls.set(scope, links, value))
 			now := shell(settings)
-			if now != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) || !sysctls.neededScope(scope, links).All {
-				t.Errorf("forwarding %s:\n%s", value, now)
+			if now != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) {
+				t.Errorf("forwarding %s: want only all/forwarding to change, got:\n%s", value, now)
+			}
+			if !sysctls.neededScope(scope, links).All {
+				t.Errorf("forwarding %s: want the global setting to stay under headgate's control", value)
 			}
 		}
-		if expectNoError(t, setSysctl("ipv6/conf/all/forwarding", "1")); sysctls.neededScope(scope, links).All {
+		expectNoError(t, setSysctl("ipv6/conf/all/forwarding", "1"))
+		if sysctls.neededScope(scope, links).All {
 			t.Error("forwarding is still restricted, although the administrator has enabled it")
 		}
 	})

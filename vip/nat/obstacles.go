@@ -35,8 +35,10 @@ func settingObstacles(readSysctl func(key string) string) []Obstacle {
 		add("events", 1, "new connections are copied to the other hosts seconds late")
 	}
 	used, _ := strconv.Atoi(readSysctl("count")) // count and max are missing until the kernel module is loaded
-	// Warn if the table is small, or more than three quarters full.
-	if capacity, _ := strconv.Atoi(readSysctl("max")); capacity > 0 && (capacity < minConntrackEntries || used > capacity/4*3) {
+	capacity, _ := strconv.Atoi(readSysctl("max"))
+	// The table needs to grow if it is small, or more than three quarters full.
+	needsToGrow := capacity < minConntrackEntries || used > capacity/4*3
+	if capacity > 0 && needsToGrow {
 		add("max", max(2*capacity, 4*minConntrackEntries),
 			fmt.Sprintf("%d entries are in use, and a full table drops new connections, also those of the proxy", used))
 	}

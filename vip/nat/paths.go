@@ -92,8 +92,12 @@ func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) 
 		index = filteringBridge(iface.name, tables)
 		p.bridges[iface] = index
 	}
+	if index == 0 {
+		return Obstacle{}, false
+	}
 	// Check only the first and the last backend, because this runs every second.
-	if index == 0 || p.egressInterface(s.Peers[0]) != index && p.egressInterface(s.Peers[len(s.Peers)-1]) != index {
+	first, last := s.Peers[0], s.Peers[len(s.Peers)-1]
+	if p.egressInterface(first) != index && p.egressInterface(last) != index {
 		return Obstacle{}, false
 	}
 	return Obstacle{

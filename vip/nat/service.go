@@ -43,9 +43,8 @@ func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	}
 	ip, ipErr := netip.ParseAddr(strings.ReplaceAll(words[1], "_", ":"))
 	number, err := strconv.ParseUint(words[2], 10, 16)
-	return forward.Key{
-		Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(words[0]),
-	}, words[3], ipErr == nil && err == nil
+	k = forward.Key{Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(words[0])}
+	return k, words[3], ipErr == nil && err == nil
 }
 
 // slotsName returns the name of the map from slots to backends. It includes the size, because the size of a map cannot change.
@@ -72,7 +71,7 @@ func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 	return append(k.Address.Addr().AsSlice(), key...), ""
 }
 
-// peerBytes encodes a backend as a value of that map: the address, and the port padded to 4 bytes.
+// peerBytes encodes a backend as a value of the map from slots to backends: the address, and the port padded to 4 bytes.
 func peerBytes(p netip.AddrPort) []byte {
 	return slices.Concat(p.Addr().AsSlice(), bigEndian(p.Port()), []byte{0, 0})
 }
@@ -105,7 +104,8 @@ func (t *table) writeService(s *forward.Service) {
 	}
 	t.registerService(s.Key)
 	// kernelSet lists only forwarded services, so take a service out again if a local process serves it.
-	if key, suffix := serviceSetKey(s.Key); s.Local {
+	if s.Local {
+		key, suffix := serviceSetKey(s.Key)
 		t.deleteElements(kernelSet+suffix, nftables.SetElement{Key: key})
 	}
 	t.services[s.Key] = installedService{s, sets}

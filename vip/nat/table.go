@@ -166,7 +166,8 @@ func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.t
 
 func (t *table) addSet(s *nftables.Set) {
 	// Rules refer to sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
-	s.Table, s.ID = t.table, 1
+	s.ID = 1
+	s.Table = t.table
 	t.err = cmp.Or(t.err, t.conn.AddSet(s, nil))
 }
 
@@ -255,13 +256,22 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 		t.loading = false
 		t.writeClosed()
 	}
-	err := t.commit()
-	for ; err == nil && len(changedWithAffinity) > 0; changedWithAffinity = changedWithAffinity[1:] {
-		// Remove the affinity entries of former backends twice, because a packet in flight may recreate an entry during the first round.
-		_ = t.removeStaleBindings(changedWithAffinity[0])
-		err = t.removeStaleBindings(changedWithAffinity[0])
+	if err := t.commit(); err != nil {
+		return err
 	}
-	return err
+	return t.unbindFormerBackends(changedWithAffinity)
+}
+
+// unbindFormerBackends removes the session affinity entries that lead to backends which the services no longer have.
+func (t *table) unbindFormerBackends(services []*forward.Service) error {
+	for _, s := range services {
+		// Remove them twice, because a packet in flight may recreate an entry during the first round.
+		_ = t.removeStaleBindings(s)
+		if err := t.removeStaleBindings(s); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (t *table) remove() error {
