@@ -72,8 +72,10 @@ func (m *Manager) start(context.Context) error {
 		m.log.Error("the stored shares and home are damaged: the configuration file applies, unless another host has them", "err", err)
 	}
 	// statefile.Load renames a corrupt file. If such a renamed file exists, an earlier start has found the damage.
-	_, asideErr := os.Stat(statefile.AsidePath(recordFile(m.host.Config.StateDir)))
-	before := &state{record: stored.Record, recordWasDamaged: err != nil || asideErr == nil}
+	renamedPath := statefile.AsidePath(recordFile(m.host.Config.StateDir))
+	_, statErr := os.Stat(renamedPath)
+	wasDamagedEarlier := statErr == nil
+	before := &state{record: stored.Record, recordWasDamaged: err != nil || wasDamagedEarlier}
 	// Restore the previous list of clusters, so that configure notices clusters that were removed while the daemon was down.
 	for _, name := range stored.Configured {
 		before.clusters = append(before.clusters, config.Cluster{Name: name})
@@ -103,7 +105,7 @@ func (m *Manager) CheckReload(file string, next config.Config) error {
 // configure applies the configuration, at the start and after each reload.
 func (m *Manager) configure(c *config.Config) {
 	m.modify(func(s *state) bool {
-		if len(s.clusters)+len(c.Clusters) == 0 {
+		if len(s.clusters) == 0 && len(c.Clusters) == 0 {
 			return false
 		}
 		s.record.applyConfigChange(s.clusters, c.Clusters)
@@ -145,7 +147,8 @@ func (m *Manager) modify(change func(*state) bool) {
 	m.state.Update(func(current *state) *state {
 		next := *current
 		next.record = next.record.clone()
-		if !change(&next) {
+		changed := change(&next)
+		if !changed {
 			return current
 		}
 		next.record.addNewClusters(next.clusters)
@@ -243,7 +246,8 @@ func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 // faulty API server. Accept returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
 	for _, watcher := range m.state.Load().members {
-		if report := watcher.guard.Accept(); !report.Since.IsZero() { // Since is set if the guard was holding deletions back
+		report := watcher.guard.Accept()
+		if !report.Since.IsZero() { // Since is set if the guard was holding deletions back
 			released = report
 		}
 	}

@@ -16,18 +16,29 @@ func TestMessagesOfRelease04(t *testing.T) {
 
 // After an upgrade, the files of release 0.4 must still be readable: the record of traffic shares, and each cluster's cached endpoints.
 func TestFilesOfRelease04(t *testing.T) {
+	// The sample has the clusters blue and green, with two Services each. green is the home, which defines the routes.
 	const stateDir = "../../test/e2e/upgrade/testdata/0.4/cluster-state"
 	samples.Decode[storedRecord](t, samples.File(t, recordFile(stateDir)))
 	record, err := ReadRecord(stateDir)
-	if err != nil || record.Home != "green" || record.NamespaceShares["default"]["blue"].Weight != 70 {
-		t.Fatalf("the record is %+v, %v", record, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if record.Home != "green" {
+		t.Errorf("the home is %q, want green", record.Home)
+	}
+	if got := record.NamespaceShares["default"]["blue"].Weight; got != 70 {
+		t.Errorf("blue has the weight %d in the namespace default, want 70", got)
 	}
 	for _, cluster := range []string{"blue", "green"} {
 		m := member{folder: memberFolder(stateDir, cluster)}
 		sample := samples.File(t, m.file())
 		samples.Decode[endpoints](t, sample)
-		if stored, err := parseEndpoints(sample); err != nil || len(stored.Objects.Services) != 2 {
-			t.Errorf("the endpoints of %s are %+v, %v", cluster, stored, err)
+		stored, err := parseEndpoints(sample)
+		if err != nil {
+			t.Fatalf("%s: %v", cluster, err)
+		}
+		if got := len(stored.Objects.Services); got != 2 {
+			t.Errorf("%s has %d Services, want 2", cluster, got)
 		}
 	}
 }

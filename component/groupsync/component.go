@@ -56,7 +56,8 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
-				// read this first, or a response that arrives between the two calls could be missed
+				// Ask whether the list of files is still awaited before reading it. Otherwise a list that arrives between the two calls would look
+				// like a known, empty list.
 				s.Group.MissingFilesUnknown = files.AwaitsFileList()
 				s.Group.MissingFiles = files.Missing()
 			}

@@ -96,9 +96,11 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 	if f.files[name] == nil {
 		f.files[name] = &pluginState{}
 	}
-	state, path := f.files[name], f.pathOf(name)
+	state := f.files[name]
+	path := f.pathOf(name)
 	// Parse the file if it has changed. One extra byte is read, so that the parser notices a file that is too large.
-	switch text, err := adminfile.Read(path, pluginfile.MaxBytes+1); {
+	text, err := adminfile.Read(path, pluginfile.MaxBytes+1)
+	switch {
 	case f.isBeingWritten != nil && f.isBeingWritten(path):
 		return // the file is scanned again when the writer closes it
 	case err != nil:
@@ -115,7 +117,8 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 	case f.proxy == nil: // it cannot be tested, so accept it
 		state.good = state.newest
 	default:
-		if loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, state.newest); loadErr != nil {
+		loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, state.newest)
+		if loadErr != nil {
 			state.newest = nil
 			state.loadErr = loadErr
 		} else if responded { // otherwise the next scan tests it again
@@ -126,9 +129,12 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 
 // hasUntested reports whether a new version still has to be tested by the proxy.
 func (f *folder) hasUntested() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(f.files)), func(plugin *pluginState) bool {
-		return plugin.newest != nil && plugin.newest != plugin.good
-	})
+	for _, plugin := range f.files {
+		if plugin.newest != nil && plugin.newest != plugin.good {
+			return true
+		}
+	}
+	return false
 }
 
 // content returns the plugins to serve, and a fault for each broken file.

@@ -25,7 +25,8 @@ func (p *fakeProxy) LoadPlugin(_ context.Context, name, source string, _ []strin
 // The steps edit one plugin file in sequence. A new version may replace the last good version only if the proxy can load it, and only
 // if other users cannot write to it. The version is the text of the Lua comment in the file.
 func TestWhichVersionIsServed(t *testing.T) {
-	dir, proxy := t.TempDir(), &fakeProxy{down: true}
+	dir := t.TempDir()
+	proxy := &fakeProxy{down: true}
 	path := filepath.Join(dir, "p.lua")
 	f := newFolder(dir, nil)
 	write := func(version string) func() error {
@@ -64,8 +65,14 @@ func TestWhichVersionIsServed(t *testing.T) {
 		for _, found := range faults {
 			fault = filepath.Base(found.Origin)
 		}
-		if served != step.served || fault != step.fault || f.hasUntested() != proxy.down {
-			t.Errorf("%s: version %q is served, with the faults %v; untried: %t", step.name, served, faults, f.hasUntested())
+		if served != step.served {
+			t.Errorf("%s: version %q is served, want %q", step.name, served, step.served)
+		}
+		if fault != step.fault {
+			t.Errorf("%s: got the faults %v, want the location %q", step.name, faults, step.fault)
+		}
+		if f.hasUntested() != proxy.down {
+			t.Errorf("%s: a version is untested: %t; want that exactly while the proxy is down", step.name, f.hasUntested())
 		}
 	}
 }

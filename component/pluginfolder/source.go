@@ -20,8 +20,10 @@ import (
 )
 
 const (
-	// rescanInterval covers file systems that send no change events. retryInterval applies while the proxy has not responded to a test.
-	rescanInterval, retryInterval = 30 * time.Second, time.Second
+	// rescanInterval covers file systems that send no change events.
+	rescanInterval = 30 * time.Second
+	// retryInterval applies while the proxy has not responded to a test.
+	retryInterval = time.Second
 	// A scan waits until there have been no events for quietPeriod, but at most for settleTimeout. An editor may save by deleting and
 	// renaming, and the moment in between must not count as a removal.
 	quietPeriod   = 60 * time.Millisecond
@@ -52,7 +54,7 @@ func New(c Config) *Source {
 	return &Source{Notifier: layers.NewNotifier(), config: c, rescans: make(chan chan struct{})}
 }
 
-// Over implements layers.Layer. The result is complete after the first attempt to read the folder.
+// Over implements layers.Layer. It returns base with the plugins added, and false until the first attempt to read the folder.
 func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

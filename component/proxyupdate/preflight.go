@@ -74,7 +74,8 @@ func (t Trial) Run(ctx context.Context) (_ MissingFeatures, err error) {
 	proxy := nginxproc.New(process)
 	defer func() { err = errors.Join(err, proxy.Quit(context.WithoutCancel(ctx))) }()
 
-	if _, err = proxy.Resume(ctx); err == nil { // starts nginx
+	_, err = proxy.Resume(ctx) // starts nginx
+	if err == nil {
 		err = sendRequests(ctx, layout)
 	}
 	if err != nil {
@@ -139,6 +140,8 @@ func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
 	return nil
 }
 
+// errorLine matches a line of nginx's log, such as "[error] 12#12: *3 message". It skips the IDs of the process, thread and
+// connection, and captures up to 600 characters of the message.
 var errorLine = regexp.MustCompile(`\[(?:emerg|alert|crit|error)\] (?:\d+#\d+: )?(?:\*\d+ )?(.{1,600})`)
 
 // restyCoreAdvice matches the links, advice and file name that the Lua module prints before the reason why lua-resty-core does not load.

@@ -76,14 +76,17 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 		return "waiting for up to two minutes, because " + first.silence
 	}
 	// Claim the turn, and ask the responsive hosts again. Withdraw if one of them has claimed it too, or no longer responds.
-	previous := t.claimedUntil.Swap(new(time.Now().Add(maxTurn)))
+	turnEnd := time.Now().Add(maxTurn)
+	previous := t.claimedUntil.Swap(&turnEnd)
 	second := t.poll(ctx, first.responsive)
-	if obstacle = cmp.Or(second.claim, second.silence); obstacle != "" {
+	obstacle = cmp.Or(second.claim, second.silence)
+	if obstacle != "" {
 		t.claimedUntil.Store(previous)
 	}
 	return obstacle
 }
 
+// release ends this host's turn after settleTime.
 func (t *turns) release() { t.claimedUntil.Store(new(time.Now().Add(settleTime))) }
 
 // stopWaiting resets the timer for maxSilence.

@@ -38,7 +38,8 @@ func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 	defer g.mu.Unlock()
 	if g.stored == nil && g.lastBuild.Load() == nil {
 		var err error
-		if g.stored, err = g.daemon.StoredUpstreams(); err != nil {
+		g.stored, err = g.daemon.StoredUpstreams()
+		if err != nil {
 			g.log.Warn("the stored endpoints cannot be checked", "err", err)
 		}
 	}
@@ -47,22 +48,23 @@ func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 
 // removeFromBuild returns the build result without the quarantined peers. That covers HTTP, TCP and UDP traffic alike.
 func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
-	if g.lastBuild.Swap(r) == nil { // this is the first build, so the stored upstreams are no longer needed
+	previousBuild := g.lastBuild.Swap(r)
+	if previousBuild == nil { // this is the first build, so the stored upstreams are no longer needed
 		g.mu.Lock()
 		g.stored = nil
 		g.mu.Unlock()
 	}
-	inForce := g.quarantined.Load()
-	quarantined := *inForce
+	quarantined := *g.quarantined.Load()
 	if len(quarantined) == 0 {
-		g.removed.Store(inForce)
+		g.removed.Store(&quarantined) // The status shows that no endpoint is removed.
 		return r
 	}
 	// Work on a copy, because the build result is shared.
 	next := *r
 	next.Model = new(*r.Model)
 	view := g.served()
-	g.removed.Store(new(view.wouldServe(quarantined))) // for the status
+	removed := view.wouldServe(quarantined) // The status lists only the quarantined endpoints that were really in use.
+	g.removed.Store(&removed)
 	for _, u := range view.upstreams {
 		if peers := view.remainingPeers(u, quarantined); len(peers) < len(u.Peers) {
 			smaller := *u

@@ -27,6 +27,7 @@ type servedView struct {
 	stored bool
 }
 
+// serviceOf takes the Service from an upstream's ID, such as "shop/web/80".
 func serviceOf(u *model.Upstream) snapshot.Key {
 	namespace, rest, _ := strings.Cut(string(u.ID), "/")
 	name, _, _ := strings.Cut(rest, "/")
@@ -86,7 +87,8 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
-		if !strings.Contains(string(u.ID), "#udp") && !v.isAmbiguous(u) {
+		isUDP := strings.Contains(string(u.ID), "#udp")
+		if !isUDP && !v.isAmbiguous(u) {
 			targets = append(targets, e)
 		}
 	}
@@ -132,15 +134,18 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
 	hasItsService := map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
-		// listing maps each address to its current owners (Service and pod). Consider only the addresses that a withheld listing contains.
-		if state := unconfirmed[e.Cluster]; state.withheld && len(state.listing[e.Address]) > 0 {
-			isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
-			if v.isAmbiguous(u) && !slices.ContainsFunc(state.listing[e.Address], isPod) {
-				continue // several Services may share a server outside the cluster
-			}
-			sameService := func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }
-			hasItsService[e] = hasItsService[e] || slices.ContainsFunc(state.listing[e.Address], sameService)
+		state := unconfirmed[e.Cluster]
+		owners := state.listing[e.Address] // the Services and pods for which the cluster now lists the address
+		if !state.withheld || len(owners) == 0 {
+			continue
 		}
+		isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
+		if v.isAmbiguous(u) && !slices.ContainsFunc(owners, isPod) {
+			continue // several Services may share a server outside the cluster
+		}
+		sameService := func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }
+		// An entry that stays false marks a reassigned endpoint.
+		hasItsService[e] = hasItsService[e] || slices.ContainsFunc(owners, sameService)
 	}
 	var list []Endpoint
 	for e, same := range hasItsService {

@@ -57,7 +57,8 @@ func (k *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if k.isLeader.Load() && k.upToDate.Load() {
 		e.retire(ports, k.config.Linger, time.Now())
 	}
-	if err := k.write(ctx, services, existing, desiredCompanion(original, existing, ports)); err != nil {
+	wanted := desiredCompanion(original, existing, ports)
+	if err := k.write(ctx, services, existing, wanted); err != nil {
 		return err
 	}
 	if original != nil && !selectsPods(original) {

@@ -61,8 +61,9 @@ type fallbackConfig struct {
 	listed  func(kubeconfig string) bool
 	// failing reports whether an attempt to read the home has failed.
 	failing func() bool
-	// pointers returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
-	pointers func() (pointers map[string]string, known bool)
+	// proxyObjectHashes returns the hash of each configuration object in the proxy, by name. known is false if the proxy's state is
+	// uncertain.
+	pointers func() (hashes map[string]string, known bool)
 	log      *slog.Logger
 }
 
@@ -140,7 +141,11 @@ func (f *fallback) forward(ctx context.Context) error {
 // run restores the copy if the daemon needs it, and then keeps it up to date. It saves for the last time when ctx ends.
 func (f *fallback) run(ctx context.Context) error {
 	_ = statefile.Remove(f.stagingFile()) // left by a crash; the next write replaces it anyway
-	for f.enabled() && !f.restore() {
+	for f.enabled() {
+		decided := f.restore()
+		if decided {
+			break
+		}
 		select {
 		case <-ctx.Done():
 			return nil
@@ -157,9 +162,10 @@ func (f *fallback) run(ctx context.Context) error {
 			return nil //nolint:nilerr // the end of ctx is the normal way to stop
 		}
 		// Pause, and then wait until there is something new to save.
+		pause := min(savePause+saveDurationFactor*time.Since(began), maxSavePause)
 		select {
 		case <-ctx.Done():
-		case <-time.After(min(savePause+saveDurationFactor*time.Since(began), maxSavePause)):
+		case <-time.After(pause):
 		}
 		select {
 		case <-ctx.Done():
@@ -173,17 +179,19 @@ func (f *fallback) restore() (decided bool) {
 	f.mu.Lock()
 	hasObjects := f.lastSnapshot != nil || f.stored != nil
 	f.mu.Unlock()
-	// With objects, the copy is not needed. Without objects and without a failure, it is too early to decide.
-	if hasObjects || !f.failing() {
-		return hasObjects
+	if hasObjects { // The copy is not needed.
+		return true
 	}
-	pointers, known := f.pointers()
+	if !f.failing() { // The first attempt to read the home is still running.
+		return false
+	}
+	hashes, known := f.pointers()
 	if !known {
 		return false
 	}
 	stored, err := readStoredHome(f.file)
 	if err == nil {
-		err = stored.validate(f.scope, rulesDigest(pointers), f.listed)
+		err = stored.validate(f.scope, rulesDigest(hashes), f.listed)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -218,8 +226,8 @@ func (f *fallback) save() error {
 	if pending == nil {
 		return nil
 	}
-	pointers, _ := f.pointers() // if this list is wrong, the digest will not match, and the copy will be rejected
-	stored := storedHome{Scope: f.scope, Rules: rulesDigest(pointers), ReadAt: readAt, Objects: withSecretsInUse(*pending, f.secrets)}
+	hashes, _ := f.pointers() // if this list is wrong, the digest will not match, and the copy will be rejected
+	stored := storedHome{Scope: f.scope, Rules: rulesDigest(hashes), ReadAt: readAt, Objects: withSecretsInUse(*pending, f.secrets)}
 	if err := stored.write(f.stagingFile()); err != nil {
 		return err
 	}

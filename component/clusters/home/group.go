@@ -61,7 +61,8 @@ func (k *Coordinator) handleRequest(ctx context.Context, in group.Message[hostRe
 		text, _ := json.Marshal(current) // cannot fail for this type
 		out.Head.Size = len(text)
 		out.Head.Digest = digestOf(text)
-		rest := text[min(max(*request.Offset, 0), len(text)):]
+		start := min(max(*request.Offset, 0), len(text)) // Keep the offset within the text.
+		rest := text[start:]
 		out.Body = rest[:min(len(rest), group.MaxBodyBytes)]
 	}
 	return out
@@ -126,7 +127,8 @@ func (k *Coordinator) fetchNewerHandover(ctx context.Context, host string, respo
 			return nil, err
 		}
 		text = append(text, part.Body...)
-		if len(part.Body) > 0 && len(text) < min(part.Head.Size, maxHandoverBytes) { // there are more chunks
+		hasMoreChunks := len(part.Body) > 0 && len(text) < min(part.Head.Size, maxHandoverBytes)
+		if hasMoreChunks {
 			continue
 		}
 		fetched := &handover{}

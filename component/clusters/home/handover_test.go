@@ -21,6 +21,9 @@ import (
 
 // These tests move the gateway's home, the Kubernetes cluster that defines the routes, from blue to green. A handover lets the objects in
 // green inherit the IP addresses and sticky sessions of their counterparts in blue. Both clusters get the manifests from siteManifests.
+//
+// next computes the handover for a move. changesTo returns the objects that it modifies, and withObjects puts them into a snapshot.
+// withoutFinished drops the entries that a cluster no longer needs, and returns the same pointer if there are none.
 
 // objectsOf reads manifests as if they had been applied to the named cluster. The objects' UIDs differ between clusters.
 func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
@@ -82,6 +85,7 @@ func summarize(s gatewayState) string {
 	return text.String()
 }
 
+// The home moves from blue to green, and then to red. The gateway must serve the same configuration throughout.
 func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)
@@ -115,7 +119,8 @@ func TestBalancedCookiesKeepTheirKey(t *testing.T) {
 		return objects
 	}
 	blue := build(t, withClusters("blue"))
-	if _, green := moveTo(t, &handover{}, blue, withClusters("green")); summarize(green) != summarize(blue) {
+	_, green := moveTo(t, &handover{}, blue, withClusters("green"))
+	if summarize(green) != summarize(blue) {
 		t.Errorf("green serves\n%s\nwant\n%s", summarize(green), summarize(blue))
 	}
 }
@@ -125,8 +130,11 @@ func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	green := objectsOf(t, "green", text)
 	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.21") // a stale address from an earlier time when green was the home
 	h, after := moveTo(t, &handover{}, blueHome(t, text), green)
-	if !strings.Contains(summarize(after), "192.0.2.27") || h.withoutFinished(green) != h {
+	if !strings.Contains(summarize(after), "192.0.2.27") {
 		t.Fatalf("the address is not carried over:\n%s", summarize(after))
+	}
+	if h.withoutFinished(green) != h {
+		t.Fatal("an entry was dropped before green's status had the address")
 	}
 	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.27")
 	if left := h.withoutFinished(green).Addresses; len(left) != 1 || left[0].Object.Kind != "Gateway" {
@@ -140,8 +148,13 @@ func TestWebhookKeepsItsCAUntilTheHomeHasOne(t *testing.T) {
 	key := snapshot.Key{Namespace: "default", Name: "unused"}
 	blue := blueHome(t, text)
 	green := objectsOf(t, "green", strings.Replace(text, "name: unused", "name: other", 1))
-	h := new(handover).next(blue, green, key).withoutFinished(blue.objects).withoutFinished(green)
-	if secret := findSecret(withObjects(green, h.changesTo(green)), key); secret == nil || len(secret.Data["tls.key"]) == 0 {
+	h := new(handover).next(blue, green, key)
+	// The CA must stay in the handover, whether a host still reads blue or already reads green.
+	h = h.withoutFinished(blue.objects)
+	h = h.withoutFinished(green)
+	patchedGreen := withObjects(green, h.changesTo(green))
+	secret := findSecret(patchedGreen, key)
+	if secret == nil || len(secret.Data["tls.key"]) == 0 {
 		t.Error("the new home lacks the Secret of the webhook")
 	}
 	if h.withoutFinished(objectsOf(t, "green", text)).Webhook != nil {
@@ -171,7 +184,8 @@ func TestLosses(t *testing.T) {
 		{"no endpoints", "service-name: web", "service-name: other", "endpoints"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, green := moveTo(t, &handover{}, blue, objectsOf(t, "green", strings.ReplaceAll(text, c.old, c.replacement)))
+			edited := strings.ReplaceAll(text, c.old, c.replacement)
+			_, green := moveTo(t, &handover{}, blue, objectsOf(t, "green", edited))
 			losses := findLosses(blue, green, time.Now())
 			var kinds []string
 			for _, loss := range losses {

@@ -98,7 +98,8 @@ func (l *layer) Track(base *snapshot.Snapshot, _ uint64) {
 	l.base.Store(base)
 }
 
-// Over implements layers.Layer. An unchanged object keeps its pointer from one call to the next, so the builder does not rebuild it.
+// Over implements layers.Layer. It returns base with the handover applied, and true because the layer never has to wait for data. An
+// unchanged object keeps its pointer from one call to the next, so the builder does not rebuild it.
 func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	current := l.current.Load()
 	if current.empty() {
@@ -128,17 +129,18 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 	}
 	for _, entry := range h.Sessions {
 		if object := entry.find(base); object != nil {
-			modifiable(entry.Object, object).Metadata().FormerUID = entry.FormerUID
+			inheritor := modifiable(entry.Object, object)
+			inheritor.Metadata().FormerUID = entry.FormerUID // The key of sticky cookies is derived from this UID.
 		}
 	}
 	for _, entry := range h.Addresses {
 		if object := entry.find(base); entry.appliesTo(object) {
 			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
-			*addressStatus(modifiable(entry.Object, object)) = snapshot.AddressStatus{
-				Addresses: entry.Addresses, WrittenByHeadgate: true, Carried: true,
-			}
+			status := addressStatus(modifiable(entry.Object, object))
+			*status = snapshot.AddressStatus{Addresses: entry.Addresses, WrittenByHeadgate: true, Carried: true}
 		}
 	}
+	// Lend the new home the Secret of the admission webhook, until it has its own.
 	if h.Webhook != nil && findSecret(base, h.Webhook.Meta.Key) == nil {
 		changes[claim.Key{Kind: "Secret", Key: h.Webhook.Meta.Key}] = h.Webhook.secret()
 	}
