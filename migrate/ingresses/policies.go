@@ -46,7 +46,10 @@ func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	}
 	rest := *in
 	rest.Annotations = maps.Clone(in.Annotations)
-	maps.DeleteFunc(rest.Annotations, func(full, _ string) bool { return a.converts(full[strings.IndexByte(full, '/')+1:]) })
+	maps.DeleteFunc(rest.Annotations, func(fullName, _ string) bool {
+		withoutPrefix := fullName[strings.IndexByte(fullName, '/')+1:]
+		return a.converts(withoutPrefix)
+	})
 	alone := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{&rest}}
 	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.rest = read })
 	return a
@@ -108,10 +111,16 @@ func (a *access) readPolicyRefs(c *claim.Claim) {
 func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	f, _ := model.FilterOf[basicauth.Filter](p.Filters.List)
 	password := f.Password
-	// Not supported: "satisfy: any" (Any), exempt paths, digest authentication, a Secret with one entry per user (Map) or with another
-	// key than "auth", and a Secret in another namespace.
-	if password == nil || f.Any || len(f.Except) > 0 || password.Digest || password.Map || password.Key != "" ||
-		password.Secret.In(c.Meta.Namespace).Namespace != c.Meta.Namespace {
+	if password == nil || password.Digest {
+		return
+	}
+	if f.Any || len(f.Except) > 0 { // "satisfy: any", or exempt paths
+		return
+	}
+	// The Secret must have one htpasswd file under the default key "auth". Map means one entry for each user instead.
+	hasStandardLayout := !password.Map && password.Key == ""
+	inSameNamespace := password.Secret.In(c.Meta.Namespace).Namespace == c.Meta.Namespace
+	if !hasStandardLayout || !inSameNamespace {
 		return
 	}
 	a.converted = append(a.converted, "auth-type", "auth-secret", "auth-secret-type", "auth-realm", "satisfy")
@@ -154,7 +163,7 @@ func (a *access) whyUnconverted(p path) string {
 	if !snippetOf(p.Path).Optional() {
 		return "a snippet may control access"
 	}
-	// Find the same path in the Ingress without the converted annotations. If it is not there, judge the original.
+	// Find the same path in the Ingress without the converted annotations. If it is not there, check the original.
 	rest := pathsOf(a.rest)
 	at := slices.IndexFunc(rest, func(other *claim.Path) bool { return other.Position == p.Position })
 	if at < 0 {

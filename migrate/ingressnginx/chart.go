@@ -44,10 +44,13 @@ func truncateName(name string) string {
 
 // formatValue converts a Helm value to a string, as a Helm template would. A missing value becomes "".
 func formatValue(f framework.Field) string {
-	if text, isText := f.Peek().(string); isText || !f.Exists() {
+	if !f.Exists() {
+		return ""
+	}
+	if text, isText := f.Peek().(string); isText {
 		return text
 	}
-	return report.Compact(f.Peek())
+	return report.Compact(f.Peek()) // as JSON
 }
 
 func formatValueMap(f framework.Field) map[string]string {
@@ -182,14 +185,13 @@ func (c *chart) args() []string {
 	if !c.isDisabled("controller.admissionWebhooks.enabled") {
 		flag("validating-webhook", ":"+c.valueOr("controller.admissionWebhooks.port", "8443"))
 	}
-	// Each pair is a boolean value of the chart, and the flag that it turns on.
-	for _, pair := range [][2]string{
+	for _, option := range []struct{ chartValue, flag string }{
 		{"ingressClassByName", "ingress-class-by-name"},
 		{"watchIngressWithoutClass", "watch-ingress-without-class"},
 		{"enableTopologyAwareRouting", "enable-topology-aware-routing"},
 	} {
-		if c.isEnabled("controller." + pair[0]) {
-			flag(pair[1], "true")
+		if c.isEnabled("controller." + option.chartValue) {
+			flag(option.flag, "true")
 		}
 	}
 	extra := c.Values.Get("controller.extraArgs")
@@ -204,9 +206,9 @@ func (c *chart) args() []string {
 type chartPort struct{ name, protocol, containerPort, hostPort, servicePort, targetPort string }
 
 func (c *chart) ports() (all []chartPort) {
-	for _, pair := range [][2]string{{"http", "80"}, {"https", "443"}} {
-		name := pair[0]
-		defaultPort := pair[1]
+	for _, standard := range []struct{ name, port string }{{"http", "80"}, {"https", "443"}} {
+		name := standard.name
+		defaultPort := standard.port
 		all = append(all, chartPort{
 			name: name, protocol: "TCP", containerPort: c.valueOr("controller.containerPort."+name, defaultPort),
 			hostPort:    c.valueOr("controller.hostPort.ports."+name, defaultPort),
@@ -291,8 +293,9 @@ func (c *chart) services() (all []framework.Map) {
 func (c *chart) service(name, path string) framework.Map {
 	var ports []framework.Map
 	for _, p := range c.ports() {
-		if p.name == "http" && c.isDisabled("controller.service.enableHttp") ||
-			p.name == "https" && c.isDisabled("controller.service.enableHttps") {
+		isDisabledHTTP := p.name == "http" && c.isDisabled("controller.service.enableHttp")
+		isDisabledHTTPS := p.name == "https" && c.isDisabled("controller.service.enableHttps")
+		if isDisabledHTTP || isDisabledHTTPS {
 			continue
 		}
 		port := framework.Map{"name": p.name, "protocol": p.protocol, "port": intOrString(p.servicePort), "targetPort": intOrString(p.targetPort)}
