@@ -23,6 +23,7 @@ func TestPagingEndPlusOneDoesNotOverflow(t *testing.T) {
 
 func TestPaginate(t *testing.T) {
 	items := []string{"Shop web", "shop cart", "blog web"}
+	searchText := func(item string) string { return item }
 	// The expected pages are printed as {[items] total next}.
 	for paging, want := range map[Paging]string{
 		{}:                               "{[Shop web shop cart blog web] 3 0}",
@@ -31,12 +32,12 @@ func TestPaginate(t *testing.T) {
 		{Q: "web", Limit: 1, Offset: 1}:  "{[blog web] 2 0}",
 		{Limit: 10, Offset: math.MaxInt}: "{[] 3 0}",
 	} {
-		if got := fmt.Sprint(Paginate(paging, items, strings.Clone)); got != want {
+		if got := fmt.Sprint(Paginate(paging, items, searchText)); got != want {
 			t.Errorf("%+v: %s, want %s", paging, got, want)
 		}
 	}
 	if page := Paginate(Paging{Limit: 5000}, make([]int, 5000), nil); page.Next != maxLimit {
-		t.Errorf("a page has %d items", page.Next)
+		t.Errorf("a page has %d items, want at most %d", page.Next, maxLimit)
 	}
 }
 
@@ -74,7 +75,8 @@ func TestRequestDecodingAndErrors(t *testing.T) {
 func readEventStream(t *testing.T, s *Server, types string, lastEventID uint64) string {
 	ctx, cancel := context.WithTimeout(t.Context(), 10500*time.Millisecond)
 	defer cancel()
-	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", Prefix+"/events?types="+types, nil)
+	w := httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(ctx, "GET", Prefix+"/events?types="+types, nil)
 	r.Header.Set("Last-Event-ID", fmt.Sprint(lastEventID))
 	s.Serve(w, r, Caller{Role: Viewer})
 	return w.Body.String()
@@ -86,20 +88,29 @@ func TestStreamResumesOrResets(t *testing.T) {
 		events := NewEvents()
 		s := NewServer([]Operation{Event[int]("a", ""), Event[int]("b", "")}, events, nil)
 		for i := range eventHistorySize + 10 {
-			events.Publish([]string{"a", "b"}[i%2], i)
+			if i%2 == 0 {
+				events.Publish("a", i)
+			} else {
+				events.Publish("b", i)
+			}
 		}
 		last := events.newestID()
-		// The key is the client's Last-Event-ID. The values are the expected numbers of all events and of reset events.
-		for after, want := range map[uint64][2]int{
-			0:                           {0, 0}, // a new client gets no old events
-			last - 4:                    {2, 0}, // only every second event has the type "a"
-			last - eventHistorySize:     {eventHistorySize / 2, 0},
-			last - eventHistorySize - 1: {1, 1}, // too old
-			last + 1:                    {1, 1}, // unknown
+		for _, c := range []struct {
+			lastEventID            uint64
+			wantEvents, wantResets int // wantEvents includes the reset events
+		}{
+			{lastEventID: 0, wantEvents: 0},        // a new client gets no old events
+			{lastEventID: last - 4, wantEvents: 2}, // only every second event has the type "a"
+			{lastEventID: last - eventHistorySize, wantEvents: eventHistorySize / 2},
+			{lastEventID: last - eventHistorySize - 1, wantEvents: 1, wantResets: 1}, // too old
+			{lastEventID: last + 1, wantEvents: 1, wantResets: 1},                    // unknown
 		} {
-			text := readEventStream(t, s, "a", after)
-			if got := [2]int{strings.Count(text, "event: "), strings.Count(text, "event: reset")}; got != want {
-				t.Errorf("after %d of %d: %v events and resets, want %v", after, last, got, want)
+			text := readEventStream(t, s, "a", c.lastEventID)
+			if got := strings.Count(text, "event: "); got != c.wantEvents {
+				t.Errorf("after %d of %d: %d events, want %d", c.lastEventID, last, got, c.wantEvents)
+			}
+			if got := strings.Count(text, "event: reset"); got != c.wantResets {
+				t.Errorf("after %d of %d: %d resets, want %d", c.lastEventID, last, got, c.wantResets)
 			}
 		}
 	})
@@ -110,8 +121,9 @@ func TestStreamResumesOrResets(t *testing.T) {
 func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
-		s := NewServer([]Operation{Poll("late", "", time.Second, func(context.Context) (bool, error) { return calls.Add(1) > 5, nil })},
-			NewEvents(), nil)
+		// The value is false for the first five polls, and true afterwards.
+		isLate := func(context.Context) (bool, error) { return calls.Add(1) > 5, nil }
+		s := NewServer([]Operation{Poll("late", "", time.Second, isLate)}, NewEvents(), nil)
 		for range maxStreams {
 			go func() {
 				if text := readEventStream(t, s, "", 0); strings.Count(text, "event: late") != 2 {
@@ -148,6 +160,6 @@ func TestAliasReturnsErrorsAsPlainText(t *testing.T) {
 		}
 	}
 	if entries := trail.Latest(); len(entries) != 2 {
-		t.Errorf("audit trail: %v", entries)
+		t.Errorf("audit trail: %v, want one entry for each of the two calls", entries)
 	}
 }

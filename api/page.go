@@ -7,7 +7,10 @@ import (
 	"strings"
 )
 
-const defaultLimit, maxLimit = 100, 1000
+const (
+	defaultLimit = 100
+	maxLimit     = 1000
+)
 
 // Paging holds the search and pagination parameters of a list endpoint. Embed it in the input struct of the operation.
 type Paging struct {
@@ -34,7 +37,13 @@ type Page[T any] struct {
 // End returns the offset just after the requested page, for example 150 for offset 100 and limit 50.
 // The result is capped, so that a caller can add 1 without an overflow.
 func (p Paging) End() int {
-	return min(p.Offset, math.MaxInt-maxLimit-1) + min(cmp.Or(p.Limit, defaultLimit), maxLimit)
+	const maxOffset = math.MaxInt - maxLimit - 1
+	return min(p.Offset, maxOffset) + p.pageSize()
+}
+
+// pageSize applies the default and the maximum to p.Limit.
+func (p Paging) pageSize() int {
+	return min(cmp.Or(p.Limit, defaultLimit), maxLimit)
 }
 
 // MapPage converts each item of a page. Use it after Paginate, so that a costly conversion is not done for the whole list.
@@ -49,7 +58,7 @@ func MapPage[T, U any](p Page[T], convert func(T) U) Page[U] {
 // Paginate filters the items by the words in p.Q, and returns the requested page.
 // searchText returns the text of an item in which to search. If it is nil, p.Q is ignored.
 func Paginate[T any](p Paging, items []T, searchText func(T) string) Page[T] {
-	return Narrow(Narrowing{Q: p.Q, Limit: min(cmp.Or(p.Limit, defaultLimit), maxLimit), Offset: p.Offset}, items, searchText)
+	return Narrow(Narrowing{Q: p.Q, Limit: p.pageSize(), Offset: p.Offset}, items, searchText)
 }
 
 // Narrow is like Paginate, but has no default or maximum page size.
@@ -58,9 +67,10 @@ func Narrow[T any](p Narrowing, items []T, searchText func(T) string) Page[T] {
 	words := strings.Fields(strings.ToLower(p.Q))
 	slices.Sort(words)
 	words = slices.Compact(words)
+	isSearch := searchText != nil && len(words) > 0
 	page := Page[T]{Items: []T{}}
 	for _, item := range items {
-		if searchText != nil && len(words) > 0 && !containsAll(strings.ToLower(searchText(item)), words) {
+		if isSearch && !containsAll(strings.ToLower(searchText(item)), words) {
 			continue
 		}
 		if page.Total >= p.Offset && len(page.Items) < limit {
@@ -75,5 +85,10 @@ func Narrow[T any](p Narrowing, items []T, searchText func(T) string) Page[T] {
 }
 
 func containsAll(text string, words []string) bool {
-	return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
+	for _, word := range words {
+		if !strings.Contains(text, word) {
+			return false
+		}
+	}
+	return true
 }

@@ -51,16 +51,21 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
 // socket. Its errors are plain text instead of JSON.
 func (s *Server) Alias(o Operation) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if out, err := s.runAndAudit(w, withCaller(w, r, LocalCaller(r)), o); err != nil {
+		r = withCaller(w, r, LocalCaller(r))
+		out, err := s.runAndAudit(w, r, o)
+		if err != nil {
 			http.Error(w, err.Error(), asError(err).Status)
-		} else {
-			socket.WriteJSON(w, http.StatusOK, out)
+			return
 		}
+		socket.WriteJSON(w, http.StatusOK, out)
 	})
 }
 
+// withCaller stores the caller, the request and the response headers in the request's context. Handlers get them from ExchangeOf.
 func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), exchangeKey{}, Exchange{Caller: c, Request: r, Header: w.Header()}))
+	exchange := Exchange{Caller: c, Request: r, Header: w.Header()}
+	ctx := context.WithValue(r.Context(), exchangeKey{}, exchange)
+	return r.WithContext(ctx)
 }
 
 // runAndAudit runs an operation. If the operation changes state, it also records the attempt in the audit trail.
@@ -126,9 +131,10 @@ func (s *Server) serveUnknownRoute(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
 	// Ask the mux which route each method would get. The pattern "/" is this handler itself, so it means that there is none.
 	probe := r.Clone(r.Context())
-	for _, probe.Method = range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
+	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
+		probe.Method = method
 		if _, pattern := s.mux.Handler(probe); pattern != "/" {
-			allowed = append(allowed, probe.Method)
+			allowed = append(allowed, method)
 		}
 	}
 	if len(allowed) == 0 {

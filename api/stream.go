@@ -42,6 +42,7 @@ type streamHandler struct {
 }
 
 func newStreamHandler(operations []Operation, events *Events) *streamHandler {
+	// The reset event always exists. It tells a client that the events it has missed are no longer available.
 	s := &streamHandler{events: events, topics: map[string]*topic{Reset().ID: {}}}
 	for _, o := range operations {
 		if o.IsEvent() {
@@ -63,8 +64,9 @@ func (s *streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, err)
 		return
 	}
+	streamCount := s.openStreams.Add(1)
 	defer s.openStreams.Add(-1)
-	if s.openStreams.Add(1) > maxStreams {
+	if streamCount > maxStreams {
 		WriteError(w, Errorf(http.StatusTooManyRequests, "%d event streams are open: close one", maxStreams))
 		return
 	}
@@ -73,15 +75,20 @@ func (s *streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	// Without a Last-Event-ID, start after the newest event. The callback ends the stream if the credential is revoked or a write fails.
-	s.sendEvents(r.Context(), wanted, cmp.Or(in.After, s.events.newestID()), func(frames string) bool {
+	// send ends the stream by returning false if the credential is revoked or a write fails.
+	send := func(frames string) bool {
 		if caller.Revoked != nil && caller.Revoked() {
 			return false
 		}
 		setWriteDeadline(w)
-		_, err := io.WriteString(w, frames)
-		return err == nil && http.NewResponseController(w).Flush() == nil
-	})
+		if _, err := io.WriteString(w, frames); err != nil {
+			return false
+		}
+		return http.NewResponseController(w).Flush() == nil
+	}
+	// Without a Last-Event-ID, start after the newest event.
+	lastID := cmp.Or(in.After, s.events.newestID())
+	s.sendEvents(r.Context(), wanted, lastID, send)
 }
 
 // selectTopics parses a comma-separated list of event types. An empty list selects all types, and the reset event is always included.
@@ -124,8 +131,10 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 				frames += fmt.Sprintf("id: %d\n%s", e.id, encodeFrame(e.name, e.data))
 			}
 		}
-		if frames != "" && !send(frames) {
-			return
+		if frames != "" {
+			if sent := send(frames); !sent {
+				return
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// The daemon may hold one status request for this long. The minimum lets an idle nginx worker report its state.
-	// The maximum stays below the client's request timeout.
-	minLongPoll, maxLongPoll = 2 * time.Second, 5 * time.Second
-	awaitInterval            = 200 * time.Millisecond // the pause between two requests
+	// The daemon may delay its response to a status request until pending changes are applied. These are the bounds of that wait.
+	minLongPoll = 2 * time.Second // long enough for an idle nginx worker to report its state
+	maxLongPoll = 5 * time.Second // below the client's request timeout
+
+	awaitInterval = 200 * time.Millisecond // the pause between two requests
 )
 
 // Await implements `headgate status --wait`. It polls the daemon, even across its restarts, until all processes of the host have
@@ -23,10 +24,12 @@ const (
 func Await(ctx context.Context, runtimeDir, version string, maxWait time.Duration) (Status, error) {
 	deadline := time.Now().Add(maxWait)
 	for {
-		status, err := fetchStatusAt(ctx, runtimeDir, "/v1/status?wait="+max(time.Until(deadline), minLongPoll).String())
+		wait := max(time.Until(deadline), minLongPoll)
+		status, err := fetchStatusAt(ctx, runtimeDir, "/v1/status?wait="+wait.String())
 		status.BinaryVersion = version
 		isHealthy := err == nil && len(status.Degraded()) == 0
-		if isHealthy || !time.Now().Before(deadline) || isAccessDenied(runtimeDir) {
+		timedOut := !time.Now().Before(deadline)
+		if isHealthy || timedOut || isAccessDenied(runtimeDir) {
 			return status, err
 		}
 		select {

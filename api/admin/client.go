@@ -100,22 +100,30 @@ func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
 		request.Timeout = cmp.Or(r.Timeout, 10*time.Second)
 	}
 	status, body, err := socket.Call(ctx, request)
-	var apiError api.Error
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("%w on %s: %s", ErrUnreachable, request.Socket, explainUnreachable(err, request.Socket))
-	case status == http.StatusOK:
-		return body, nil
-	case json.Unmarshal(body, &apiError) == nil:
+	}
+	if status != http.StatusOK {
+		return nil, errorFromResponse(status, body)
+	}
+	return body, nil
+}
+
+// errorFromResponse converts an error response, in JSON or plain text, into an error that matches ErrRefused.
+func errorFromResponse(status int, body []byte) error {
+	var apiError api.Error
+	if err := json.Unmarshal(body, &apiError); err == nil {
 		apiError.Status = status
 		if apiError.Message == api.NoSuchOperation {
 			apiError.Message = "the daemon does not know this request; if `headgate status` shows an older version, restart the daemon"
 		}
-		return nil, apiRefusal{refusal(stripControlCharacters(apiError.Error())), &apiError}
-	case status == http.StatusNotFound: // a 404 that is not JSON comes from a daemon that lacks this path
-		return nil, errTooOld
+		message := stripControlCharacters(apiError.Error())
+		return apiRefusal{refusal: refusal(message), cause: &apiError}
 	}
-	return nil, fmt.Errorf("%w: %s", ErrRefused, OneLine(strings.TrimSpace(string(body))))
+	if status == http.StatusNotFound { // a 404 that is not JSON comes from a daemon that lacks this path
+		return errTooOld
+	}
+	return fmt.Errorf("%w: %s", ErrRefused, OneLine(strings.TrimSpace(string(body))))
 }
 
 // refusal is an error that matches ErrRefused, but prints only its own message.

@@ -227,7 +227,9 @@ func daemonMetrics() metric.Table[Status] {
 					before = h.Before
 					now = h.Now
 				}
-				emit(float64(max(0, before.Routes-now.Routes)+max(0, before.GatewayRoutes-now.GatewayRoutes)), "routes")
+				lostRoutes := max(0, before.Routes-now.Routes)
+				lostGatewayRoutes := max(0, before.GatewayRoutes-now.GatewayRoutes)
+				emit(float64(lostRoutes+lostGatewayRoutes), "routes")
 				emit(float64(max(0, before.Endpoints-now.Endpoints)), "endpoints")
 				emit(float64(max(0, before.Services-now.Services)), "services")
 				emit(float64(max(0, before.Secrets-now.Secrets)), "secrets")

@@ -75,6 +75,7 @@ func (m *Metrics) ServeHostScrape(w http.ResponseWriter, r *http.Request) {
 // timeout.
 func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
 	ctx := r.Context()
+	// Each goroutine fills its own element. The first element is for the daemon's own metrics.
 	gatherers := make(prometheus.Gatherers, 1+len(included))
 	var collecting sync.WaitGroup
 	collecting.Go(func() { gatherers[0] = staticGatherer(m.registry.Gather()) })
@@ -96,7 +97,8 @@ func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, included [
 			m.exemplars.attach(expanded)
 			// An invalid metric family must not hide the other families.
 			options := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}
-			promhttp.HandlerFor(append(gatherers, staticGatherer(expanded, nil)), options).ServeHTTP(w, r)
+			gatherers = append(gatherers, staticGatherer(expanded, nil))
+			promhttp.HandlerFor(gatherers, options).ServeHTTP(w, r)
 			return
 		}
 	}
@@ -120,7 +122,8 @@ func staticGatherer(families []*dto.MetricFamily, err error) prometheus.Gatherer
 func acceptsGzip(header string) bool {
 	for entry := range strings.SplitSeq(strings.ReplaceAll(header, " ", ""), ",") {
 		if coding, weight, hasWeight := strings.Cut(entry, ";q="); coding == "gzip" {
-			return !hasWeight || strings.Trim(weight, "0.") != "" // Nothing is left of a weight such as "0" or "0.0".
+			hasZeroWeight := hasWeight && strings.Trim(weight, "0.") == "" // such as "0" or "0.0"
+			return !hasZeroWeight
 		}
 	}
 	return false

@@ -35,7 +35,8 @@ func (s Status) sourceConditions() (list health.List) {
 	if s.Source.CARotated {
 		list.Add(health.ClusterCARotated, "the cluster %s", caRotated)
 	}
-	if credential := s.Source.Credential; s.CredentialExpiring() {
+	if s.CredentialExpiring() {
+		credential := s.Source.Credential
 		verb := "expires"
 		if !s.Time.Before(credential.Expires) {
 			verb = "expired"
@@ -110,23 +111,26 @@ func (s Status) clusterConditions() (list health.List) {
 
 func (c Cluster) conditions() (list health.List) {
 	for _, problem := range c.Problems {
-		if !c.Home || problem != c.Source.Error { // sourceConditions already reports the home cluster's connection error
-			list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, problem).About(c.Name))
+		if c.Home && problem == c.Source.Error {
+			continue // sourceConditions already reports the home cluster's connection error
 		}
+		list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, problem).About(c.Name))
 	}
-	// The rest applies only to the other clusters, for the same reason. One condition is enough to lower the grade for a failing source,
-	// so reuse the first problem if there is one.
-	if !c.Home && c.Source.Failing() {
+	if c.Home {
+		return list // sourceConditions also makes the remaining checks for the home cluster
+	}
+	// One condition is enough to lower the grade for a failing source, so reuse the first problem if there is one.
+	if c.Source.Failing() {
 		detail := "cluster " + c.Name + ": " + c.Source.Error
 		if len(list) == 0 {
 			list = append(list, health.New(health.SourceFailing, "%s", detail).About(c.Name))
 		}
 		list[0] = list[0].LoweringGrade(detail)
 	}
-	if !c.Home && c.Source.CARotated {
+	if c.Source.CARotated {
 		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotated).About(c.Name))
 	}
-	if !c.Home && len(c.Source.MissingPermissions) > 0 {
+	if len(c.Source.MissingPermissions) > 0 {
 		list = append(list, health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name))
 	}
 	return list
