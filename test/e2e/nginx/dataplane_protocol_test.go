@@ -178,8 +178,11 @@ func TestHTTPSBackends(t *testing.T) {
 		if got.Status != c.status {
 			t.Errorf("%s: %d, want %d", c.path, got.Status, c.status)
 		}
-		if c.status == 200 && (!got.Echoed() || got.Echo.Host != "t.test" || got.Echo.URI != c.path) {
-			t.Errorf("%s: %+v", c.path, got.Echo)
+		if c.status != 200 {
+			continue
+		}
+		if !got.Echoed() || got.Echo.Host != "t.test" || got.Echo.URI != c.path {
+			t.Errorf("%s: the backend received %+v, want the original host and path", c.path, got.Echo)
 		}
 	}
 	for _, c := range needsClientCert.recorded() {
@@ -199,22 +202,23 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	cleartext := startRecordingBackend(t, nil, discardBody)
 	m := model.Model{Upstreams: sorted.Of(upstreamAt("d/clear/80", cleartext.address), upstreamAt("d/peer/443", peer.address))}
 	h := newHost("k.test")
-	want := map[string][3]string{} // by path: the protocol, SNI name and client certificate that the backend must see
+	type connectionDetails struct{ protocol, sni, clientName string }
+	want := map[string]connectionDetails{} // the connection that the backend must see for each path
 	addRoute := func(path string, upstream model.UpstreamID, protocol model.Protocol, id *model.Identity) {
 		profile := model.Profile{Protocol: protocol}
-		expected := [3]string{"HTTP/1.1"}
+		expected := connectionDetails{protocol: "HTTP/1.1"}
 		if protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS {
-			expected[0] = "HTTP/2.0"
+			expected.protocol = "HTTP/2.0"
 		}
 		if id != nil {
 			id.ID = model.IdentityID(fmt.Sprintf("%012x", len(m.Identities)+1))
 			m.Identities = append(m.Identities, id)
 			profile.Identity = id.ID
 			if id.ServerName {
-				expected[1] = string(id.Name)
+				expected.sni = string(id.Name)
 			}
 			if len(id.Certificate) > 0 {
-				expected[2] = string(id.Name)
+				expected.clientName = string(id.Name)
 			}
 		}
 		want[path] = expected
@@ -246,9 +250,11 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 			}
 		}
 	}
-	paths, conns := map[net.Conn]string{}, map[string]map[net.Conn]bool{}
+	paths := map[net.Conn]string{}
+	conns := map[string]map[net.Conn]bool{}
 	for _, c := range append(peer.recorded(), cleartext.recorded()...) {
-		if got := [3]string{c.proto, c.sni, c.clientName}; got != want[c.path] {
+		got := connectionDetails{protocol: c.proto, sni: c.sni, clientName: c.clientName}
+		if got != want[c.path] {
 			t.Errorf("%s came as %v, want %v", c.path, got, want[c.path])
 		}
 		if before, ok := paths[c.conn]; ok && before != c.path {
@@ -300,8 +306,10 @@ func TestFastCGI(t *testing.T) {
 	t.Parallel()
 	address := startFastCGIBackend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		seen := map[string]string{"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(
-			len(body)), "REMOTE": strings.Split(r.RemoteAddr, ":")[0]}
+		clientIP, _, _ := strings.Cut(r.RemoteAddr, ":")
+		seen := map[string]string{
+			"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(len(body)), "REMOTE": clientIP,
+		}
 		for name, value := range fcgi.ProcessEnv(r) {
 			seen[name] = value
 		}
@@ -355,9 +363,9 @@ func TestFastCGI(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, seen[name], want)
 		}
 	}
-	if got, seen = sendAndDecode(testRequest{host: "f.test", path: "/app/fail", tls: true, http2: true}); got.Status != http.StatusTeapot ||
-		seen["REQUEST_SCHEME"] != "https" {
-		t.Errorf("a status of the peer: %d, %v", got.Status, seen)
+	got, seen = sendAndDecode(testRequest{host: "f.test", path: "/app/fail", tls: true, http2: true})
+	if got.Status != http.StatusTeapot || seen["REQUEST_SCHEME"] != "https" {
+		t.Errorf("status %d, parameters %v; want the backend's 418 and the scheme https", got.Status, seen)
 	}
 	_, seen = sendAndDecode(testRequest{host: "f.test", path: "/bare/x.php"})
 	if seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
@@ -422,8 +430,9 @@ func TestProfileSelectsHTTP10ForBackends(t *testing.T) {
 		p.get("v.test", "/old")
 		p.get("v.test", "/new")
 	}
+	protocolByPath := map[string]string{"/old": "HTTP/1.0", "/new": "HTTP/1.1"}
 	for _, c := range peer.recorded() {
-		if want := map[string]string{"/old": "HTTP/1.0", "/new": "HTTP/1.1"}[c.path]; c.proto != want {
+		if want := protocolByPath[c.path]; c.proto != want {
 			t.Errorf("%s came as %s, want %s", c.path, c.proto, want)
 		}
 	}
@@ -488,8 +497,12 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 			got := p.send(testRequest{
 				host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2,
 			})
-			if n := len(got.Header.Values("Set-Cookie")); got.Status != c.want || c.want == 200 && n != c.cookies {
-				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d with %d cookies, want %d", c.path, c.cookies, http2, got.Status, n, c.want)
+			if got.Status != c.want {
+				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d, want %d", c.path, c.cookies, http2, got.Status, c.want)
+			}
+			received := len(got.Header.Values("Set-Cookie"))
+			if c.want == 200 && received != c.cookies {
+				t.Errorf("%s, HTTP/2 %t: received %d cookies, want %d", c.path, http2, received, c.cookies)
 			}
 		}
 	}

@@ -107,9 +107,12 @@ func TestInterruptedPush(t *testing.T) {
 	}
 	other := pushHeaders(2, "1", fmt.Sprintf("1/%d", n))
 	other["X-Headgate-Pusher"] = "other"
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", other, parts[0]); response.Status != 409 || errorCode(response) != "busy" ||
-		!strings.Contains(response.Body, `"pusher":"test"`) {
-		t.Errorf("another pusher: %d %s", response.Status, response.Body)
+	busy := p.mustCallControl(http.MethodPut, "/v1/state", other, parts[0])
+	if busy.Status != 409 || errorCode(busy) != "busy" {
+		t.Errorf("another sender got %d %s, want 409 busy", busy.Status, busy.Body)
+	}
+	if !strings.Contains(busy.Body, `"pusher":"test"`) {
+		t.Errorf("the response does not name the sender that holds the lock: %s", busy.Body)
 	}
 	if s := p.state(); s.Revision != 1 {
 		t.Errorf("revision %d", s.Revision)
@@ -117,10 +120,9 @@ func TestInterruptedPush(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the old state: %d", got.Status)
 	}
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("3/%d", n)),
-		parts[2]); response.Status != 409 ||
-		errorCode(response) != "base" {
-		t.Errorf("a part is left out: %d %s", response.Status, response.Body)
+	third := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("3/%d", n)), parts[2])
+	if third.Status != 409 || errorCode(third) != "base" {
+		t.Errorf("part 3 without part 2: %d %s, want 409 base", third.Status, third.Body)
 	}
 	for i, part := range parts {
 		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, n)), part)
@@ -178,12 +180,16 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	p.model.Hosts = originalHosts
 	p.writeLog(1, p.fullRecords(1))
 	p.model.Settings.StateMemoryBytes = 8 << 20
-	boot, old := p.state().Boot, p.workerPIDs()
+	boot := p.state().Boot // identifies the current shared dict
+	old := p.workerPIDs()
 	p.reload()
 	p.awaitWorkersExit(old)
 	s := p.state()
-	if s.Boot == boot || s.Revision != 1 || s.Loaded.From != "log" || s.Dict.Capacity != 8<<20 {
-		t.Errorf("after the resize: %+v", s)
+	if s.Boot == boot || s.Dict.Capacity != 8<<20 {
+		t.Errorf("after the resize: %+v, want a new dict of 8 MiB", s)
+	}
+	if s.Revision != 1 || s.Loaded.From != "log" {
+		t.Errorf("after the resize: %+v, want revision 1 from the log", s)
 	}
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("after the resize: %d", got.Status)
@@ -243,13 +249,15 @@ func TestStateLog(t *testing.T) {
 	full := p.fullRecords(5)
 	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	schema := full[:1]
-	delta := append(schema[:1:1], p.diffRecords(6)...)
-	firstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...)
-	bothPushes := append(firstPush[:len(firstPush):len(firstPush)], encodeLogPush(6, delta)...)
-	corrupted := append([]byte(nil), bothPushes...)
+	delta := slices.Concat(schema, p.diffRecords(6))
+	firstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...) // every log starts with these eight magic bytes
+	bothPushes := slices.Concat(firstPush, encodeLogPush(6, delta))
+	unfinishedPush := encodeLogBatch(0, 6, encodeRecords(schema)) // no batch is marked as the last
+	corrupted := slices.Clone(bothPushes)
 	corrupted[len(corrupted)-1] ^= 1
-	otherSchema := append([]byte("HGSTATE1"),
-		encodeLogPush(5, append([]luastate.Record{{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}}, full[1:]...))...)
+	otherSchemaRecords := slices.Clone(full)
+	otherSchemaRecords[0] = luastate.Record{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}
+	otherSchema := append([]byte("HGSTATE1"), encodeLogPush(5, otherSchemaRecords)...)
 
 	for _, c := range []struct {
 		name                     string
@@ -261,10 +269,7 @@ func TestStateLog(t *testing.T) {
 	}{
 		{"two pushes", bothPushes, "log", 6, false, 200, 200},
 		{"the second is cut within a batch", bothPushes[:len(bothPushes)-3], "log", 5, true, 200, 404},
-		{
-			"the second is cut between batches", append(firstPush[:len(firstPush):len(firstPush)], encodeLogBatch(0, 6, encodeRecords(schema))...),
-			"log", 5, true, 200, 404,
-		},
+		{"the second is cut between batches", slices.Concat(firstPush, unfinishedPush), "log", 5, true, 200, 404},
 		{"the second has a wrong checksum", corrupted, "log", 5, true, 200, 404},
 		{"the first is cut", firstPush[:len(firstPush)-1], "empty", 0, true, 503, 503},
 		{"only the magic", firstPush[:8], "empty", 0, false, 503, 503},
@@ -276,8 +281,14 @@ func TestStateLog(t *testing.T) {
 		product.Must(t, os.WriteFile(p.layout.StateLog, c.log, 0o600))
 		p.startNginx()
 		s := p.state()
-		if s.Loaded.From != c.wantSource || s.Loaded.Revision != c.revision || s.Revision != c.revision || (s.Loaded.Error != "") != c.wantError {
-			t.Errorf("%s: loaded %+v, revision %d", c.name, s.Loaded, s.Revision)
+		if s.Loaded.From != c.wantSource {
+			t.Errorf("%s: loaded from %q, want %q", c.name, s.Loaded.From, c.wantSource)
+		}
+		if s.Loaded.Revision != c.revision || s.Revision != c.revision {
+			t.Errorf("%s: loaded revision %d, current revision %d, want %d", c.name, s.Loaded.Revision, s.Revision, c.revision)
+		}
+		if failed := s.Loaded.Error != ""; failed != c.wantError {
+			t.Errorf("%s: load error %q, want an error: %t", c.name, s.Loaded.Error, c.wantError)
 		}
 		if a, b := p.get("a.test", "/").Status, p.get("b.test", "/").Status; a != c.wantStatusA || b != c.wantStatusB {
 			t.Errorf("%s: %d and %d, want %d and %d", c.name, a, b, c.wantStatusA, c.wantStatusB)
@@ -347,9 +358,9 @@ func TestRegexCheckAndPeers(t *testing.T) {
 	}
 	var peers struct{ Peers []struct{ Address string } }
 	response = p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/a/80", nil, nil)
-	if err := json.Unmarshal([]byte(response.Body), &peers); err != nil || len(peers.Peers) != 1 ||
-		peers.Peers[0].Address != a.address.String() {
-		t.Errorf("%s: %v", response.Body, err)
+	product.Must(t, json.Unmarshal([]byte(response.Body), &peers))
+	if len(peers.Peers) != 1 || peers.Peers[0].Address != a.address.String() {
+		t.Errorf("peers: %s, want only %s", response.Body, a.address)
 	}
 	if got := p.mustCallControl(http.MethodGet, "/v1/peers?upstream=none", nil, nil); got.Status != 404 {
 		t.Errorf("unknown upstream: %d", got.Status)
@@ -482,15 +493,16 @@ func TestDeletesInALaterPart(t *testing.T) {
 		{Op: luastate.OpDeletePointer, Key: "host/"}, {Op: luastate.OpDeletePointer, Key: "host/*.w.test"},
 		{Op: luastate.OpDeletePointer, Key: "host/h.test"},
 	}
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
-		encodeRecords(commit)); response.Status != http.StatusAccepted {
+	const anyBaseRevision = "*"
+	response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, anyBaseRevision, "1/2"), encodeRecords(commit))
+	if response.Status != http.StatusAccepted {
 		t.Fatalf("first part: %d %s", response.Status, response.Body)
 	}
 	if unexpected := unexpectedResponses(200); unexpected != "" {
 		t.Errorf("between the parts: %s", unexpected)
 	}
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "2/2"),
-		encodeRecords(deletes)); response.Status != http.StatusOK {
+	response = p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, anyBaseRevision, "2/2"), encodeRecords(deletes))
+	if response.Status != http.StatusOK {
 		t.Fatalf("second part: %d %s", response.Status, response.Body)
 	}
 	if unexpected := unexpectedResponses(404); unexpected != "" {

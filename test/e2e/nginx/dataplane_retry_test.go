@@ -82,8 +82,12 @@ func TestRetries(t *testing.T) {
 				}
 				statuses[p.send(r).Status]++
 			}
-			if c.wantRetry && statuses[200] != 8 || !c.wantRetry && (statuses[c.status] < 3 || statuses[200] < 3) {
-				t.Errorf("responses by status: %v", statuses)
+			if c.wantRetry {
+				if statuses[200] != 8 {
+					t.Errorf("responses by status: %v, want all 8 to succeed", statuses)
+				}
+			} else if statuses[c.status] < 3 || statuses[200] < 3 {
+				t.Errorf("responses by status: %v, want about half each of %d and 200", statuses, c.status)
 			}
 			if got, want := good.requests.Load(), statuses[200]; got != want {
 				t.Errorf("the good peer got %d requests for %d answers", got, want)
@@ -109,8 +113,14 @@ func TestBrokenOffAnswer(t *testing.T) {
 			}
 		}
 	}
-	if int64(broken) != bad.requests.Load() || good.requests.Load() != int64(8-broken) || broken < 3 {
-		t.Errorf("%d of 8 responses were truncated; the peers got %d and %d", broken, good.requests.Load(), bad.requests.Load())
+	if broken < 3 {
+		t.Errorf("%d of 8 responses were truncated, want about half", broken)
+	}
+	if got := bad.requests.Load(); got != int64(broken) {
+		t.Errorf("the bad peer got %d requests for %d truncated responses", got, broken)
+	}
+	if got := good.requests.Load(); got != int64(8-broken) {
+		t.Errorf("the good peer got %d requests for %d complete responses", got, 8-broken)
 	}
 }
 
@@ -142,8 +152,10 @@ func TestRetryBudget(t *testing.T) {
 					wave.Go(func() {
 						res, err := p.trySend(t.Context(), defaultRequest())
 						switch {
-						case err != nil || res.Status != 502 && res.Status != 504:
-							t.Errorf("%d %v", res.Status, err)
+						case err != nil:
+							t.Errorf("the request failed: %v", err)
+						case res.Status != 502 && res.Status != 504:
+							t.Errorf("status %d, want 502 or 504", res.Status)
 						case res.Status != c.status:
 							wrongStatus.Add(1)
 						}
@@ -223,8 +235,9 @@ func TestRetryAfterPeerClosesKeepAliveConnection(t *testing.T) {
 		})
 	}
 	if s := p.peerReport(); s.ejected() != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("the peer was ejected: %+v", s)
 	}
+	// Each of the two workers sends three requests: the first request, the request that is reset, and its retry.
 	if n := peer.requests.Load(); n != 6 {
 		t.Errorf("the peer got %d requests, want 6: %s", n, fmt.Sprint(p.peerReport()))
 	}
@@ -249,13 +262,13 @@ func TestManyDroppedConnections(t *testing.T) {
 		peer.setBehavior(peerResponds)
 		peer.release()
 		expectStatuses(t, held, 200)
-		peer.connectionEpoch.Add(1)
+		peer.connectionEpoch.Add(1) // the peer now drops every older connection
 		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("after the peer dropped %d kept connections: %d", poolSize, got.Status)
 		}
 	})
 	if s := p.peerReport(); s.ejected() != 0 || s.Peers[0].Failures != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("want no ejection and no counted failure: %+v", s)
 	}
 }
 
