@@ -32,7 +32,8 @@ func TestAdoptionValidation(t *testing.T) {
 		policyReplacing("annotation: konghq.com/plugins"):                  "object: KongPlugin/NAMESPACE/NAME",
 		policyReplacing("object: Middleware/a/b") + "\nnamespaces: [shop]": "is not watched",
 	} {
-		if _, err := Load(writeConfigFile(t, text), nil, SourceOptional); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := Load(writeConfigFile(t, text), nil, SourceOptional)
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
@@ -45,8 +46,11 @@ func TestAFingerprintNeedsNoQuotes(t *testing.T) {
 		fingerprint := foreign.AnnotationFingerprint("shop", "haproxy.org/allow-list", strconv.Itoa(i))
 		var value any
 		err := yaml.Unmarshal([]byte(fingerprint), &value)
-		if err != nil || value != fingerprint || !fingerprintPattern.MatchString(fingerprint) {
-			t.Fatalf("%s is read as %v: %v", fingerprint, value, err)
+		if err != nil || value != fingerprint {
+			t.Fatalf("%s is read as %v (%v), want the same string", fingerprint, value, err)
+		}
+		if !fingerprintPattern.MatchString(fingerprint) {
+			t.Fatalf("the configuration would reject the fingerprint %s", fingerprint)
 		}
 	}
 }

@@ -26,10 +26,12 @@ func (l *loader) checkFile(text []byte) []*FieldError {
 		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
 	}
 	var second yaml.Node
-	if err := decoder.Decode(&second); err != nil && !errors.Is(err, io.EOF) {
-		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
-	} else if err == nil {
+	err := decoder.Decode(&second)
+	if err == nil {
 		return []*FieldError{{Place: fmt.Sprintf("%s:%d", l.file, second.Line), Message: "more than one YAML document: keep one, without ---"}}
+	}
+	if !errors.Is(err, io.EOF) {
+		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
 	}
 	if len(doc.Content) == 0 {
 		return nil

@@ -19,8 +19,12 @@ func TestDashboardValidation(t *testing.T) {
 		`kubeconfig: /k`: "remove standalone", // conflicts with "standalone: true" below
 	} {
 		_, err := Load(writeConfigFile(t, "standalone: true\n"+text), nil, SourceRequired)
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "sesame") {
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
+			continue
+		}
+		if strings.Contains(err.Error(), "sesame") {
+			t.Errorf("%s: the error reveals the token: %v", text, err)
 		}
 	}
 }

@@ -27,12 +27,16 @@ func TestGoodVIPs(t *testing.T) {
 				}
 			},
 		},
-		{`gossip: {group: edge, members: [a, b]}`, func(c *Config) { c.Gossip.Cluster, c.Gossip.Peers = "edge", []string{"a", "b"} }},
+		{`gossip: {group: edge, members: [a, b]}`, func(c *Config) {
+			c.Gossip.Cluster = "edge"
+			c.Gossip.Peers = []string{"a", "b"}
+		}},
 		{`gossip: {members: [a, b], peers: [a, b]}`, func(c *Config) { c.Gossip.Peers = []string{"a", "b"} }},
 		{
 			`vip: {interface: eth0, addresses: [192.0.2.10, 192.0.2.11/24, "2001:db8::10", 192.0.2.0/31, "2001:db8::/127", "2001:db8::ffff/112"]}`,
 			func(c *Config) {
-				c.VIP.Interface, c.VIP.Addresses = "eth0", []string{
+				c.VIP.Interface = "eth0"
+				c.VIP.Addresses = []string{
 					"192.0.2.10", "192.0.2.11/24", "2001:db8::10", "192.0.2.0/31", "2001:db8::/127", "2001:db8::ffff/112",
 				}
 			},
@@ -211,7 +215,9 @@ func TestBadVIPs(t *testing.T) {
 			if err == nil {
 				t.Fatal("accepted")
 			}
-			if got, _, _ := strings.Cut(strings.ReplaceAll(err.Error(), file, "F"), "\n"); got != c.want {
+			message := strings.ReplaceAll(err.Error(), file, "F")
+			got, _, _ := strings.Cut(message, "\n")
+			if got != c.want {
 				t.Errorf("got  %s\nwant %s", got, c.want)
 			}
 		})
@@ -222,7 +228,7 @@ func TestBadVIPs(t *testing.T) {
 	}
 	_, err := Load(writeConfigFile(t, "vip: {interface: eth0, addresses: ["+strings.Join(many, ", ")+"]}"), nil, SourceOptional)
 	if err == nil || !strings.Contains(err.Error(), "65 VIPs are too many, at most 64 have an owner of their own: write a group") {
-		t.Error(err)
+		t.Errorf("got %v, want an error about too many VIPs", err)
 	}
 }
 
@@ -233,7 +239,8 @@ func TestFormerKeysAsVariablesAndFlags(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Default()
-	want.Gossip.Cluster, want.Gossip.Peers = "edge", []string{"a", "b"}
+	want.Gossip.Cluster = "edge"
+	want.Gossip.Peers = []string{"a", "b"}
 	expectConfig(t, want, got)
 }
 
@@ -250,7 +257,7 @@ func TestAllVIPsAsGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	delay := Duration(10 * time.Second)
+	delay := Duration(10 * time.Second) // the default
 	want := []VIPGroup{
 		{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/24"}, Interface: "eth1", Priority: 120, PreemptDelay: delay},
 		{Name: "2001:db8::10", Addresses: []string{"2001:DB8:0::10"}, Interface: "eth1", Priority: 120, PreemptDelay: delay},

@@ -62,7 +62,7 @@ func (srv *apiServer) changeOperations() []api.Operation {
 		api.Read("previewReload", "GET /reload", "What a reload would change.",
 			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 				r, err := srv.reloader.Preview(ctx)
-				// Normal replaces nil lists with empty lists, for the JSON response.
+				// Normalized replaces nil lists with empty lists, for the JSON response. withStatus returns nil if err is nil.
 				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
 		api.Write("reload", "POST /reload", "Read the configuration file again.",
@@ -119,13 +119,15 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 //   - Dismiss the warning about a mass deletion that has already been applied.
 //   - Accept this host's view of the cluster for the whole group of hosts.
 func (srv *apiServer) accept() (result admin.Acceptance, err error) {
+	report := srv.syncer.acceptLosses()
 	// Since is the time from which deletions were held back. It is zero if there were none.
-	if report := srv.syncer.acceptLosses(); !report.Since.IsZero() {
+	if !report.Since.IsZero() {
 		// The routes will now disappear. Do not report that as a new loss.
 		srv.reporter.symptoms.acceptLosses(acceptGracePeriod)
 		return admin.Acceptance{Held: assemble.Held(report)}, nil
 	}
-	if result.Endpoints = srv.components.quarantine.Accept(); result.Endpoints > 0 {
+	result.Endpoints = srv.components.quarantine.Accept()
+	if result.Endpoints > 0 {
 		return result, nil
 	}
 	result.Dismissed = srv.reporter.symptoms.acceptLosses(0) // no grace period, because no further deletions are expected

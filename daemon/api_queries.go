@@ -22,7 +22,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
 			func(ctx context.Context, _ api.None) (admin.Status, error) {
-				// Add the recently failed requests. Normal prepares the status for JSON, for example by replacing nil lists.
+				// Add the recently failed requests. Normalized prepares the status for JSON, for example by replacing nil lists.
 				return srv.reporter.withFailures(ctx, srv.reporter.status).Normalized(), nil
 			}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
@@ -88,7 +88,7 @@ func (srv *apiServer) listPeers(ctx context.Context, in api.Paging) (peersPage, 
 	list, err := backends.ListAll(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams())
 	page := api.Paginate(in, list.Upstreams, func(u backends.Upstream) string { return u.Upstream })
 	list.Upstreams = page.Items
-	return peersPage{list, page.Total, page.Next}, withStatus(http.StatusBadGateway, err)
+	return peersPage{List: list, Total: page.Total, Next: page.Next}, withStatus(http.StatusBadGateway, err)
 }
 
 type peersInput struct {

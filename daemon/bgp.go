@@ -45,7 +45,8 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 		return false
 	}
 	// A refusal or a timeout means that the process is running with its old settings. Other errors mean that it is probably not running.
-	if needsRestart = errors.Is(err, vipclient.ErrRefused) || ctx.Err() != nil; needsRestart {
+	needsRestart = errors.Is(err, vipclient.ErrRefused) || ctx.Err() != nil
+	if needsRestart {
 		dp.env.log.Warn("the VIP process keeps its BGP settings", "err", err)
 	}
 	return needsRestart
@@ -62,7 +63,8 @@ func hashPasswordFiles(c config.Config) *passwordDigests {
 			continue
 		}
 		if text, err := os.ReadFile(peer.PasswordFile); err == nil {
-			digests[peer.PasswordFile] = sha256.Sum256([]byte(strings.TrimRight(string(text), "\r\n")))
+			password := strings.TrimRight(string(text), "\r\n")
+			digests[peer.PasswordFile] = sha256.Sum256([]byte(password))
 		}
 	}
 	return &digests
@@ -73,9 +75,11 @@ func (p *passwordDigests) changedKeys(c config.Config) (keys []string) {
 	if p == nil {
 		return nil
 	}
+	previous := *p
 	current := *hashPasswordFiles(c)
 	for i, peer := range c.BGP.Peers {
-		if digest, readable := current[peer.PasswordFile]; readable && digest != (*p)[peer.PasswordFile] {
+		digest, readable := current[peer.PasswordFile]
+		if readable && digest != previous[peer.PasswordFile] {
 			keys = append(keys, fmt.Sprintf("bgp.peers[%d].passwordFile", i))
 		}
 	}

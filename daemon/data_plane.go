@@ -56,7 +56,8 @@ func openDataPlane(env *environment, nginxBinary string) *dataPlane {
 		listenersChanged: make(chan struct{}, 1),
 	}
 	dp.openStateLog()
-	dp.proxy = nginxproc.New(dp.processConfig(nginxBinary, assemble.Layout(env.config, env.paths, env.machine).Sockets()))
+	layout := assemble.Layout(env.config, env.paths, env.machine)
+	dp.proxy = nginxproc.New(dp.processConfig(nginxBinary, layout.Sockets()))
 	if !env.private {
 		dp.relay = dp.newRelay()
 	}

@@ -54,7 +54,8 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	if err != nil {
 		return m, "", err
 	}
-	if m, err = assemble.Prepare(env.config, env.paths, found, time.Now()); err != nil {
+	m, err = assemble.Prepare(env.config, env.paths, found, time.Now())
+	if err != nil {
 		return m, "", err
 	}
 	if refused := m.Certificate.SetAsideErr; refused != nil {

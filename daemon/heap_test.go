@@ -38,7 +38,7 @@ func TestLiveBytes(t *testing.T) {
 	kept := make([]byte, size)
 	runtime.GC()
 	if got := liveBytes(); got < size {
-		t.Errorf("%d bytes live, %d are kept", got, len(kept))
+		t.Errorf("%d bytes are live, want at least %d", got, len(kept))
 	}
 	runtime.KeepAlive(kept)
 }

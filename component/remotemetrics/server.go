@@ -55,7 +55,9 @@ type Server struct {
 
 // Serve handles requests on l until ctx ends.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	s.networkWarnings.log, s.handshakeWarnings.log, s.authWarnings.log = s.Log, s.Log, s.Log
+	s.networkWarnings.log = s.Log
+	s.handshakeWarnings.log = s.Log
+	s.authWarnings.log = s.Log
 	s.Log.Info("metrics are served", "address", l.Addr().String())
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", s.Metrics)
@@ -70,7 +72,9 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		ClientAuth:     tls.RequestClientCert,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return loadKeyPair(s.Settings()) },
 	}
-	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(allowList{l, s}, maxConnections), tlsConfig), server)
+	allowed := allowList{Listener: l, server: s}
+	limited := netutil.LimitListener(allowed, maxConnections)
+	return socket.Run(ctx, tls.NewListener(limited, tlsConfig), server)
 }
 
 // checkFiles reports broken certificate files in the status. It caches nothing: each connection reads the files, and fails if they are
@@ -101,9 +105,11 @@ func (l allowList) Accept() (net.Conn, error) {
 
 func (s *Server) allows(client string) bool {
 	a, err := netip.ParseAddrPort(client)
-	return err == nil && slices.ContainsFunc(s.Settings().Allow, func(p netip.Prefix) bool {
-		return p.Contains(a.Addr().Unmap().WithZone(""))
-	})
+	if err != nil {
+		return false
+	}
+	clientIP := a.Addr().Unmap().WithZone("")
+	return slices.ContainsFunc(s.Settings().Allow, func(p netip.Prefix) bool { return p.Contains(clientIP) })
 }
 
 // requireAuth rejects unauthorized requests. The reason why a client certificate is invalid goes only to the log, not to the client.

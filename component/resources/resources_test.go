@@ -98,9 +98,14 @@ func TestStates(t *testing.T) {
 		for _, r := range status.Resources {
 			fmt.Fprintln(&got, r.State, r)
 		}
+		if !strings.Contains(got.String(), c.want) {
+			t.Errorf("want %q in\n%s", c.want, &got)
+		}
+		// Degraded lists the reasons for which the host is degraded. Count only those beyond the reasons of an empty status.
 		degraded := len(status.Degraded()) > len(admin.Status{}.Degraded())
-		if !strings.Contains(got.String(), c.want) || degraded != strings.HasPrefix(c.want, "exhausted") {
-			t.Errorf("want %q; got degraded=%t and\n%s", c.want, degraded, &got)
+		wantDegraded := strings.HasPrefix(c.want, "exhausted")
+		if degraded != wantDegraded {
+			t.Errorf("%q: degraded is %t, want %t", c.want, degraded, wantDegraded)
 		}
 	}
 }
@@ -129,10 +134,11 @@ func TestSourcePortsOfRealConnections(t *testing.T) {
 const socketRowEnd = " 00000000:00000000 00:00000000 00000000 0 0 0\n"
 
 func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
-	const local = "0: B80D0120000000000000000001000000:"
-	const remote = " B80D0120000000000000000002000000:0050 "
+	const local = "0: B80D0120000000000000000001000000:"     // 2001:db8::1, in little-endian hex
+	const remote = " B80D0120000000000000000002000000:0050 " // [2001:db8::2]:80
 	row := func(port, state string) string { return local + port + remote + state + socketRowEnd }
 	upstreams := []*model.Upstream{upstreamAt("shop/web/80", "[2001:db8::2]:80")}
+	// tcp_tw_reuse is 0 for off, 1 for on, and 2 for loopback addresses only.
 	for reuse, want := range map[string]int64{"0": 2, "1": 1, "2": 2} {
 		proc := fakeProc(t, map[string]string{
 			"sys/" + portRangeSysctl:    "32768 60999",
@@ -146,6 +152,8 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 	}
 }
 
+// The status names the largest users of each resource. For conntrack, those are the Service and the client with the most connections.
+// For nginx's shared dicts, they are the namespaces with the most endpoints ("peers") and with the most routes ("metrics").
 func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd      // to 192.0.2.2:80, in little-endian hex
 	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd // from 192.0.2.7 to port 443
@@ -164,6 +172,7 @@ func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 	}
 	s := sample{proc: proc, config: &config.Config{}, model: served}
 	s.proxy.Usage = map[string]map[string]luapush.Usage{"shared-dict": {"peers": {Used: 6, Limit: 10}, "metrics": {Used: 7, Limit: 10}}}
+	// Once the kernel forwards 50 flows to the DNS Service, that Service overtakes shop/web with its 20 sockets.
 	for flows, service := range map[uint64]string{0: "Service shop/web (20)", 50: "Service infra/dns (50)"} {
 		forwarded := map[forward.Key]forward.Stats{forward.KeyOf(dns): {Active: flows}}
 		s.conntrackUsers = findConntrackUsers(t.Context(), proc, served, forwarded)

@@ -118,7 +118,8 @@ func (k *Monitor) saveLoop(ctx context.Context) error {
 		if err != nil && !failing {
 			k.log.Warn("cannot save the record of the served state", "err", err)
 		}
-		if failing = err != nil; failing {
+		failing = err != nil
+		if failing {
 			wakeup.Send(k.unsaved) // try again after the pause
 		}
 	}

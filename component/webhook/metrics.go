@@ -21,6 +21,7 @@ func newMetrics() metrics {
 	}
 }
 
+// metricTable declares the metrics. Each has a name, a help text, its label names if it is a Vec, and a function that reads its value.
 func metricTable() metric.Table[*Server] {
 	return metric.Table[*Server]{
 		metric.GaugeVec("headgate_webhook_ca_expiry_timestamp_seconds",

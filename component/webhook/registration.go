@@ -47,7 +47,9 @@ func (k *Keys) Registration(
 	for _, kindName := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(kindName)
 		// Consecutive kinds of the same API group share one rule.
-		if n := len(hook.Rules); n == 0 || hook.Rules[n-1].APIGroups[0] != kind.Group {
+		n := len(hook.Rules)
+		sameGroupAsLast := n > 0 && hook.Rules[n-1].APIGroups[0] == kind.Group
+		if !sameGroupAsLast {
 			hook.Rules = append(hook.Rules, admissionregistrationv1.RuleWithOperations{
 				Operations: []admissionregistrationv1.OperationType{admissionregistrationv1.Create, admissionregistrationv1.Update},
 				Rule:       admissionregistrationv1.Rule{APIGroups: []string{kind.Group}, APIVersions: []string{"*"}},

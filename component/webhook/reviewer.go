@@ -124,7 +124,8 @@ func (c *reviewer) withRecover(build func()) (err error) {
 		if cause != nil && !c.panicked { // log only the first of consecutive panics
 			c.config.Log.Error("the build of the admission webhook has panicked", "err", cause, "stack", string(debug.Stack()))
 		}
-		if c.panicked = cause != nil; c.panicked {
+		c.panicked = cause != nil
+		if c.panicked {
 			c.options = nil // forces a new validator, because this one may be only partly updated
 			err = errPanic
 		}
