@@ -84,7 +84,8 @@ func findIngress(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress
 // statusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
 // must hold w.mu.
 func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
-	if len(w.addresses)+len(w.classAddresses) == 0 || w.ingressesUpToDate {
+	hasAddresses := len(w.addresses) > 0 || len(w.classAddresses) > 0
+	if !hasAddresses || w.ingressesUpToDate {
 		return nil
 	}
 	var jobs []job
@@ -200,7 +201,8 @@ func waitForRateLimit(ctx context.Context, limiter flowcontrol.RateLimiter) erro
 // unless another host takes over. With client-go's jitter, a follower acquires the Lease within 2.2 retry periods.
 func (w *Writer) clearStatusesIfLastHost(ctx context.Context) {
 	maxWait := w.config.RetryPeriod*22/10 + time.Second
-	ctx, cancel := context.WithTimeout(ctx, maxWait+30*time.Second)
+	const timeForWrites = 30 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, maxWait+timeForWrites)
 	defer cancel()
 	hasSuccessor, err := w.awaitSuccessor(ctx, maxWait)
 	if err != nil {
@@ -258,7 +260,9 @@ func (w *Writer) awaitSuccessor(ctx context.Context, maxWait time.Duration) (boo
 		if err != nil {
 			return false, fmt.Errorf("reading Lease %s/%s: %w", w.config.LeaseNamespace, w.config.LeaseName, err)
 		}
-		if holder := lease.Spec.HolderIdentity; holder != nil && *holder != "" && *holder != w.config.Identity {
+		holder := lease.Spec.HolderIdentity
+		isHeld := holder != nil && *holder != ""
+		if isHeld && *holder != w.config.Identity {
 			return true, nil
 		}
 		select {

@@ -95,7 +95,8 @@ func (t *writeTracker) recordFailure(name string, now time.Time) int {
 	defer t.mu.Unlock()
 	f := t.failed[name]
 	f.count++
-	f.retryAt = now.Add(retry.Backoff{Initial: firstRetry, Max: longestRetry}.Delay(f.count - 1))
+	backoff := retry.Backoff{Initial: firstRetry, Max: longestRetry}
+	f.retryAt = now.Add(backoff.Delay(f.count - 1))
 	t.failed[name] = f
 	return f.count
 }
@@ -129,7 +130,9 @@ func (w *Writer) runJobs(ctx context.Context, jobs []job, tracker *writeTracker)
 		})
 	}
 	for _, j := range jobs {
-		if _, isLeader := w.leader.state(); (isLeader || j.anyHost) && ctx.Err() == nil {
+		_, isLeader := w.leader.state()
+		mayWrite := isLeader || j.anyHost
+		if mayWrite && ctx.Err() == nil {
 			queue <- j
 		}
 	}
@@ -158,7 +161,9 @@ func (w *Writer) runJob(ctx context.Context, j job, tracker *writeTracker) {
 		// Another writer changed the object first. The next snapshot will have the new version.
 		tracker.recordFailure(j.name, time.Now())
 	default:
-		if times := tracker.recordFailure(j.name, time.Now()); times == 3 { // log once, when the failure has proved to be lasting
+		const failuresUntilWarning = 3 // Log once, when the failure has proved to be lasting.
+		failures := tracker.recordFailure(j.name, time.Now())
+		if failures == failuresUntilWarning {
 			w.log.Warn("a write to the cluster failed: retrying", "what", j.name, "err", err)
 		}
 	}

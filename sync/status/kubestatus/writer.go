@@ -223,8 +223,13 @@ func (w *Writer) Update(d Desired) {
 // onlyEndpointsChanged reports whether the EndpointSlices have changed, but nothing that affects Events or the statuses of Services.
 // Such updates are frequent, so they must not cause a scan of all problems and Services.
 func onlyEndpointsChanged(a, b *Desired) bool {
-	return a.Snapshot.EndpointSlices != b.Snapshot.EndpointSlices && sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) &&
-		sorted.EqualSlices(a.Problems, b.Problems) && sorted.SameSlice(a.Leases, b.Leases) && maps.EqualFunc(a.Direct, b.Direct, slices.Equal)
+	if a.Snapshot.EndpointSlices == b.Snapshot.EndpointSlices {
+		return false
+	}
+	if !sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) || !sorted.EqualSlices(a.Problems, b.Problems) {
+		return false
+	}
+	return sorted.SameSlice(a.Leases, b.Leases) && maps.EqualFunc(a.Direct, b.Direct, slices.Equal)
 }
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
@@ -300,7 +305,9 @@ func (w *Writer) Run(ctx context.Context) error {
 	w.writeLoop(ctx)
 	background.Wait()
 	// Only the host that was the leader until the shutdown may clear the addresses.
-	if addresses, clearOnStop := w.published(); w.leader.ledAtStop() && clearOnStop && len(addresses)+len(w.classAddresses) > 0 {
+	addresses, clearOnStop := w.published()
+	hasAddresses := len(addresses) > 0 || len(w.classAddresses) > 0
+	if w.leader.ledAtStop() && clearOnStop && hasAddresses {
 		w.clearStatusesIfLastHost(context.WithoutCancel(ctx))
 	}
 	return nil
@@ -330,7 +337,8 @@ func (w *Writer) writeLoop(ctx context.Context) {
 		case <-w.wake:
 		case <-timer.C:
 		}
-		if next := w.writeBatch(ctx, tracker); next.IsZero() {
+		next := w.writeBatch(ctx, tracker)
+		if next.IsZero() {
 			timer.Stop()
 		} else {
 			timer.Reset(max(time.Until(next), 0))

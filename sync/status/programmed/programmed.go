@@ -76,7 +76,8 @@ func (h *Host) Set(a Applied) { h.applied.Store(&a) }
 // Query combines the responses of this host and of every host that holds one of the object's addresses.
 func (h *Host) Query(ctx context.Context, request Request) Response {
 	combined, vips := h.localResponse(request)
-	for _, request.Address = range vips { // sets the request's Address to each VIP in turn
+	for _, vip := range vips {
+		request.Address = vip
 		var response Response
 		encoded, _ := json.Marshal(request) // cannot fail for these field types
 		host, text, err := h.CallHolder(ctx, request.Address, encoded)
@@ -112,15 +113,16 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 		return Response{Pending: "the daemon has not applied anything since its start"}, nil
 	}
 	p := applied.findParent(request)
-	switch {
-	// Meta is nil if this host does not know the object
-	case p.Meta == nil || p.UID != request.UID || p.Generation != request.Generation:
+	known := p.Meta != nil && p.UID == request.UID
+	if !known || p.Generation != request.Generation {
 		return Response{Pending: "this generation is not applied yet"}, nil
-	case !isProgrammed(p.conditions):
+	}
+	if !isProgrammed(p.conditions) {
 		return Response{Pending: "it is not served: see headgate status"}, nil
 	}
 	vips, allServed := applied.vips(p.gateway)
-	if !allServed || request.Address.IsValid() && !slices.Contains(vips, request.Address) {
+	lacksRequestedAddress := request.Address.IsValid() && !slices.Contains(vips, request.Address)
+	if !allServed || lacksRequestedAddress {
 		return Response{Pending: "the address is not served yet"}, nil
 	}
 	for i, conditions := range p.listeners {
@@ -143,6 +145,7 @@ type parent struct {
 	listeners  [][]metav1.Condition
 }
 
+// findParent returns the requested Gateway or ListenerSet, or the zero value if this host does not know it.
 func (a *Applied) findParent(request Request) (p parent) {
 	if s := gatewayapi.FindStatus(a.Statuses.Gateways, request.Key); s != nil && request.Kind == gatewayapi.KindGateway {
 		p = parent{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
@@ -162,8 +165,11 @@ func (a *Applied) findParent(request Request) (p parent) {
 // vips returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is not served yet.
 func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 	s := gatewayapi.FindStatus(a.Statuses.Gateways, gateway)
-	if s == nil || s.OnHosts { // OnHosts means that the Gateway has no address of its own
-		return a.VIPs, s != nil
+	if s == nil {
+		return a.VIPs, false
+	}
+	if s.OnHosts { // The Gateway has no address of its own.
+		return a.VIPs, true
 	}
 	// Collect the Gateway's static VIPs, and then its addresses from pools.
 	for _, address := range s.Status.Addresses {

@@ -19,14 +19,17 @@ import (
 // applied returns the state of a host that serves one Gateway of this generation on this virtual IP. listener is the Programmed status
 // of the Gateway's only listener.
 func applied(generation int64, vip string, listener metav1.ConditionStatus) Applied {
+	gateway := &gatewayapi.Status[gatewayv1.GatewayStatus]{
+		Meta:   &snapshot.Meta{Generation: generation},
+		Parent: &gatewayapi.Parent{OnHosts: true},
+		Status: gatewayv1.GatewayStatus{
+			Conditions: []metav1.Condition{{Type: "Programmed", Status: metav1.ConditionTrue}},
+			Listeners:  []gatewayv1.ListenerStatus{{Conditions: []metav1.Condition{{Type: "Programmed", Status: listener}}}},
+		},
+	}
 	return Applied{
-		VIPs: []netip.Addr{netip.MustParseAddr(vip)}, Statuses: &gatewayapi.Statuses{Gateways: []*gatewayapi.Status[gatewayv1.GatewayStatus]{{
-			Meta: &snapshot.Meta{Generation: generation}, Parent: &gatewayapi.Parent{OnHosts: true},
-			Status: gatewayv1.GatewayStatus{
-				Conditions: []metav1.Condition{{Type: "Programmed", Status: metav1.ConditionTrue}},
-				Listeners:  []gatewayv1.ListenerStatus{{Conditions: []metav1.Condition{{Type: "Programmed", Status: listener}}}},
-			},
-		}}},
+		VIPs:     []netip.Addr{netip.MustParseAddr(vip)},
+		Statuses: &gatewayapi.Statuses{Gateways: []*gatewayapi.Status[gatewayv1.GatewayStatus]{gateway}},
 	}
 }
 
@@ -52,9 +55,16 @@ func TestTheHolderDecides(t *testing.T) {
 	} {
 		holder.Set(c.holder)
 		response := writer.Query(t.Context(), Request{Kind: "Gateway", Generation: 2})
-		if (response.PendingReason(WholeObject) == "") != c.wantGatewayProgrammed ||
-			(response.PendingReason(0) == "") != (c.wantListenerReason == "") || !strings.Contains(response.PendingReason(0), c.wantListenerReason) {
-			t.Errorf("%+v, want %v and %q", response, c.wantGatewayProgrammed, c.wantListenerReason)
+		gatewayProgrammed := response.PendingReason(WholeObject) == ""
+		if gatewayProgrammed != c.wantGatewayProgrammed {
+			t.Errorf("%+v: Gateway programmed = %v, want %v", response, gatewayProgrammed, c.wantGatewayProgrammed)
+		}
+		reason := response.PendingReason(0)
+		if c.wantListenerReason == "" && reason != "" {
+			t.Errorf("the listener must be programmed, but is pending: %s", reason)
+		}
+		if !strings.Contains(reason, c.wantListenerReason) {
+			t.Errorf("the listener's reason is %q, want it to contain %q", reason, c.wantListenerReason)
 		}
 	}
 }

@@ -147,23 +147,26 @@ func (c *Client) setFailureMessage(message string) {
 // send delivers the state as a PATCH with the differences. The first time, and after a failure, it sends the whole state as a PUT. An
 // empty PATCH only verifies the version.
 func (c *Client) send(ctx context.Context, d *forward.Desired) error {
-	method, lines := http.MethodPatch, []line(nil)
+	method := http.MethodPatch
+	var lines []line
 	if c.sent == nil {
-		method, lines = http.MethodPut, diffLines(forward.Desired{}, *d)
+		method = http.MethodPut
+		lines = diffLines(forward.Desired{}, *d)
 	} else if c.sent != d {
 		lines = diffLines(*c.sent, *d)
 	}
 	c.sent = nil // if the call fails, the other side's state is unknown
 	response, version, err := c.call(ctx, method, c.version, lines)
-	if err == nil {
-		c.sent = d
-		c.version = version
+	if err != nil {
+		return err
 	}
+	c.sent = d
+	c.version = version
 	// The response has lines only if the verdicts on direct server return must be updated. Its first line then just says so.
-	if err == nil && len(response) > 0 && response[0].StartsVerdicts {
+	if len(response) > 0 && response[0].StartsVerdicts {
 		c.storeVerdicts(response[1:])
 	}
-	return err
+	return nil
 }
 
 func (c *Client) storeVerdicts(lines []line) {
@@ -212,9 +215,9 @@ func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Stats, er
 
 // call sends one request, and returns the lines and the version of the response.
 func (c *Client) call(ctx context.Context, method, version string, lines []line) ([]line, string, error) {
+	noPause := func() {} // Only the VIP process needs to pause while it reads or writes lines.
 	var body bytes.Buffer
-	// The empty function is a hook for pausing, which only the VIP process needs.
-	if err := writeLines(&body, lines, func() {}); err != nil {
+	if err := writeLines(&body, lines, noPause); err != nil {
 		return nil, "", err
 	}
 	request, err := http.NewRequestWithContext(ctx, method, "http://headgate"+Path, &body)
@@ -230,7 +233,7 @@ func (c *Client) call(ctx context.Context, method, version string, lines []line)
 	defer func() { _ = res.Body.Close() }()
 	switch res.StatusCode {
 	case http.StatusOK:
-		lines, err = readLines(res.Body, func() {})
+		lines, err = readLines(res.Body, noPause)
 		return lines, res.Header.Get(versionHeader), err
 	case http.StatusConflict:
 		return nil, "", errRestarted

@@ -31,10 +31,12 @@ func (fakeVIPProcess) Verdicts() map[forward.Key]forward.Verdict { return nil }
 func (fakeVIPProcess) Figures() (map[forward.Key]forward.Stats, error) { return nil, nil }
 
 func (p fakeVIPProcess) RoundTrip(r *http.Request) (*http.Response, error) {
-	s, w := <-p.server, httptest.NewRecorder()
-	if p.server <- s; s == nil {
+	s := <-p.server
+	p.server <- s // Put it back for the next request.
+	if s == nil {
 		return nil, os.ErrNotExist
 	}
+	w := httptest.NewRecorder()
 	s.ServeHTTP(w, r)
 	return w.Result(), nil
 }
@@ -59,8 +61,13 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 		p.server <- &Server{Kernel: p, Yield: func() {}}
 		go func() { _ = c.Run(t.Context()) }()
 		for _, d := range []forward.Desired{desiredWithPorts(1, 2), desiredWithPorts(2, 3)} {
-			if c.Set(t.Context(), d); len(p.applied) != 1 || diffLines(<-p.applied, d) != nil {
+			c.Set(t.Context(), d)
+			if len(p.applied) != 1 {
 				t.Fatalf("the kernel does not have %v when Set returns", d)
+			}
+			got := <-p.applied
+			if diffLines(got, d) != nil {
+				t.Fatalf("the kernel has %v, want %v", got, d)
 			}
 		}
 		// Stop the process.
@@ -74,8 +81,9 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 			<-p.server
 			p.server <- &Server{Kernel: p, Yield: func() {}}
 			got := <-p.applied
-			if synctest.Wait(); diffLines(got, desiredWithPorts(2, 3)) != nil || c.FailureMessage() != "" {
-				t.Errorf("after a restart: %v, %q", got, c.FailureMessage())
+			synctest.Wait()
+			if diffLines(got, desiredWithPorts(2, 3)) != nil || c.FailureMessage() != "" {
+				t.Errorf("after a restart, want the last state and no failure; got %v, %q", got, c.FailureMessage())
 			}
 		}
 	})
@@ -84,12 +92,17 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 // Truncated or malformed input must be rejected, both as a request and as the stored file.
 func TestDamagedInputChangesNothing(t *testing.T) {
 	for _, text := range []string{"", "{", `{"address":"192.0.2.1"}`, `{"address":"x"}` + "\n" + `{"end":true}`} {
-		s, w := &Server{
-			File: filepath.Join(t.TempDir(), "services"), Yield: func() {}, Log: slog.New(slog.DiscardHandler),
-		}, httptest.NewRecorder()
+		s := &Server{File: filepath.Join(t.TempDir(), "services"), Yield: func() {}, Log: slog.New(slog.DiscardHandler)}
+		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(text)))
-		if err := os.WriteFile(s.File, []byte(text), 0o600); err != nil || w.Code != http.StatusBadRequest || s.Stored() != nil {
-			t.Errorf("%q: status %d, %v", text, w.Code, err)
+		if w.Code != http.StatusBadRequest {
+			t.Errorf("%q as a request: status %d, want 400", text, w.Code)
+		}
+		if err := os.WriteFile(s.File, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if s.Stored() != nil {
+			t.Errorf("%q is accepted as the stored file", text)
 		}
 	}
 }
@@ -97,19 +110,22 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 // If the daemon marks its BGP configuration (Peering) as incomplete, the stored one stays in use. A complete one replaces it, even if
 // it is empty.
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
-	p, known := fakeVIPProcess{applied: make(chan forward.Desired, 1)},
-		bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
+	p := fakeVIPProcess{applied: make(chan forward.Desired, 1)}
+	known := bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
 	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Yield: func() {}}
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)
 	}
-	// Each step is the configuration that is sent, and the one that must be applied.
-	for _, step := range [][2]bgpconfig.Plan{{{Incomplete: true}, known}, {{}, {}}} {
+	for _, step := range []struct{ sent, want bgpconfig.Plan }{
+		{sent: bgpconfig.Plan{Incomplete: true}, want: known},
+		{sent: bgpconfig.Plan{}, want: bgpconfig.Plan{}},
+	} {
 		var body strings.Builder
-		_ = writeLines(&body, diffLines(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Yield)
+		_ = writeLines(&body, diffLines(forward.Desired{}, forward.Desired{Peering: step.sent}), s.Yield)
 		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body.String())))
-		if got := (<-p.applied).Peering; !got.Equal(step[1]) {
-			t.Errorf("after %+v: %+v", step[0], got)
+		got := <-p.applied
+		if !got.Peering.Equal(step.want) {
+			t.Errorf("after sending %+v: applied %+v, want %+v", step.sent, got.Peering, step.want)
 		}
 	}
 }

@@ -56,7 +56,12 @@ func (b *Backend) hasUntried(tried []netip.AddrPort) bool {
 		return len(tried) < len(b.Peers)
 	}
 	untried := func(p Peer) bool { return !slices.Contains(tried, p.Address) }
-	return slices.ContainsFunc(b.Clusters, func(c Cluster) bool { return c.inUse() && slices.ContainsFunc(c.Peers, untried) })
+	for _, c := range b.Clusters {
+		if c.inUse() && slices.ContainsFunc(c.Peers, untried) {
+			return true
+		}
+	}
+	return false
 }
 
 // cluster is the runtime state of a Cluster.

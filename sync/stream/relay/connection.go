@@ -121,7 +121,8 @@ func newConnection(fd int, f flow, now time.Time) *connection {
 // start admits a new connection to a service. It registers even a rejected connection, because end undoes the registration.
 func (c *connection) start(l *loop, s *service) {
 	result := c.admit(s, c.Sender)
-	switch err := c.register(l); {
+	err := c.register(l)
+	switch {
 	case result != served:
 		c.end(l, result)
 	case err != nil:
@@ -154,13 +155,15 @@ func (c *connection) readPreface(l *loop) {
 		c.Front.Pending = append(c.Front.Pending, l.buffer[:n]...)
 		ended = n == 0 || len(c.Front.Pending) >= maxPreface
 	}
-	switch result, err := c.parsePreface(l); {
-	case errors.Is(err, errIncomplete) && !ended: // wait for more data
-	case result != served:
-		c.end(l, result)
-	default:
-		c.route(l)
+	result, err := c.parsePreface(l)
+	if errors.Is(err, errIncomplete) && !ended {
+		return // Wait for more data.
 	}
+	if result != served {
+		c.end(l, result)
+		return
+	}
+	c.route(l)
 }
 
 // parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in the buffer. With errIncomplete, the
@@ -223,40 +226,40 @@ func (c *connection) connect(l *loop) {
 	l.close(c.Back.FD)
 	fd, result := c.dialNext(unix.SOCK_STREAM, l.now)
 	c.Back = side{FD: fd, conn: c}
-	switch {
-	case result != served:
+	if result != served {
 		c.end(l, result)
-	case l.watch(fd, socketEvents, &c.Back) != nil:
-		c.end(l, overLimit)
-	case c.mayRetry():
-		c.Deadline = l.now.Add(retryTimeout)
-	default:
-		c.Deadline = l.now.Add(connectTimeout)
+		return
 	}
+	if err := l.watch(fd, socketEvents, &c.Back); err != nil {
+		c.end(l, overLimit)
+		return
+	}
+	timeout := connectTimeout
+	if c.mayRetry() {
+		timeout = retryTimeout
+	}
+	c.Deadline = l.now.Add(timeout)
 }
 
 // advance handles the epoll events of one socket according to the connection's current step.
 func (c *connection) advance(l *loop, s *side, events uint32) {
 	switch {
 	case c.Connected:
+		c.copy(l)
 	case c.NeedsHeader || c.NeedsName:
 		c.readPreface(l)
-		return
 	case c.Handshake != nil:
 		c.readHandshakeResult(l, s)
-		return
-	case s == &c.Front: // still connecting, so the client's data must wait
-		return
-	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // retry, unless the peer sent an error message before its reset
+	case s == &c.Front:
+		return // Still connecting, so the client's data must wait.
+	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // Retry, unless the peer sent an error message before its reset.
 		c.connect(l)
-		return
 	case c.PeerTLS: // The connect has succeeded.
 		c.beginHandshake(l, &handshake{WithPeer: true})
-		return
 	default:
 		c.Connected = true
+		c.copy(l)
 	}
-	c.copy(l)
 }
 
 func hasData(fd int) bool {
@@ -273,7 +276,7 @@ func (c *connection) sweep(l *loop) {
 		delete(l.sweepers, c)
 	case c.Handshake != nil:
 		c.sweepHandshake(l)
-	case l.now.Before(c.Deadline):
+	case l.now.Before(c.Deadline): // There is still time.
 	case c.NeedsHeader:
 		c.end(l, badHeader)
 	case c.NeedsName:

@@ -38,10 +38,18 @@ type side struct {
 
 // ready records the socket's epoll events, and lets the connection proceed.
 func (s *side) ready(l *loop, events uint32) {
-	s.mustDrain = s.mustDrain || events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0
-	s.readable = s.readable || s.mustDrain || events&unix.EPOLLIN != 0
-	s.writable = s.writable || events&unix.EPOLLOUT != 0
-	s.broken = s.broken || events&(unix.EPOLLERR|unix.EPOLLHUP) != 0
+	if events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0 {
+		s.mustDrain = true
+	}
+	if s.mustDrain || events&unix.EPOLLIN != 0 {
+		s.readable = true
+	}
+	if events&unix.EPOLLOUT != 0 {
+		s.writable = true
+	}
+	if events&(unix.EPOLLERR|unix.EPOLLHUP) != 0 {
+		s.broken = true
+	}
 	s.conn.advance(l, s, events)
 }
 
@@ -99,7 +107,8 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		default:
 			from.count(n, total)
 			// Write at once, and keep a copy of what the socket does not accept, because all connections of the loop share the buffer.
-			from.Pending = bytes.Clone(to.write(l.buffer[:n]))
+			unsent := to.write(l.buffer[:n])
+			from.Pending = bytes.Clone(unsent)
 			useSplice = n == readSize
 			from.readable = useSplice || from.mustDrain // A short read has emptied the socket.
 		}
@@ -127,13 +136,16 @@ func (s *side) write(b []byte) []byte {
 // spliceOnce moves data through the loop's pipe without copying it, and returns the number of bytes read. All connections share that
 // pipe, so any bytes that the receiver does not accept are read out of it into from.Pending.
 func (l *loop) spliceOnce(from, to *side) int {
-	n := splice(from.FD, l.pipe[1], spliceSize)
+	readEnd, writeEnd := l.pipe[0], l.pipe[1]
+	n := splice(from.FD, writeEnd, spliceSize)
 	if n == 0 {
 		return 0
 	}
-	if rest := n - splice(l.pipe[0], to.FD, n); rest > 0 {
+	sent := splice(readEnd, to.FD, n)
+	if rest := n - sent; rest > 0 {
 		from.Pending = make([]byte, rest)
-		if read, _ := unix.Read(l.pipe[0], from.Pending); read != rest {
+		read, _ := unix.Read(readEnd, from.Pending)
+		if read != rest {
 			panic("relay: bytes of one connection are left in the shared pipe")
 		}
 	}

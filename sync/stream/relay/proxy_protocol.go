@@ -48,15 +48,20 @@ func parseProxyHeader(b []byte, fallback flow) (flow, []byte, error) {
 // parseV1 parses the text format, such as "PROXY TCP4 192.0.2.7 192.0.2.1 40000 443\r\n".
 func parseV1(b []byte, fallback flow) (flow, []byte, error) {
 	line, _, found := bytes.Cut(b[:min(len(b), maxLineV1)], []byte("\r\n"))
-	switch words := strings.Split(string(line), " "); {
-	case !found && len(b) < maxLineV1:
-		return fallback, nil, errIncomplete
-	case !found: // The line is too long.
-	case words[1] == "UNKNOWN":
-		return fallback, b[len(line)+2:], nil
-	case words[1] == "TCP4" || words[1] == "TCP6":
+	if !found {
+		if len(b) < maxLineV1 {
+			return fallback, nil, errIncomplete
+		}
+		return fallback, nil, errMalformed // The line is too long.
+	}
+	rest := b[len(line)+len("\r\n"):]
+	words := strings.Split(string(line), " ")
+	switch words[1] {
+	case "UNKNOWN":
+		return fallback, rest, nil
+	case "TCP4", "TCP6":
 		f, err := parseFlow(words[2:])
-		return f, b[len(line)+2:], err
+		return f, rest, err
 	}
 	return fallback, nil, errMalformed
 }
@@ -77,6 +82,7 @@ func parseFlow(words []string) (flow, error) {
 	return flow{ends[0], ends[1]}, nil
 }
 
+// parseV2 parses the binary format.
 func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	if len(b) < fixedHeaderSizeV2 {
 		return fallback, nil, errIncomplete
@@ -89,12 +95,13 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	if family == familyIPv6 {
 		ipSize = net.IPv6len
 	}
+	isIP := family == familyIPv4 || family == familyIPv6
 	switch {
 	case command != commandLocal && command != commandProxy:
 		return fallback, nil, errMalformed
 	case len(b) < end:
 		return fallback, nil, errIncomplete
-	case command == commandLocal || family != familyIPv4 && family != familyIPv6:
+	case command == commandLocal || !isIP:
 		return fallback, b[end:], nil
 	case end < fixedHeaderSizeV2+2*ipSize+4: // too short for two addresses and two ports
 		return fallback, nil, errMalformed
@@ -102,7 +109,8 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
 	address := func(i int) netip.AddrPort {
 		ip, _ := netip.AddrFromSlice(b[fixedHeaderSizeV2+i*ipSize:][:ipSize])
-		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedHeaderSizeV2+2*ipSize+2*i:]))
+		port := binary.BigEndian.Uint16(b[fixedHeaderSizeV2+2*ipSize+2*i:])
+		return netip.AddrPortFrom(ip.Unmap(), port)
 	}
 	return flow{address(0), address(1)}, b[end:], nil
 }
@@ -122,8 +130,10 @@ func proxyHeader(version uint8, socketType byte, f flow) []byte {
 	if version == 1 {
 		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, protocol, from, to, f.Client.Port(), f.Local.Port())
 	}
-	// The two-byte length field covers two IP addresses (2 * BitLen/8 bytes) and two ports (4 bytes).
-	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | socketType, 0, byte(from.BitLen()/4 + 4)},
-		from.AsSlice(), to.AsSlice())
-	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, f.Client.Port()), f.Local.Port())
+	const portSize = 2
+	ipSize := from.BitLen() / 8
+	length := byte(2*ipSize + 2*portSize) // the low byte of the two-byte length field
+	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | socketType, 0, length}, from.AsSlice(), to.AsSlice())
+	b = binary.BigEndian.AppendUint16(b, f.Client.Port())
+	return binary.BigEndian.AppendUint16(b, f.Local.Port())
 }

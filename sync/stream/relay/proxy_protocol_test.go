@@ -22,27 +22,36 @@ func TestParseProxyHeader(t *testing.T) {
 	// Each case is a valid header and the expected flow. Every truncation of the header must be reported as incomplete.
 	for _, c := range [][2]string{
 		{headerV1, headerFlow}, {headerV2, headerFlow},
-		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", headerFlow}, // with a TLV
+		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", headerFlow}, // 4 bytes longer, for an optional field
 		{"PROXY TCP6 2001:db8::1 ::1 1 2\r\n", "{[2001:db8::1]:1 [::1]:2}"},
 		{"PROXY UNKNOWN anything\r\n", socketFlow}, {signatureV2 + "\x20\x00\x00\x00", socketFlow},
 	} {
 		header, want := c[0], c[1]
-		if got, rest, err := parseProxyHeader([]byte(header+"data"), flow{}); fmt.Sprint(got) != want || string(rest) != "data" || err != nil {
-			t.Errorf("%q: %v, %q, %v", header, got, rest, err)
+		got, rest, err := parseProxyHeader([]byte(header+"data"), flow{})
+		if err != nil {
+			t.Errorf("%q: %v", header, err)
+		}
+		if fmt.Sprint(got) != want || string(rest) != "data" {
+			t.Errorf(`%q: got %v and %q, want %s and "data"`, header, got, rest, want)
 		}
 		for n := range len(header) {
 			if _, _, err := parseProxyHeader([]byte(header[:n]), flow{}); !errors.Is(err, errIncomplete) {
-				t.Errorf("%q: %v", header[:n], err)
+				t.Errorf("%q: got %v, want errIncomplete", header[:n], err)
 			}
 		}
 	}
-	// These headers are malformed. The last three have a line that is too long, too few bytes for IPv6 addresses, and version 3.
 	for _, header := range []string{
-		"x", "PROXY \r\n", "PROXY TCP4 192.0.2.1\r\n", "PROXY TCP4 192.0.2.1 192.0.2.2 1 65536\r\n", "PROXY TCP6 fe80::1%\n ::1 1 2\r\n",
-		"PROXY " + strings.Repeat("x", 101), signatureV2 + "\x21\x21\x00\x01x", signatureV2 + "\x31\x11\x00\x00",
+		"x",                        // no signature
+		"PROXY \r\n",               // no protocol
+		"PROXY TCP4 192.0.2.1\r\n", // missing fields
+		"PROXY TCP4 192.0.2.1 192.0.2.2 1 65536\r\n", // port out of range
+		"PROXY TCP6 fe80::1%\n ::1 1 2\r\n",          // address with a zone
+		"PROXY " + strings.Repeat("x", 101),          // line too long
+		signatureV2 + "\x21\x21\x00\x01x",            // too few bytes for IPv6 addresses
+		signatureV2 + "\x31\x11\x00\x00",             // version 3
 	} {
 		if _, _, err := parseProxyHeader([]byte(header), flow{}); !errors.Is(err, errMalformed) {
-			t.Errorf("%q: %v", header, err)
+			t.Errorf("%q: got %v, want errMalformed", header, err)
 		}
 	}
 }
