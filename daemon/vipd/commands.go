@@ -66,14 +66,13 @@ func (p *Process) move(ctx context.Context, args vipclient.Order) (string, error
 
 // findVIP finds a VIP by its name or one of its addresses.
 func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
+	hasThisIP := func(cidr string) bool {
+		ip, _, _ := strings.Cut(cidr, "/")
+		return ip == name
+	}
 	for i, v := range s.VIPs {
-		if v.Name == name {
+		if v.Name == name || slices.ContainsFunc(v.Addresses, hasThisIP) {
 			return &s.VIPs[i]
-		}
-		for _, a := range v.Addresses {
-			if ip, _, _ := strings.Cut(a, "/"); ip == name {
-				return &s.VIPs[i]
-			}
 		}
 	}
 	return nil
@@ -153,7 +152,7 @@ func isDrained(s vipclient.Status) bool {
 // ownedVIPs names the VIPs that this host owns.
 func ownedVIPs(s vipclient.Status) []string {
 	var names []string
-	for v := range slices.Values(s.VIPs) {
+	for _, v := range s.VIPs {
 		if v.Owner == s.Host {
 			names = append(names, v.Name)
 		}

@@ -200,7 +200,7 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 		}
 		all = append(all, protection.Hidden{Rules: rules, Why: protection.ByWithdrawn})
 	}
-	// 3. Protected Gateway API rules with the same match as an earlier rule. ByRight means that the earlier rule may keep the requests.
+	// 3. Protected Gateway API rules with the same match as an earlier rule. The earlier rule may keep the requests.
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
 			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRight, SameMatch: true})
@@ -270,7 +270,7 @@ func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 	return st.widerHosts(conflict.Loser)
 }
 
-// withClosings returns a copy of the host in which the affected routes reject all requests (Whole) or some requests (Closings). It
+// withClosings returns a copy of the host in which the affected routes reject all requests (FullyClosed) or some requests (Closings). It
 // returns the host itself if there is nothing to reject.
 func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *model.Host {
 	if len(findings.Closings)+len(findings.Whole) == 0 {

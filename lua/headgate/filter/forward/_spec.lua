@@ -22,7 +22,7 @@ describe("forward", function()
     end
 
     it("removes the client's header if the client is not authenticated, also on exempt paths", function()
-        -- run_filter requests the path /a, and `sent` holds the request's headers.
+        -- run_filter requests the path /a/b, and `sent` holds the request's headers.
         for _, policy in ipairs({ new_policy(), new_policy({ { path = "/a" } }) }) do
             local result = run_filter({ forward = { list = { policy } } },
                 { sent = { ["x-user"] = "root", other = "1" } })
