@@ -42,7 +42,8 @@ func FindRouter(ctx context.Context, iface string, timeout time.Duration) (netip
 		return netip.Addr{}, err
 	}
 	defer s.close()
-	defer context.AfterFunc(ctx, s.close)() // interrupts a blocked read
+	stopWatching := context.AfterFunc(ctx, s.close) // closing interrupts a blocked read
+	defer stopWatching()
 	if err := s.send(&ndp.RouterSolicitation{Options: s.ownHardwareAddress()}, netip.IPv6LinkLocalAllRouters()); err != nil {
 		return netip.Addr{}, err
 	}
@@ -57,8 +58,10 @@ func FindRouter(ctx context.Context, iface string, timeout time.Duration) (netip
 			return fallback, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return netip.Addr{}, ErrNoRouter
-		case err != nil, lifetime > 0:
-			return router, err
+		case err != nil:
+			return netip.Addr{}, err
+		case lifetime > 0:
+			return router, nil
 		case !fallback.IsValid():
 			fallback = router
 		}

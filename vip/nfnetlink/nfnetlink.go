@@ -19,6 +19,15 @@ import (
 // HeaderBytes is the length of nlmsghdr and nfgenmsg, after which the attributes begin.
 const HeaderBytes = unix.NLMSG_HDRLEN + 4
 
+// These are the offsets of the header fields in a message.
+const (
+	typeOffset     = 4
+	flagsOffset    = 6
+	sequenceOffset = 8
+	portOffset     = 12
+	familyOffset   = 16
+)
+
 // Socket is a netlink socket in the network namespace in which it was opened. It is not safe for concurrent use.
 type Socket struct {
 	fd       int
@@ -83,7 +92,8 @@ func (s *Socket) Wait(ctx context.Context) error {
 	}
 	file := os.NewFile(uintptr(fd), "netfilter")
 	defer func() { _ = file.Close() }() // nothing was written
-	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Now()) })()
+	stopWatching := context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Now()) })
+	defer stopWatching()
 	raw, err := file.SyscallConn()
 	if err != nil {
 		return err
@@ -100,8 +110,11 @@ func (s *Socket) Do(m Message, handle func(Message)) error {
 	s.sequence++
 	// Write struct nlmsghdr (length, type, flags, sequence number, port ID 0), and then struct nfgenmsg (family, version, resource ID 0).
 	b := order.AppendUint32(s.buffer[:0], uint32(HeaderBytes+len(m.Attributes)))
-	b = order.AppendUint16(order.AppendUint16(b, m.Type), m.Flags|unix.NLM_F_REQUEST|unix.NLM_F_ACK)
-	b = append(order.AppendUint32(b, s.sequence), 0, 0, 0, 0, m.Family, unix.NFNETLINK_V0, 0, 0)
+	b = order.AppendUint16(b, m.Type)
+	b = order.AppendUint16(b, m.Flags|unix.NLM_F_REQUEST|unix.NLM_F_ACK)
+	b = order.AppendUint32(b, s.sequence)
+	b = order.AppendUint32(b, 0)
+	b = append(b, m.Family, unix.NFNETLINK_V0, 0, 0)
 	if _, err := unix.Write(s.fd, append(b, m.Attributes...)); err != nil {
 		return err
 	}
@@ -112,7 +125,7 @@ func (s *Socket) Do(m Message, handle func(Message)) error {
 		}
 		for raw := range splitMessages(s.buffer[:n]) {
 			switch response := parseMessage(raw); {
-			case order.Uint32(raw[8:]) != s.sequence: // skip the responses to earlier requests
+			case order.Uint32(raw[sequenceOffset:]) != s.sequence: // skip the responses to earlier requests
 			case response.Type == unix.NLMSG_ERROR || response.Type == unix.NLMSG_DONE:
 				// Either message ends the response. Its payload starts with a negative errno, or with 0 for success.
 				if code := int32(order.Uint32(raw[unix.NLMSG_HDRLEN:])); code < 0 {
@@ -142,7 +155,11 @@ func splitMessages(b []byte) iter.Seq[[]byte] {
 func parseMessage(b []byte) Message {
 	order := binary.NativeEndian
 	return Message{
-		Type: order.Uint16(b[4:]), Flags: order.Uint16(b[6:]), Port: order.Uint32(b[12:]), Family: b[16], Attributes: b[HeaderBytes:],
+		Type:       order.Uint16(b[typeOffset:]),
+		Flags:      order.Uint16(b[flagsOffset:]),
+		Port:       order.Uint32(b[portOffset:]),
+		Family:     b[familyOffset],
+		Attributes: b[HeaderBytes:],
 	}
 }
 
@@ -152,7 +169,7 @@ func aligned(n int) int { return (n + 3) &^ 3 }
 // Attributes is a list of netlink attributes, or the value of one.
 type Attributes []byte
 
-// Attribute encodes one attribute.
+// Attribute encodes one attribute: two bytes of length, two bytes of type, and the padded value.
 func Attribute(kind uint16, value ...byte) Attributes {
 	b := make([]byte, aligned(unix.NLA_HDRLEN+len(value)))
 	binary.NativeEndian.PutUint16(b, uint16(unix.NLA_HDRLEN+len(value)))

@@ -78,8 +78,10 @@ func (h *handshake) send(ipPacket []byte) error {
 
 // begin sends the SYN, and repeats it a few times until a response arrives.
 func (h *handshake) begin(ctx context.Context) (response segment, answered bool, err error) {
+	anyResponse := func(segment) bool { return true }
 	for range attempts {
-		if response, answered, err = h.sendSYN(ctx, func(segment) bool { return true }); answered || err != nil {
+		response, answered, err = h.sendSYN(ctx, anyResponse)
+		if answered || err != nil {
 			break
 		}
 	}
@@ -88,7 +90,12 @@ func (h *handshake) begin(ctx context.Context) (response segment, answered bool,
 
 // sendSYN sends the SYN once, and waits for a response that wanted accepts. It returns false after a timeout.
 func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (segment, bool, error) {
-	if err := errors.Join(ctx.Err(), h.send(h.syn.packet()), h.conn.SetReadDeadline(time.Now().Add(attemptTimeout))); err != nil {
+	err := errors.Join(
+		ctx.Err(),
+		h.send(h.syn.packet()),
+		h.conn.SetReadDeadline(time.Now().Add(attemptTimeout)),
+	)
+	if err != nil {
 		return segment{}, false, err
 	}
 	var buffer [headersBytes]byte
@@ -116,9 +123,9 @@ func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	}
 	address := to.Addr().As16()
 	return []bpf.Instruction{
-		bpf.LoadAbsolute{Off: header + 2, Size: 2},
+		bpf.LoadAbsolute{Off: header + 2, Size: 2}, // the TCP destination port
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3},
-		bpf.LoadAbsolute{Off: header - 4, Size: 4},
+		bpf.LoadAbsolute{Off: header - 4, Size: 4}, // the end of the destination address
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[12:]), SkipTrue: 1},
 		bpf.RetConstant{Val: headersBytes}, // accept, and keep only the headers
 		bpf.RetConstant{Val: 0},            // drop

@@ -20,7 +20,7 @@ type simRouters struct {
 	host        *simHost
 	sessionDown bool
 	bfdFailed   bool
-	withARP     netip.Addr // the address for which Path sets WithARP
+	withARP     netip.Addr // the address that is announced by both ARP and BGP
 	kernelOnly  netip.Addr // the address that works without the proxy
 	routes      []netip.Addr
 	firstRoutes []netip.Addr // the first announcement of the current process; nil before it
@@ -28,23 +28,32 @@ type simRouters struct {
 }
 
 func (r *simRouters) Announce(addresses []netip.Addr) {
-	if r.routes = addresses; r.firstRoutes == nil {
+	r.routes = addresses
+	if r.firstRoutes == nil {
 		r.firstRoutes = addresses
 	}
 }
 
 func (r *simRouters) Path(a netip.Addr) Path {
+	withARP := a == r.withARP
+	onlyARPWorks := withARP && r.sessionDown
 	return Path{
-		Connected: !r.sessionDown && r.host.linkUp, KernelOnly: a == r.kernelOnly,
-		WithARP: a == r.withARP, Impeded: r.bfdFailed || r.sessionDown && a == r.withARP,
+		Connected:  !r.sessionDown && r.host.linkUp,
+		KernelOnly: a == r.kernelOnly,
+		WithARP:    withARP,
+		Impeded:    r.bfdFailed || onlyARPWorks,
 	}
 }
 
 func (r *simRouters) serve(vip string, servers []Server) { r.servers[vip] = servers }
 
-// setSessionDown also makes the host read all paths again, so tests call it with false after changing another field.
 func (r *simRouters) setSessionDown(down bool) {
 	r.sessionDown = down
+	r.notifyHost()
+}
+
+// notifyHost makes the host call Path again, so that it notices a changed field.
+func (r *simRouters) notifyHost() {
 	r.host.command(func(m *machine) { m.linksStale = true })
 }
 
@@ -121,7 +130,7 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	}
 	sim.run(time.Second)
 	if got := sim.hosts[1].viewOf(h); got != (Server{h.name, Draining, true}) {
-		sim.fail("a host that restarts is %+v", got)
+		sim.fail("a host that restarts is %+v, want it to be draining with its process ended", got)
 	}
 	h.start()
 	sim.runUntil("joining", time.Second, func() bool {
@@ -195,8 +204,9 @@ func TestProxiesThatCannotServe(t *testing.T) {
 		v.Addresses = append(v.Addresses, Address{IP: forwarded})
 		sim := startBGPGroup(t, 2, v)
 		for _, h := range sim.hosts {
-			h.proxyHangs, h.routers.kernelOnly = true, forwarded
-			h.routers.setSessionDown(false)
+			h.proxyHangs = true
+			h.routers.kernelOnly = forwarded
+			h.routers.notifyHost()
 		}
 		sim.wantStableAfter(time.Second, time.Second)
 		if len(sim.announcers(web)) == 0 {
@@ -241,9 +251,13 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	sim.hosts[1].start()
 	sim.run(2 * time.Second)
 	sim.wantStable(2 * time.Second)
-	if !slices.Equal(sim.holders(arp), []election.Host{"edge1"}) || !sim.announcedBy(sim.hosts[1])() {
-		sim.fail("the address is on the link at %v", sim.holders(arp))
+	if !slices.Equal(sim.holders(arp), []election.Host{"edge1"}) {
+		sim.fail("the address is on the link at %v, want it only at the ARP host edge1", sim.holders(arp))
 	}
+	if !sim.announcedBy(sim.hosts[1])() {
+		sim.fail("want only the BGP host to announce the address")
+	}
+	// A host gives its addresses the long lifetime only if no other host could take them over.
 	if sim.hosts[0].machine.lifetime != sim.timing.LongLifetime {
 		sim.fail("a host that cannot take the VIP over counts as one that can")
 	}
@@ -261,7 +275,8 @@ func TestRandomFaultsWithBGP(t *testing.T) {
 		sim.addTrace("seed %d", seed)
 		sim.repair()
 		for range 20 {
-			f, h := all[r.IntN(len(all))], sim.hosts[r.IntN(len(sim.hosts))]
+			f := all[r.IntN(len(all))]
+			h := sim.hosts[r.IntN(len(sim.hosts))]
 			sim.addTrace("%s: %s", f.name, h.name)
 			f.do(sim, h, sim.hostAfter(h))
 			sim.run(sim.randomDuration(0, time.Second))
@@ -284,7 +299,7 @@ func TestOwnerOfARPAlsoAnnouncesByBGP(t *testing.T) {
 	sim := startBGPGroup(t, 2, newVIP("192.0.2.10"))
 	for _, h := range sim.hosts {
 		h.routers.withARP = sim.vips[0].Addresses[0].IP
-		h.routers.setSessionDown(false)
+		h.routers.notifyHost()
 	}
 	sim.run(100 * time.Millisecond)
 	first := sim.hosts[slices.IndexFunc(sim.hosts, func(h *simHost) bool { return sim.ownedBy(h)() })]
@@ -308,7 +323,7 @@ func TestHostWithFailedBFDAnnouncesOnlyAsLastResort(t *testing.T) {
 		sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(mode)))
 		setBFDFailed := func(h *simHost, failed bool) {
 			h.routers.bfdFailed = failed
-			h.routers.setSessionDown(false)
+			h.routers.notifyHost()
 		}
 		first := sim.announcers(sim.vips[0].Addresses[0].IP)[0]
 		second := sim.hostAfter(first)

@@ -55,7 +55,8 @@ func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address
 	vips, groups := mergeIntoVIPs(m.VIPs, groups)
 	// Update the addresses of the configured VIPs.
 	for _, spec := range vips {
-		if vip := m.findOrAddVIP(spec, now); !slices.Equal(vip.Addresses, spec.Addresses) {
+		vip := m.findOrAddVIP(spec, now)
+		if !slices.Equal(vip.Addresses, spec.Addresses) {
 			vip.Addresses = spec.Addresses
 			vip.addressStrings = newVIPState(spec).addressStrings
 			// Make the state machine recompute the addresses for the kernel, and read the interfaces again.
@@ -147,13 +148,21 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 // probePending starts a probe for the pending addresses, if one is due.
 func (m *machine) probePending(vip *vipState, now time.Time) {
 	g := vip.group
-	// g is nil for a configured VIP. A token other than 0 identifies a probe that is still running.
-	if g == nil || len(g.pending) == 0 || g.probe.token != 0 || now.Before(g.probeAt) {
+	if g == nil || len(g.pending) == 0 { // g is nil for a configured VIP
+		return
+	}
+	isProbing := g.probe.token != 0
+	if isProbing || now.Before(g.probeAt) {
 		return
 	}
 	m.probeToken++
 	g.probe.token = m.probeToken
-	pending := slices.DeleteFunc(slices.Clone(g.wanted), func(a Address) bool { _, isPending := g.pending[a]; return !isPending })
+	var pending []Address
+	for _, a := range g.wanted {
+		if _, isPending := g.pending[a]; isPending {
+			pending = append(pending, a)
+		}
+	}
 	m.launchProbe(probe{token: m.probeToken, vip: vip.id, addresses: pending})
 }
 
@@ -161,7 +170,7 @@ func (m *machine) probePending(vip *vipState, now time.Time) {
 func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
 	admittedBefore := len(vip.Addresses)
-	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
+	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause) // back off by a factor of 1.5
 	g.probe = runningProbe{}
 	g.probeAt = now.Add(g.pause)
 	// Admit all addresses, and then mark the failed and the occupied ones as pending again.

@@ -70,9 +70,11 @@ func (p *member) updateState(now time.Time, msg *message, encoded []byte) (*mess
 
 // trackSince keeps in since[id] the time at which the condition became true, and deletes the key when the condition is false.
 func trackSince(since map[uint32]time.Time, id uint32, now time.Time, condition func() bool) {
-	if _, known := since[id]; !condition() {
+	if !condition() {
 		delete(since, id)
-	} else if !known {
+		return
+	}
+	if _, known := since[id]; !known {
 		since[id] = now
 	}
 }
@@ -80,7 +82,10 @@ func trackSince(since map[uint32]time.Time, id uint32, now time.Time, condition 
 // canOwn reports whether the member could own the VIP that its entry e describes. Its proxy must be ready if the VIP needs one, it
 // must not be shutting down, and it must report no obstacle such as a link that is down (Able). e may be nil.
 func (p *member) canOwn(e *entry) bool {
-	return e != nil && p.readyFor(e) && !p.lastMessage.Leaving && e.Able
+	if e == nil {
+		return false
+	}
+	return p.readyFor(e) && !p.lastMessage.Leaving && e.Able
 }
 
 func (p *member) markAlive(now time.Time) {
@@ -118,6 +123,6 @@ func (p *member) takeNewRequests() []request {
 			list = append(list, r)
 		}
 	}
-	p.handledNonces = p.handledNonces[max(0, len(p.handledNonces)-maxNonces):]
+	p.handledNonces = p.handledNonces[max(0, len(p.handledNonces)-maxNonces):] // keep only the newest
 	return list
 }

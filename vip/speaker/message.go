@@ -271,8 +271,8 @@ func (m *message) successors() []uint32 {
 }
 
 func (e entry) appendTo(b []byte, successors []uint32) []byte {
-	// Without an offer, Index returns -1, so the successor bits are 0.
-	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.OfferedTo))<<entrySuccessorShift
+	successorNumber := 1 + slices.Index(successors, e.OfferedTo) // 0 without an offer, because Index then returns -1
+	bits := byte(e.Claim) | byte(successorNumber)<<entrySuccessorShift
 	if e.Able {
 		bits |= entryAble
 	}
@@ -330,9 +330,14 @@ func decode(encoded []byte) (*message, error) {
 	}
 	f := r.byte()
 	m := &message{
-		Ready: f&flagReady != 0, Draining: f&flagDraining != 0, Leaving: f&flagLeaving != 0, LongLifetime: f&flagLongLifetime != 0,
-		SupportsRing: f&flagRing != 0, RingEnabled: f&flagSharing != 0,
-		BootID: r.u64(), Sequence: r.uvarint(1<<63 - 1),
+		Ready:        f&flagReady != 0,
+		Draining:     f&flagDraining != 0,
+		Leaving:      f&flagLeaving != 0,
+		LongLifetime: f&flagLongLifetime != 0,
+		SupportsRing: f&flagRing != 0,
+		RingEnabled:  f&flagSharing != 0,
+		BootID:       r.u64(),
+		Sequence:     r.uvarint(1<<63 - 1),
 	}
 	for range r.count() {
 		m.MACAddresses = append(m.MACAddresses, bytes.Clone(r.take(6)))
@@ -346,14 +351,16 @@ func decode(encoded []byte) (*message, error) {
 	}
 	var fakeRequests []request
 	for n := r.count(); n > 0 && !r.failed(); n-- {
-		record := request{r.u32(), r.u32(), r.u32()}
+		record := request{Nonce: r.u32(), VIP: r.u32(), To: r.u32()}
 		m.addRecord(record)
 		if record.VIP == gradeRecord {
 			fakeRequests = append(fakeRequests, record)
 		}
 	}
 	m.LoadedConfig = summaryOf(fakeRequests)
-	if r.failed() || len(r.rest) > 0 || len(m.MACAddresses) > maxHardware || len(m.Entries) > MaxVIPs {
+	malformed := r.failed() || len(r.rest) > 0
+	overLimits := len(m.MACAddresses) > maxHardware || len(m.Entries) > MaxVIPs
+	if malformed || overLimits {
 		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errInvalidMessage, len(encoded), version)
 	}
 	return m, nil

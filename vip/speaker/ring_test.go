@@ -26,7 +26,8 @@ func (w *simulation) moveTo(h *simHost) {
 func (w *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func() bool {
 	var want []Holder
 	for _, other := range w.hosts {
-		if other != h && (other == owner || slices.Contains(draining, other)) {
+		isHolder := other == owner || slices.Contains(draining, other)
+		if isHolder && other != h {
 			want = append(want, Holder{Host: other.name, Owner: other == owner})
 		}
 	}
@@ -37,13 +38,18 @@ func (w *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func()
 func TestWhoHoldsConnections(t *testing.T) {
 	sim := startGroup(t, 3, newVIP("192.0.2.10", noPreempt))
 	a := sim.owner()
-	b, c := sim.hostAfter(a), sim.hostAfter(sim.hostAfter(a))
+	b := sim.hostAfter(a)
+	c := sim.hostAfter(b)
 	const soon = 200 * time.Millisecond
 	for _, step := range []struct {
 		to       *simHost
 		draining []*simHost
 	}{
-		{b, []*simHost{a}}, {a, []*simHost{b}}, {c, []*simHost{a, b}}, {b, []*simHost{a, c}}, {c, []*simHost{a, b}},
+		{to: b, draining: []*simHost{a}},
+		{to: a, draining: []*simHost{b}},
+		{to: c, draining: []*simHost{a, b}},
+		{to: b, draining: []*simHost{a, c}},
+		{to: c, draining: []*simHost{a, b}},
 	} {
 		sim.moveTo(step.to)
 		for _, h := range append(step.draining, step.to) {
@@ -72,13 +78,14 @@ func TestStoppedHostIsDrainingEvenIfItsLastMessageIsLost(t *testing.T) {
 	old := sim.owner()
 	old.machine.stop(old.clock())
 	old.step()
+	// Wait until both the old and the new owner have the address on their interface.
 	sim.runUntil("another host takes it", time.Second, func() bool { return len(sim.holders(sim.vips[0])) > 1 })
 	sim.loss = 1 // drop all packets
 	sim.runUntil("the old one has stopped", time.Second, func() bool { return old.machine == nil })
 	sim.loss = 0
 	sim.run(100 * time.Millisecond)
 	if got := sim.owner().ringHolders[sim.vips[0].Name]; len(got) != 1 || got[0].Host != old.name || got[0].Owner {
-		sim.fail("%s has the holders %v", sim.owner().name, got)
+		sim.fail("%s has the holders %v, want only the draining host %s", sim.owner().name, got, old.name)
 	}
 }
 
@@ -135,6 +142,6 @@ func TestNext(t *testing.T) {
 		}
 	}
 	if next := Next("a", nil); next != "" {
-		t.Errorf("alone: %s", next)
+		t.Errorf("a host that is alone forwards to %s, want no host", next)
 	}
 }
