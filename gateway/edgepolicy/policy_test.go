@@ -44,8 +44,12 @@ func TestInvalidTopLevelFieldsAreRejected(t *testing.T) {
 		`{"except": [{"host": "a:80"}]}`:                                      "is not a host name",
 		`{"except": [{"path": "/a", "methods":[]}]}`:                          "spec.except[0].methods: the list is empty",
 	} {
-		if p := readPolicy(spec); !p.Invalid || !strings.Contains(blocktest.Texts(p.Problems), want) {
-			t.Errorf("%s: invalid: %t\n%swant %q", spec, p.Invalid, blocktest.Texts(p.Problems), want)
+		p := readPolicy(spec)
+		if !p.Invalid {
+			t.Errorf("%s should be invalid", spec)
+		}
+		if messages := blocktest.Texts(p.Problems); !strings.Contains(messages, want) {
+			t.Errorf("%s: got\n%swant %q", spec, messages, want)
 		}
 	}
 }
@@ -54,8 +58,11 @@ func TestInvalidTopLevelFieldsAreRejected(t *testing.T) {
 func TestAccessChecksGetNormalizedExceptions(t *testing.T) {
 	p := readPolicy(`{"maintenance": {}, "except": [{"host": "*.Shop.test", "path": "/docs/", "methods": ["get"]}]}`)
 	want := []filter.Origin{{Policy: "shop/p", Except: []filter.Exception{{Host: "*.shop.test", Path: "/docs", Methods: []string{"GET"}}}}}
-	if got := filter.Origins(p.Blocks[0].Filters[0]); p.Invalid || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v\n%s", got, blocktest.Texts(p.Problems))
+	if p.Invalid {
+		t.Fatalf("the policy should be valid:\n%s", blocktest.Texts(p.Problems))
+	}
+	if got := filter.Origins(p.Blocks[0].Filters[0]); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
@@ -73,9 +80,13 @@ func TestParsePoliciesAnnotation(t *testing.T) {
 		strings.Repeat("a,", 16) + "a": "?", // more than the limit of 16 policies
 	} {
 		var got []string
-		for _, ref := range RefsFromAnnotations(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}},
-			map[string]string{snapshot.PoliciesAnnotation: list}) {
-			got = append(got, filter.Either(ref.Invalid == "", ref.String(), "?"))
+		ingress := claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}
+		for _, ref := range RefsFromAnnotations(ingress, map[string]string{snapshot.PoliciesAnnotation: list}) {
+			if ref.Invalid != "" {
+				got = append(got, "?")
+			} else {
+				got = append(got, ref.String())
+			}
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("%q: got %q, want %q", list, got, want)

@@ -55,10 +55,16 @@ func Rank(list []Summary) {
 		s.Explanation = descriptions[s.Reason].Explanation
 		s.Advice = descriptions[s.Reason].Advice
 	}
-	position := map[Class]int{Routine: 1} // All other classes have the position 0.
+	classOrder := func(s Summary) int {
+		if s.Class == Routine {
+			return 1
+		}
+		return 0
+	}
 	slices.SortFunc(list, func(a, b Summary) int {
 		return cmp.Or(
-			position[a.Class]-position[b.Class], cmp.Compare(b.Failed, a.Failed), cmp.Compare(b.Recent, a.Recent),
+			cmp.Compare(classOrder(a), classOrder(b)),
+			cmp.Compare(b.Failed, a.Failed), cmp.Compare(b.Recent, a.Recent), // descending
 			cmp.Compare(a.Host, b.Host), cmp.Compare(a.Object, b.Object), cmp.Compare(a.Service, b.Service), cmp.Compare(a.Reason, b.Reason))
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
+// Several owners, such as namespaces, share a capacity. Small demands are met in full, and the large demands split the rest equally.
 func TestShareLimit(t *testing.T) {
 	for _, c := range []struct {
 		demands  []int64
@@ -17,7 +18,7 @@ func TestShareLimit(t *testing.T) {
 		{nil, 10, Unlimited},
 		{[]int64{10}, 10, Unlimited},
 		{[]int64{11}, 10, 10},
-		{[]int64{90, 1, 2}, 10, 7},
+		{[]int64{90, 1, 2}, 10, 7}, // 10 - 1 - 2
 		{[]int64{5, 5, 5}, 10, 3},
 		{[]int64{1, 9, 100}, 20, 10},
 		{[]int64{3}, 0, 0},
@@ -25,7 +26,7 @@ func TestShareLimit(t *testing.T) {
 		{[]int64{160}, 160, 150},
 		{[]int64{1000, 10}, 160, 150},
 		{[]int64{1000, 5, 5}, 160, 150},
-		{[]int64{1000, 20}, 160, 140},
+		{[]int64{1000, 20}, 160, 140}, // 160 - 20
 	} {
 		if got := ShareLimit(c.demands, c.capacity); got != c.want {
 			t.Errorf("%v in %d: %d, want %d", c.demands, c.capacity, got, c.want)
@@ -78,14 +79,16 @@ func TestPropertyDivideIsFairAndWithinCapacity(t *testing.T) {
 		}
 		capacity := rapid.Int64Range(0, 500).Draw(t, "room")
 		verdicts := Divide(items, capacity)
-		if verdicts == nil {
+		if verdicts == nil { // all items are served, which is the zero Verdict
 			verdicts = make([]Verdict, len(items))
 		}
 		var totalCost int64
-		demands, verdictCounts := map[string]int64{}, map[string][3]int{}
+		demands := map[string]int64{}
+		verdictCounts := map[string][3]int{} // for each owner, indexed by Verdict
 		for n, item := range items {
 			demands[item.Owner] += item.Size
-			totalCost += [...]int64{item.Size, item.ClosedSize, 0}[verdicts[n]] // the cost if served, closed or omitted
+			costByVerdict := [...]int64{Served: item.Size, Closed: item.ClosedSize, Omitted: 0}
+			totalCost += costByVerdict[verdicts[n]]
 			counts := verdictCounts[item.Owner]
 			counts[verdicts[n]]++
 			verdictCounts[item.Owner] = counts
@@ -93,8 +96,10 @@ func TestPropertyDivideIsFairAndWithinCapacity(t *testing.T) {
 		if totalCost > capacity {
 			t.Fatalf("%d of %d given: %v", totalCost, capacity, verdicts)
 		}
+		equalShare := min(capacity/int64(len(demands)), MaxPerOwner(capacity))
 		for owner, counts := range verdictCounts {
-			if demands[owner] <= min(capacity/int64(len(verdictCounts)), MaxPerOwner(capacity)) && counts[Closed]+counts[Omitted] > 0 {
+			unserved := counts[Closed] + counts[Omitted]
+			if demands[owner] <= equalShare && unserved > 0 {
 				t.Fatalf("%s asks for a fair share and does not get it: %v", owner, verdicts)
 			}
 			if counts[Served] > 0 && counts[Omitted] > 0 {

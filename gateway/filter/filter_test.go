@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Encode writes the JSON that the proxy reads. It differs from encoding/json in the ways that the comments below show.
 func TestEncode(t *testing.T) {
 	type inner struct {
 		Port int `json:"port,string"`
@@ -22,8 +23,18 @@ func TestEncode(t *testing.T) {
 		Key      Secret   `json:"key"`
 		Excluded string   `json:"-"`
 		Untagged string
-	}{inner{8}, "/\xff\"<\t", nil, []string{}, new(0), "k", "a", "b"}
-	if got, want := string(Encode(value)), `{"port":"8","path":"/`+"\xff"+`\"<\u0009","list":[],"zero":0,"key":"k"}`; got != want {
+	}{
+		inner:    inner{Port: 8},
+		Path:     "/\xff\"<\t", // invalid UTF-8 and "<" are kept as they are
+		List:     nil,          // becomes [], not null
+		Unset:    []string{},   // an empty list counts as zero
+		Zero:     new(0),
+		Key:      "k", // a Secret is written in plain text
+		Excluded: "a",
+		Untagged: "b", // a field without a tag is left out
+	}
+	want := `{"port":"8","path":"/` + "\xff" + `\"<\u0009","list":[],"zero":0,"key":"k"}`
+	if got := string(Encode(value)); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -37,11 +48,17 @@ func TestSecretIsNotPrinted(t *testing.T) {
 }
 
 func TestOnceCachesByObjectAndVariant(t *testing.T) {
-	env, secret, calls := &Env{Memo: Memo{}}, &snapshot.Secret{}, 0
-	// The parse function returns the number of its call, so a repeated number shows a cache hit.
+	env := &Env{Memo: Memo{}}
+	secret := &snapshot.Secret{}
+	// parse returns the number of its call, so a repeated number shows a cache hit.
+	calls := 0
+	parse := func() (int, error) {
+		calls++
+		return calls, nil
+	}
 	expectCall := func(object snapshot.Object, variant string, want int) {
 		t.Helper()
-		if got, _ := Once(env, object, variant, func() (int, error) { calls++; return calls, nil }); got != want {
+		if got, _ := Once(env, object, variant, parse); got != want {
 			t.Errorf("got the result of call %d, want that of call %d", got, want)
 		}
 	}
@@ -50,7 +67,8 @@ func TestOnceCachesByObjectAndVariant(t *testing.T) {
 	expectCall(&snapshot.Secret{}, "a", 3)
 	expectCall(&snapshot.ConfigMap{}, "a", 4)
 	env.Memo.Prune(func(s *snapshot.Secret) bool { return s == secret })
-	if expectCall(secret, "a", 1); len(env.Memo) != 2 {
+	expectCall(secret, "a", 1)
+	if len(env.Memo) != 2 {
 		t.Errorf("%d results are kept, want those of the Secret in use", len(env.Memo))
 	}
 }

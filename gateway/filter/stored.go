@@ -37,7 +37,10 @@ func Inlined(f Filter) Filter {
 // HasStored reports whether a filter is pushed with references.
 func HasStored(f any) bool {
 	list := entriesOf(reflect.ValueOf(f))
-	for i := 0; list.IsValid() && i < list.Len(); i++ {
+	if !list.IsValid() {
+		return false
+	}
+	for i := range list.Len() {
 		if storedName(list.Index(i)) != "" {
 			return true
 		}
@@ -61,7 +64,11 @@ func entriesOf(f reflect.Value) reflect.Value {
 		return reflect.Value{}
 	}
 	list := f.FieldByName("List")
-	if list.Kind() != reflect.Slice || !reflect.PointerTo(list.Type().Elem()).Implements(reflect.TypeFor[policyEntry]()) {
+	if list.Kind() != reflect.Slice {
+		return reflect.Value{}
+	}
+	entryPointer := reflect.PointerTo(list.Type().Elem())
+	if !entryPointer.Implements(reflect.TypeFor[policyEntry]()) {
 		return reflect.Value{}
 	}
 	return list
@@ -80,7 +87,8 @@ func withOrigins(f Filter, edit func(*Origin)) Filter {
 	list := entriesOf(edited)
 	list.Set(reflect.AppendSlice(reflect.Zero(list.Type()), list)) // copy the slice, so that the original stays unchanged
 	for i := range list.Len() {
-		edit(list.Index(i).Addr().Interface().(policyEntry).editOrigin())
+		entry := list.Index(i).Addr().Interface().(policyEntry)
+		edit(entry.editOrigin())
 	}
 	return edited.Interface().(Filter)
 }

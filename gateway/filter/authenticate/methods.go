@@ -73,6 +73,8 @@ type methodConf[C any] interface {
 	Resolve(*filter.Env) (*C, error)
 }
 
+// newMethodAdapter creates the adapter of one method. For jwt, S is jwt.Spec, C is jwt.Conf, and P is *jwt.Conf.
+// field points to the method's field of a Method, which receives the parsed and later the resolved settings.
 func newMethodAdapter[S, C any, P methodConf[C]](name string, spec *S, field **C, read func(*filter.Block, *S) P) methodAdapter {
 	return methodAdapter{
 		name: name,

@@ -59,7 +59,7 @@ func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error
 		lines = append(lines, name+"\t"+hashes[name]+"\n"...)
 	}
 	// There are valid users, so an error only means that some entries were skipped.
-	return userFile{usersPrefix + filter.Hash(lines), Users{filter.Secret(lines)}, err}, nil
+	return userFile{name: usersPrefix + filter.Hash(lines), users: Users{Lines: filter.Secret(lines)}, skipped: err}, nil
 }
 
 // Resolve reads the users from the Secret and pushes them. If the Secret is unusable, it fails closed instead of using
@@ -69,7 +69,10 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	if err != nil {
 		return nil, err
 	}
-	format := htpasswd.Format{Map: p.Map, Key: p.Key, Digest: p.Digest, Realm: filter.Either(p.Digest, p.Realm, "")}
+	format := htpasswd.Format{Map: p.Map, Key: p.Key, Digest: p.Digest}
+	if p.Digest {
+		format.Realm = p.Realm
+	}
 	// Once parses each version of the Secret only once for each format.
 	file, err := filter.Once(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
 	if err != nil {

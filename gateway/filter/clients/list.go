@@ -109,5 +109,9 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l == nil {
 		return s
 	}
-	return s.Add(name, l.String(), "").Secret("networks in "+name, filter.HashPrefix+filter.Either(l.All, "all ", "")+l.Addresses)
+	networksID := l.Addresses
+	if l.All {
+		networksID = "all " + networksID
+	}
+	return s.Add(name, l.String(), "").Secret("networks in "+name, filter.HashPrefix+networksID)
 }

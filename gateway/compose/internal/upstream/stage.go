@@ -32,7 +32,7 @@ type Stage struct {
 	Ways *reach.Table
 
 	serviceReader *annotations.Reader
-	// ServiceAnnotations holds the annotations in effect for each Service. lastServices holds their last good versions.
+	// ServiceAnnotations holds the annotations in effect for each Service. lastGoodAnnotations holds their last good versions.
 	ServiceAnnotations map[snapshot.Key]*claim.Balancing
 	lastServices       map[snapshot.Key]*serviceAnnotations
 
@@ -91,8 +91,9 @@ func (st *Stage) HealthChecks() sorted.List[*Check] { return st.checkList }
 // ExternalNames returns the DNS names that the daemon must resolve, sorted.
 func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.upstreamsOfName)) }
 
-// Use increments the reference count of an upstream, which the next Build creates if it is new. overrides are the balancing settings
-// that ref.Variant stands for.
+// Use increments the reference count of an upstream, which the next Build creates if it is new. A route with its own balancing
+// settings gets a separate upstream for the same Service port: overrides holds those settings, and ref.Variant tells such upstreams
+// apart.
 func (st *Stage) Use(ref Ref, overrides *claim.Balancing) {
 	id := ref.ID()
 	up := st.upstreams[id]
@@ -132,7 +133,7 @@ func (st *Stage) HasPeers(id model.UpstreamID) bool { return len(st.upstreams[id
 func (st *Stage) EndpointsOf(id model.UpstreamID) ([]model.Peer, *reach.Backend) {
 	if out := st.upstreams[id]; out != nil {
 		for _, b := range out.backends {
-			if b.Cluster == "" {
+			if b.Cluster == "" { // the home cluster
 				return out.upstream.Peers, b
 			}
 		}

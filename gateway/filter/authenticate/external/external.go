@@ -93,8 +93,13 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 
 // Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
 func (c Conf) Describe() filter.Settings {
-	toFieldNames := strings.NewReplacer("time-out of auth-url", "timeout", "auth-url", "url", "auth-signin", "signIn",
-		"auth-response-headers", "headers of claims", "auth-", "")
+	toFieldNames := strings.NewReplacer(
+		"time-out of auth-url", "timeout",
+		"auth-url", "url",
+		"auth-signin", "signIn",
+		"auth-response-headers", "headers of claims",
+		"auth-", "",
+	)
 	list := c.Server.Describe()
 	for i := range list {
 		list[i].Name = toFieldNames.Replace(list[i].Name)

@@ -62,7 +62,8 @@ type Fetch struct {
 	Issuer string
 	// KeysURL is "" if discovery is to find it.
 	KeysURL string
-	// InternalURL is as in Spec. Use ServerOf and IsInternal to apply it.
+	// InternalURL is the policy's field internalURL: another address at which the gateway reaches the provider. Use ServerOf and
+	// IsInternal to apply it.
 	InternalURL string
 	// Login asks for the endpoints of a login.
 	Login bool
@@ -86,7 +87,9 @@ func Pending(providers []*model.Shared) bool {
 // share pushes the provider to the proxy, and returns the name by which routes refer to it.
 func (p Provider) share(env *filter.Env) string {
 	// Fetch and Pending are not part of the JSON, but a change to them must also give a new name.
-	name := prefix + filter.Hash(fmt.Append(filter.Encode(p), filter.Or(p.Fetch, Fetch{}), p.Pending))
+	fetch := filter.Or(p.Fetch, Fetch{}) // the zero value if p.Fetch is nil
+	content := fmt.Append(filter.Encode(p), fetch, p.Pending)
+	name := prefix + filter.Hash(content)
 	env.Share(name, func() any { return p })
 	return name
 }
@@ -95,13 +98,14 @@ func (p Provider) share(env *filter.Env) string {
 func (p Provider) Describe() filter.Settings {
 	var keys []string
 	for _, k := range p.Keys {
-		// Fields drops the empty parts
-		keys = append(keys, strings.Join(strings.Fields(k.ID+" "+k.Type+" "+k.Curve+" "+k.Algorithm), " "))
+		nonEmptyParts := strings.Fields(k.ID + " " + k.Type + " " + k.Curve + " " + k.Algorithm)
+		keys = append(keys, strings.Join(nonEmptyParts, " "))
 	}
+	keysHash := filter.Hash(filter.Append([]byte(p.KeysID), p.Keys))
 	s := filter.Settings{}.
 		Add("issuer", p.Issuer, "").
 		Add("keys", cmp.Or(strings.Join(keys, ", "), "none yet"), "").
-		Secret("content of the keys", filter.HashPrefix+filter.Hash(filter.Append([]byte(p.KeysID), p.Keys))).
+		Secret("content of the keys", filter.HashPrefix+keysHash).
 		Add("authorization_endpoint", p.AuthorizationURL, "").
 		Add("end_session_endpoint", p.EndSessionURL, "").
 		Add("token_endpoint_auth_methods_supported", strings.Join(p.AuthMethods, ", "), "").
@@ -114,8 +118,17 @@ func (e *Endpoint) describe(name string) filter.Settings {
 	if e == nil {
 		return nil
 	}
-	return filter.Settings{}.
-		Add(name, filter.Either(e.To.TLS == "", "http://", "https://")+e.Host+e.Target+filter.Either(e.Internal, " at internalURL", ""), "").
-		Derived(name+" is reached by", strings.TrimSpace(fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS))+
-			filter.Either(filter.Or(e.To.HTTP2, false), " HTTP/2", ""))
+	scheme := "https://"
+	if e.To.TLS == "" {
+		scheme = "http://"
+	}
+	address := scheme + e.Host + e.Target
+	if e.Internal {
+		address += " at internalURL"
+	}
+	connection := strings.TrimSpace(fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS))
+	if e.To.HTTP2 != nil && *e.To.HTTP2 {
+		connection += " HTTP/2"
+	}
+	return filter.Settings{}.Add(name, address, "").Derived(name+" is reached by", connection)
 }

@@ -110,11 +110,15 @@ func matches(pattern, issuer, url string) bool {
 	// The text before the first "*" must be a prefix, the text after the last "*" a suffix, and the other parts must occur in order.
 	parts := strings.Split(pattern, "*")
 	rest, found := strings.CutPrefix(url, strings.ReplaceAll(parts[0], "{issuer}", issuer))
-	if !found || len(parts) == 1 {
-		return found && rest == ""
+	if !found {
+		return false
+	}
+	if len(parts) == 1 { // the pattern has no "*"
+		return rest == ""
 	}
 	for _, part := range parts[1 : len(parts)-1] {
-		if _, rest, found = strings.Cut(rest, part); !found {
+		_, rest, found = strings.Cut(rest, part)
+		if !found {
 			return false
 		}
 	}
