@@ -147,13 +147,16 @@ func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest 
 	}
 	bits, _ := a.Mask.Size()
 	head := nl.NewIfAddrmsg(family)
-	head.Index, head.Prefixlen, head.Scope = uint32(a.LinkIndex), uint8(bits), uint8(a.Scope) // the values fit these fields
+	head.Index = uint32(a.LinkIndex)
+	head.Prefixlen = uint8(bits)
+	head.Scope = uint8(a.Scope)
 	r.AddData(head)
 	r.AddData(nl.NewRtAttr(unix.IFA_LOCAL, ip))
 	r.AddData(nl.NewRtAttr(unix.IFA_ADDRESS, ip))
 	if family == nl.FAMILY_V4 && bits < 31 { // /31 (RFC 3021) and /32 have no broadcast address
 		// The broadcast address is the IP with all host bits set.
-		broadcast := binary.BigEndian.AppendUint32(nil, binary.BigEndian.Uint32(ip)|^binary.BigEndian.Uint32(a.Mask))
+		hostBits := ^binary.BigEndian.Uint32(a.Mask)
+		broadcast := binary.BigEndian.AppendUint32(nil, binary.BigEndian.Uint32(ip)|hostBits)
 		r.AddData(nl.NewRtAttr(unix.IFA_BROADCAST, broadcast))
 	}
 	if a.Flags != 0 {

@@ -31,11 +31,12 @@ var (
 
 func newUplink(t *testing.T) uplink {
 	t.Helper()
-	lan, n, router := netns.NewLAN(t), netns.New(t), netns.New(t)
+	lan := netns.NewLAN(t)
+	n, router := netns.New(t), netns.New(t)
 	lan.Join(t, n, iface)
 	lan.Join(t, router, iface, router4, router6)
 	router.AddAddress(t, "lo", netip.PrefixFrom(remoteClient4, 32))
-	// these are the strictest ARP settings with which VIPs must work
+	// These are the strictest ARP settings with which VIPs must work.
 	for key, value := range map[string]string{"arp_ignore": "2", "arp_announce": "2", "promote_secondaries": "1"} {
 		n.Sysctl(t, "net/ipv4/conf/"+iface+"/"+key, value)
 	}
@@ -86,7 +87,7 @@ func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 	ipv4VIP, ipv6VIP := onEth0(publicVIP4), onEth0(publicVIP6)
 	ipv4VIP.Bits, ipv6VIP.Bits = 29, 64
 	for range 2 {
-		u.apply(ipv4VIP, ipv6VIP)
+		u.apply(ipv4VIP, ipv6VIP) // makes these the host's only VIPs
 		u.wantRoutes("with the VIP", netlink.FAMILY_V4, "203.0.113.8/29", "default")
 		u.wantRoutes("with the VIP", netlink.FAMILY_V6, "2001:db8:1::/64")
 		for _, vip := range []netip.Addr{publicVIP4, publicVIP6} {
@@ -122,7 +123,8 @@ func TestVIPsShareTheirNetwork(t *testing.T) {
 // the host loses that address and gets it back.
 func TestSubnetRouteIsAddedOnlyWithoutAHostAddress(t *testing.T) {
 	u := newUplink(t)
-	ipv4VIP, own := onEth0(publicVIP4), netip.PrefixFrom(publicVIP4.Next(), 29)
+	own := netip.PrefixFrom(publicVIP4.Next(), 29)
+	ipv4VIP := onEth0(publicVIP4)
 	ipv4VIP.Bits = 29
 	u.AddAddress(t, iface, own)
 	u.apply(ipv4VIP)
@@ -166,11 +168,17 @@ func TestUnreachableReason(t *testing.T) {
 		t.Helper()
 		h.apply(onEth0(vip4))
 		var why string
-		if err := h.Do(func() (err error) {
+		err := h.Do(func() (err error) {
 			why, err = h.set.UnreachableReason(iface, vip4)
 			return err
-		}); err != nil || (why == "") != (want == "") || !strings.Contains(why, want) {
-			t.Errorf("%s: %q (%v), want %q", when, why, err, want)
+		})
+		switch {
+		case err != nil:
+			t.Errorf("%s: %v", when, err)
+		case want == "" && why != "":
+			t.Errorf("%s: got the reason %q, want a reachable VIP", when, why)
+		case !strings.Contains(why, want):
+			t.Errorf("%s: got the reason %q, want %q", when, why, want)
 		}
 	}
 	wantReason("with an address", "")

@@ -81,8 +81,8 @@ const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
 // values 3 to 8 would hide the VIP, or respond for addresses of other interfaces.
 func arpIgnoreRule(iface string) sysctlRule {
 	return sysctlRule{
-		confDir + iface + "/arp_ignore", globalConfDir + "arp_ignore", "1", []string{"1", "2"},
-		"else hosts answer ARP for a VIP that is not theirs",
+		path: confDir + iface + "/arp_ignore", globalPath: globalConfDir + "arp_ignore", want: "1", acceptable: []string{"1", "2"},
+		why: "else hosts answer ARP for a VIP that is not theirs",
 	}
 }
 
@@ -113,20 +113,23 @@ func (r sysctlRule) enforce() (Sysctl, bool) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return result, false
 	}
-	if result.Have = have; err != nil {
+	if err != nil {
 		result.Have = "unknown"
 		result.Err = err
 		return result, true
 	}
+	result.Have = have
 	if slices.Contains(r.acceptable, have) {
 		return result, true
 	}
-	if result.Err = os.WriteFile(sysctlFile(r.path), []byte(r.want), 0o644); result.Err != nil {
+	result.Err = os.WriteFile(sysctlFile(r.path), []byte(r.want), 0o644)
+	if result.Err != nil {
 		return result, true
 	}
 	result.Changed = true
 	// Read the value back, to see whether the write has taken effect.
-	if result.Have, result.Err = r.effectiveValue(); result.Err == nil && !slices.Contains(r.acceptable, result.Have) {
+	result.Have, result.Err = r.effectiveValue()
+	if result.Err == nil && !slices.Contains(r.acceptable, result.Have) {
 		// The value for all interfaces overrides the value that was just written. Lowering it is left to the administrator.
 		result.Key = sysctlKey(r.globalPath)
 		result.path = r.globalPath

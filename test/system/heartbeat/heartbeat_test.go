@@ -16,6 +16,7 @@ import (
 )
 
 // Hosts send heartbeats over three channels, called detectors: a TCP session, UDP, and raw Ethernet frames on the link (Detectors[2]).
+// A host's Status lists the other hosts, so with two hosts, a.status(t).Status[0] is a's view of b.
 // A host reports these events about another host:
 //   - "up": it is alive.
 //   - "crashed": its process is gone.
@@ -44,16 +45,19 @@ func TestCrashRestartAndShutdownAreDetected(t *testing.T) {
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	b.signal(t, syscall.SIGKILL)
-	if event := a.awaitEvent(t, "crashed", "b"); !strings.Contains(event.Reason, "its session ended, and the redial") ||
-		event.State != "of b" {
-		t.Errorf("got the event %+v", event)
+	crash := a.awaitEvent(t, "crashed", "b")
+	if !strings.Contains(crash.Reason, "its session ended, and the redial") {
+		t.Errorf("got the reason %q, want a closed TCP session and a failed reconnect", crash.Reason)
+	}
+	if crash.State != "of b" { // each test host publishes "of NAME" as its state
+		t.Errorf("got the state %q, want the last state that b published", crash.State)
 	}
 	b.start(t)
 	if event := a.awaitEvent(t, "up", "b"); !event.Restarted {
 		t.Errorf("got the event %+v, want a restart", event)
 	}
 	if member := a.status(t).Status[0]; member.Crashes != 1 || member.FalseCrashes != 0 || member.Silences != 0 {
-		t.Errorf("counted %+v", member)
+		t.Errorf("counted %+v, want one real crash and no silence", member)
 	}
 	b.signal(t, syscall.SIGTERM)
 	a.awaitEvent(t, "left", "b")
@@ -69,14 +73,14 @@ func TestCutCableCausesSilenceUntilRepaired(t *testing.T) {
 	network.Heal(t, b.Namespace, "eth0")
 	healed := time.Now()
 	for _, h := range []*host{a, b} {
-		event := h.awaitEvent(t, "up", "")
+		event := h.awaitEvent(t, "up", "") // about any host
 		if event.Restarted || !strings.Contains(event.Reason, "its death is taken back") {
 			t.Errorf("%s reported %+v", h.Host, event)
 		}
 		t.Logf("%s: saw the other host again %v after the cable was healed", h.Host, event.At.Sub(healed).Round(time.Millisecond))
 	}
 	if member := a.status(t).Status[0]; member.Silences != 1 || member.FalseSilences != 1 || member.Crashes != 0 {
-		t.Errorf("counted %+v", member)
+		t.Errorf("counted %+v, want no crash, and one silence that turned out to be a false alarm", member)
 	}
 }
 
@@ -131,13 +135,11 @@ func TestFrozenProcessDeclaresNoHostDead(t *testing.T) {
 		c.awaitEvent(t, "silent", "b")
 		begun := time.Now()
 		netns.Eventually(t, waitTimeout, "three seconds pass", func() bool { return time.Since(begun) > 3*time.Second })
-		stalls := uint64(0)
 		b.signal(t, syscall.SIGCONT)
 		a.awaitEvent(t, "up", "b")
 		c.awaitEvent(t, "up", "b")
 		netns.Eventually(t, waitTimeout, "the stall is counted, and a second passes", func() bool {
-			stalls = b.status(t).Stalls
-			return stalls > 0 && time.Since(begun) > 4*time.Second
+			return b.status(t).Stalls > 0 && time.Since(begun) > 4*time.Second
 		})
 	}
 	if unexpected := b.eventsOfKind("crashed", "silent", "left", "clash"); len(unexpected) > 0 {
@@ -212,7 +214,8 @@ func TestLinkDetectorRecoversFromInterfaceChanges(t *testing.T) {
 	}
 	rename("eth0", "other0")
 	netns.Eventually(t, waitTimeout, "nothing is heard on a name that is gone", func() bool {
-		before, begun := linkHeartbeats(), time.Now()
+		before := linkHeartbeats()
+		begun := time.Now()
 		for time.Since(begun) < 300*time.Millisecond {
 			if linkHeartbeats() != before {
 				return false
@@ -264,7 +267,9 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		}
 	}
 	forged := slices.Clone(recorded)
-	forged[14+4+2+4+8+7]++ // raises the last byte of the sequence number, which invalidates the authentication code
+	// Changing the sequence number invalidates the authentication code.
+	const ethernetHeaderBytes, sequenceOffset, sequenceBytes = 14, 18, 8
+	forged[ethernetHeaderBytes+sequenceOffset+sequenceBytes-1]++
 	for range 20 {
 		send(recorded)
 		send(forged)
@@ -304,7 +309,8 @@ func captureFrame(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte
 	if err := conn.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
-	for buffer := make([]byte, 1500); ; {
+	buffer := make([]byte, 1500)
+	for {
 		n, _, err := conn.ReadFrom(buffer)
 		if err != nil {
 			t.Fatal(err)

@@ -58,12 +58,12 @@ type childMessage struct {
 	Kind      string
 	Detector  heartbeat.Via
 	Restarted bool
-	Reason    string
-	State     string
+	Reason    string // the other host runs a new process
+	State     string // the data that the other host has published
 	At        time.Time
-	Status    []heartbeat.MemberStatus
+	Status    []heartbeat.MemberStatus // one entry for each other host
 	Strangers []heartbeat.RejectedSender
-	Stalls    uint64
+	Stalls    uint64 // how often this process itself was not scheduled in time
 }
 
 // runChild runs a failure detector until SIGTERM. It prints every event, and prints its status whenever a line arrives on stdin.
@@ -96,7 +96,8 @@ func runChild(configJSON string) error {
 		}
 	}()
 	go func() {
-		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+		in := bufio.NewScanner(os.Stdin)
+		for in.Scan() {
 			out <- childMessage{Kind: "status", Status: detector.Status(), Strangers: detector.RejectedSenders(), Stalls: detector.Stalls()}
 		}
 	}()
@@ -178,7 +179,8 @@ func (h *host) start(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if h.stdin, err = h.process.StdinPipe(); err != nil {
+	h.stdin, err = h.process.StdinPipe()
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := h.Start(h.process); err != nil {
@@ -194,7 +196,8 @@ func (h *host) start(t testing.TB) {
 }
 
 func (k *childOutput) read(out io.Reader) {
-	for decoder := json.NewDecoder(out); ; {
+	decoder := json.NewDecoder(out)
+	for {
 		var message childMessage
 		if decoder.Decode(&message) != nil {
 			return
@@ -216,9 +219,11 @@ func (h *host) awaitEvent(t testing.TB, kind, aboutHost string) childMessage {
 	from := h.consumed
 	for {
 		h.mu.Lock()
-		for ; h.consumed < len(h.lines); h.consumed++ {
-			if message := h.lines[h.consumed]; message.Kind == kind && (aboutHost == "" || message.Host == aboutHost) {
-				h.consumed++
+		for h.consumed < len(h.lines) {
+			message := h.lines[h.consumed]
+			h.consumed++
+			hostMatches := aboutHost == "" || message.Host == aboutHost
+			if message.Kind == kind && hostMatches {
 				h.mu.Unlock()
 				return message
 			}

@@ -81,11 +81,14 @@ func newLab(t *testing.T, opts options) *lab {
 	l.client = l.addMachine(clientNet, 2)
 	l.startEchoServer(l.addMachine(podNet, 2), "pod", addressesOf(podNet, 2))
 	for i := range opts.hosts {
-		h := &host{Namespace: l.connect(labhost.NewEdge(t, "edge").Namespace, i%opts.subnets, 10+i), addresses: addressesOf(i%opts.subnets, 10+i)}
-		h.hostConfig = hostConfig{
-			fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[opts.family], addressesOf(sharedNet, 1),
-			addressesOf(podNet, 2), opts.hostSource,
-		}
+		subnet, machine := i%opts.subnets, 10+i
+		namespace := l.connect(labhost.NewEdge(t, "edge").Namespace, subnet, machine)
+		h := &host{Namespace: namespace, addresses: addressesOf(subnet, machine)}
+		name := fmt.Sprintf("edge%02d", i)
+		settingsFile := filepath.Join(t.TempDir(), "settings")
+		vips := addressesOf(sharedNet, 1)
+		podAddresses := addressesOf(podNet, 2)
+		h.hostConfig = hostConfig{name, settingsFile, h.addresses[opts.family], vips, podAddresses, opts.hostSource}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
 		}
@@ -174,12 +177,18 @@ const closeCommand = "close"
 func serveEcho(conn net.Conn, name string) {
 	defer func() { _ = conn.Close() }()
 	buffer := make([]byte, 1<<14)
-	_, err := fmt.Fprintf(conn, "%-6s", name)
-	for length := 0; err == nil; {
-		if length, err = conn.Read(buffer); err != nil || string(buffer[:length]) == closeCommand {
+	// The name is padded to the length of "edge00", because the client reads exactly that many bytes.
+	if _, err := fmt.Fprintf(conn, "%-6s", name); err != nil {
+		return
+	}
+	for {
+		length, err := conn.Read(buffer)
+		if err != nil || string(buffer[:length]) == closeCommand {
 			return
 		}
-		_, err = conn.Write(buffer[:length])
+		if _, err := conn.Write(buffer[:length]); err != nil {
+			return
+		}
 	}
 }
 
@@ -190,7 +199,8 @@ func (l *lab) start(hosts ...*host) {
 		text, err := json.Marshal(h.hostConfig)
 		l.must(err)
 		h.process = exec.CommandContext(l.Context(), os.Args[0])
-		h.process.Env, h.process.Stderr = append(os.Environ(), hostConfigEnv+"="+string(text)), l.Output()
+		h.process.Env = append(os.Environ(), hostConfigEnv+"="+string(text))
+		h.process.Stderr = l.Output()
 		orders, err := h.process.StdinPipe()
 		l.must(err)
 		reports, err := h.process.StdoutPipe()
@@ -213,6 +223,7 @@ func (l *lab) running() []*host {
 	return slices.DeleteFunc(slices.Clone(l.edges), func(h *host) bool { return h.process == nil })
 }
 
+// sendCommand sends a command to a host's process and returns the host's status. An empty command only queries the status.
 func (l *lab) sendCommand(h *host, command hostCommand) (status hostStatus) {
 	l.Helper()
 	l.must(h.commands.Encode(command))
@@ -227,7 +238,8 @@ func (l *lab) updateMembership(ringSize int) {
 	for _, h := range l.running() {
 		others := []drain.Host{}
 		for _, other := range l.edges {
-			if other != h && other.commands != nil {
+			wasEverStarted := other.commands != nil
+			if other != h && wasEverStarted {
 				others = append(others, drain.Host{Name: other.Name, Address: other.Own, Alive: other.process != nil})
 			}
 		}
@@ -242,7 +254,8 @@ func (l *lab) updateMembership(ringSize int) {
 					inSync++
 				}
 			}
-			return status.Tunnel != nil && status.Prepared && status.Tunnel.Hosts == ringSize && inSync == len(l.running())-1
+			ringIsReady := status.Tunnel != nil && status.Prepared && status.Tunnel.Hosts == ringSize
+			return ringIsReady && inSync == len(l.running())-1
 		})
 	}
 }
@@ -260,6 +273,7 @@ func (l *lab) routeTo(hosts ...*host) {
 		}
 		script = append(script, line)
 	}
+	// Warn the hosts that flows are about to move, and wait until they are prepared.
 	for _, h := range l.running() {
 		l.sendCommand(h, hostCommand{Unsettle: true})
 	}
@@ -271,9 +285,9 @@ func (l *lab) routeTo(hosts ...*host) {
 
 // ringPackets returns the sum of one of the ring's nftables counters over all running hosts.
 func (l *lab) ringPackets(counter string) (sum int) {
+	script := fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter)
 	for _, h := range l.running() {
-		for line := range strings.Lines(
-			l.shell(h.Namespace, fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter))) {
+		for line := range strings.Lines(l.shell(h.Namespace, script)) {
 			var n int
 			_, _ = fmt.Sscanf(strings.TrimSpace(line), "packets %d", &n)
 			sum += n
@@ -315,12 +329,14 @@ func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
 func (l *lab) dial(network string, port uint16, perFamily, firstClientPort int) (flows []*flow) {
 	l.Helper()
 	for i := range 2 * perFamily {
-		f, dialer := new(flow), net.Dialer{Timeout: waitTimeout, KeepAlive: -1}
+		f := new(flow)
+		vip := addressesOf(sharedNet, 1)[i%2] // alternates between IPv4 and IPv6
+		dialer := net.Dialer{Timeout: waitTimeout, KeepAlive: -1}
 		if firstClientPort > 0 {
 			dialer.LocalAddr = &net.TCPAddr{Port: firstClientPort + i}
 		}
 		l.must(l.client.Do(func() (err error) {
-			f.Conn, err = dialer.DialContext(l.Context(), network, netip.AddrPortFrom(addressesOf(sharedNet, 1)[i%2], port).String())
+			f.Conn, err = dialer.DialContext(l.Context(), network, netip.AddrPortFrom(vip, port).String())
 			return err
 		}))
 		l.Cleanup(func() { _ = f.Close() })

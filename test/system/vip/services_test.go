@@ -66,7 +66,11 @@ func requireNoResponse(t *testing.T, n *netns.Namespace, to forward.Service) {
 func shell(t *testing.T, n *netns.Namespace, script string) string {
 	t.Helper()
 	var out []byte
-	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+	err := n.Do(func() (err error) {
+		out, err = exec.Command("sh", "-ec", script).CombinedOutput()
+		return err
+	})
+	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
 	return string(out)
@@ -96,21 +100,22 @@ func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
 	for round, emptyIndex := range []int{1, 0, 2} { // the empty backend changes its position in each round
 		services := tcpAndUDPServices(pool4, pool6, 5000, 50, 51)
 		for i, s := range services {
-			services[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, emptyIndex,
-				forward.Share{Weight: 1})
+			withPods := []forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}
+			services[i].Shares = slices.Insert(withPods, emptyIndex, forward.Share{Weight: 1})
 		}
 		lab.Serve(t, services...)
 		lab.AwaitSettled(t)
 		for _, s := range services {
 			seen := map[netip.AddrPort]bool{}
+			refused := false
 			netns.Eventually(t, viplab.WaitTimeout, "both backends answer, and a share is refused", func() bool {
 				if f, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key); err == nil {
 					seen[f.Pod] = true
 					_ = f.Close()
 				} else if errors.Is(err, syscall.ECONNREFUSED) {
-					seen[anySource] = true // the zero address stands for a refused connection
+					refused = true
 				}
-				return len(seen) == 3 && serviceStats(t, h, s).Refused > 0
+				return len(seen) == 2 && refused && serviceStats(t, h, s).Refused > 0
 			})
 			if stats := serviceStats(t, h, s); stats.Error != "" {
 				t.Errorf("round %d, %s: %+v", round, s.Key, stats)
@@ -130,11 +135,13 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	for _, s := range services {
 		oldFlows = append(oldFlows, connect(t, lab.Client, anySource, s))
 		stats := serviceStats(t, h, s)
-		if stats.Connections != 1 || stats.Active != 1 || stats.Unprotected != 0 || stats.BytesIn == 0 ||
-			stats.BytesOut == 0 || stats.Error != "" {
-			t.Errorf("%s: %+v", s.Key, stats)
+		if stats.Connections != 1 || stats.Active != 1 || stats.Unprotected != 0 {
+			t.Errorf("%s: %+v, want one active connection that can survive a failover", s.Key, stats)
 		}
-		connect(t, h.Namespace, anySource, s)
+		if stats.BytesIn == 0 || stats.BytesOut == 0 || stats.Error != "" {
+			t.Errorf("%s: %+v, want traffic in both directions and no error", s.Key, stats)
+		}
+		connect(t, h.Namespace, anySource, s) // the host itself can use the service too
 	}
 	const listRules = "nft --handle --terse --stateless list ruleset"
 	rules := shell(t, h.Namespace, listRules)
@@ -142,9 +149,12 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, services...)
 	for i, s := range services {
 		seen := map[netip.AddrPort]bool{}
-		for port := range uint16(20) {
-			f := connect(t, lab.Client, netip.AddrPortFrom(netip.MustParseAddrPort(oldFlows[i].LocalAddr().String()).Addr(), 20000+port), s)
-			if seen[f.Pod] = true; !s.Has(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), 20000+port) {
+		clientIP := netip.MustParseAddrPort(oldFlows[i].LocalAddr().String()).Addr()
+		for port := uint16(20000); port < 20020; port++ {
+			f := connect(t, lab.Client, netip.AddrPortFrom(clientIP, port), s)
+			seen[f.Pod] = true
+			// The pod must see the service's address with the client's port.
+			if !s.Has(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), port) {
 				t.Fatalf("%s leads from %s to %s", s.Key, f.Source, f.Pod)
 			}
 		}
@@ -152,7 +162,8 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%s leads only to %v", s.Key, seen)
 		}
 		netns.Eventually(t, viplab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
-			return oldFlows[i].RoundTrip(t.Context()) == nil && s.Has(oldFlows[i].Pod) == (s.Transport == model.UDP)
+			wantNewPod := s.Transport == model.UDP
+			return oldFlows[i].RoundTrip(t.Context()) == nil && s.Has(oldFlows[i].Pod) == wantNewPod
 		})
 	}
 	lab.Serve(t, tcpAndUDPServices(pool4, pool6, 5000)...)
@@ -168,7 +179,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	if err := oldFlows[0].RoundTrip(t.Context()); err != nil {
 		t.Errorf("an established connection: %v", err)
 	}
-	lab.Serve(t, services[2])
+	lab.Serve(t, services[2]) // keep only TCP over IPv6
 	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listRules), "udp/") {
 		t.Error("removed services have left their address or their rules")
 	}
@@ -195,7 +206,10 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 			return count
 		}
 		got := []int{
-			clientsAtPod51(time.Hour, 50), clientsAtPod51(time.Hour, 50, 51), clientsAtPod51(time.Hour, 51), clientsAtPod51(time.Second, 50, 51),
+			clientsAtPod51(time.Hour, 50),
+			clientsAtPod51(time.Hour, 50, 51),   // all clients stay with pod 50
+			clientsAtPod51(time.Hour, 51),       // pod 50 is gone, so they move
+			clientsAtPod51(time.Second, 50, 51), // they stay with pod 51
 		}
 		if !slices.Equal(got, []int{0, 0, 8, 8}) {
 			t.Errorf("clients must stay with their pod until it goes: %v", got)
@@ -212,21 +226,28 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
-	deniedClient, localService := lab.Join(t, 201), viplab.Service(model.TCP, viplab.Address4(121), 22)
+	deniedClient := lab.Join(t, 201)
+	// A Local service is served by a process on the host instead of by pods.
+	localService := viplab.Service(model.TCP, viplab.Address4(121), 22)
 	firewalled := viplab.Service(model.TCP, pool6, 993)
 	localService.Local, firewalled.Local = true, true
 	restricted := append(tcpAndUDPServices(pool4, pool6, 5000, 50), localService)
 	for i := range restricted {
-		s, client := &restricted[i], viplab.Address6(200)
+		s := &restricted[i]
+		client := viplab.Address6(200)
 		if s.Address.Addr().Is4() {
 			client = viplab.Address4(200)
 		}
-		s.Restricted, s.Sources = true, []netip.Prefix{
+		s.Restricted = true
+		s.Sources = []netip.Prefix{
 			netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen()),
 		}
 	}
-	allowNone, allowAll := viplab.Service(model.TCP, pool4, 5001, 50), viplab.Service(model.TCP, pool4, 5002, 50)
-	allowNone.Restricted, allowAll.Restricted, allowAll.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+	allowNone := viplab.Service(model.TCP, pool4, 5001, 50)
+	allowNone.Restricted = true
+	allowAll := viplab.Service(model.TCP, pool4, 5002, 50)
+	allowAll.Restricted = true
+	allowAll.Sources = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50),
 		tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
 	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host.
@@ -259,6 +280,7 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	for _, s := range append(tcpAndUDPServices(pool4, pool6, 22), allowNone) {
 		requireNoResponse(t, lab.Client, s)
 	}
+	// On the host's own address, port 22 still reaches the host's listener, while port 23 reaches the wildcard service's pod.
 	for port, want := range map[uint16]uint16{22: 22, 23: viplab.PodPort} {
 		for _, s := range tcpAndUDPServices(viplab.Address4(1), viplab.Address6(1), port) {
 			if f := connect(t, lab.Client, anySource, s); f.Pod.Port() != want {
@@ -284,7 +306,9 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 // traffic, respect the firewall, survive restarts, and restore the kernel's settings in its cleanup.
 func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
-	inner, pods, prefix := netns.NewLAN(t), &viplab.Pods{Namespace: netns.New(t)}, netip.MustParsePrefix
+	inner := netns.NewLAN(t)
+	pods := &viplab.Pods{Namespace: netns.New(t)}
+	prefix := netip.MustParsePrefix
 	inner.Join(t, h.Namespace, "eth1", prefix("198.51.100.1/24"), prefix("2001:db8:1::1/64"))
 	inner.Join(t, pods.Namespace, "eth0", prefix("198.51.100.2/24"), prefix("2001:db8:1::2/64"))
 	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), viplab.PodPort))
@@ -296,7 +320,10 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	direct := tcpAndUDPServices(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
 	services := tcpAndUDPServices(pool4, pool6, 5000)
 	for i := range services {
-		services[i].Peers, services[i].Affinity = []forward.Peer{{Address: direct[i].Address, Weight: 1}}, time.Duration(i%2)*time.Hour
+		services[i].Peers = []forward.Peer{{Address: direct[i].Address, Weight: 1}}
+		if services[i].Transport == model.UDP {
+			services[i].Affinity = time.Hour
+		}
 	}
 	lab.Serve(t, services...)
 	forwardsOnlyServices := func() {
@@ -316,8 +343,10 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	// Administrators often save the whole rule set, including headgate's rules, and load it again.
 	saved := filepath.Join(t.TempDir(), "rules")
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
-	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over",
-		func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over", func() bool {
+		status := h.Status(t).Services
+		return status.Flushes > 0 && len(status.Problems) == 0
+	})
 	forwardsOnlyServices()
 	shell(t, h.Namespace,
 		"nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
@@ -348,10 +377,17 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 
 	h.StopVIP(t)
 	out, err := h.Command(t, "vip", "cleanup", "--routes")
-	_, statErr := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
-	if now := shell(t, h.Namespace, printKernelState); err != nil || strings.Contains(out, "stay") || now != before || statErr == nil ||
-		hasAddress(t, h, pool4) || h.CountTracked(t, []*viplab.Flow{held}) > 0 {
-		t.Errorf("something is left: %v\n%s\n%s", err, out, now)
+	if err != nil || strings.Contains(out, "stay") {
+		t.Errorf("the cleanup has failed or reports leftovers: %v\n%s", err, out)
+	}
+	if _, err := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl")); err == nil {
+		t.Error("the cleanup has left services.jsonl")
+	}
+	if now := shell(t, h.Namespace, printKernelState); now != before {
+		t.Errorf("kernel state after the cleanup:\n%s\nwant:\n%s", now, before)
+	}
+	if hasAddress(t, h, pool4) || h.CountTracked(t, []*viplab.Flow{held}) > 0 {
+		t.Error("the cleanup has left the service's address or its tracked connection")
 	}
 
 	h.StartVIP(t)
