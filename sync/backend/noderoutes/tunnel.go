@@ -23,20 +23,22 @@ var deviceName = regexp.MustCompile(`^hgvx[0-9a-f]{8}$`)
 
 // tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each such combination.
 type tunnelID struct {
-	vni  uint32
+	vni  uint32 // the VXLAN network identifier
 	port uint16
 	ipv6 bool
 }
 
+// name returns the device's name: "hgvx" and a hash of the ID, which fits the kernel's limit of 15 characters.
 func (id tunnelID) name() string {
-	return fmt.Sprintf("%s%08x", hostnet.TunnelPrefix, crc32.ChecksumIEEE(fmt.Append(nil, id.vni, id.port, id.ipv6)))
+	hash := crc32.ChecksumIEEE(fmt.Append(nil, id.vni, id.port, id.ipv6))
+	return fmt.Sprintf("%s%08x", hostnet.TunnelPrefix, hash)
 }
 
 // tunnelEntries are the two tables through which a VXLAN device finds the node for a route. The route's gateway maps to the MAC
 // address of the node's own VXLAN device, and that maps to the node's IP address.
 type tunnelEntries struct {
-	macs  map[netip.Addr]string // the neighbour table: gateway to MAC address
-	nodes map[string]netip.Addr // the forwarding database: MAC address to node address
+	macs  map[netip.Addr]string // the neighbour table
+	nodes map[string]netip.Addr // the forwarding database
 }
 
 func newEntries() tunnelEntries {
@@ -65,12 +67,13 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 			return nil, fmt.Errorf("list the neighbours of %s: %w", link.Name, err)
 		}
 		for _, n := range list {
-			k.yield()
-			switch {
-			case n.State&unix.NUD_PERMANENT == 0: // not ours, because headgate adds only permanent entries
-			case n.Family == unix.AF_BRIDGE:
+			k.yield() // this process has real-time priority, so it must pause during long loops
+			if n.State&unix.NUD_PERMANENT == 0 {
+				continue // not ours, because headgate adds only permanent entries
+			}
+			if n.Family == unix.AF_BRIDGE {
 				d.nodes[n.HardwareAddr.String()] = hostnet.Addr(n.IP)
-			default:
+			} else {
 				d.macs[hostnet.Addr(n.IP)] = n.HardwareAddr.String()
 			}
 		}
@@ -78,8 +81,8 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 	return d, nil
 }
 
-// prepareTunnel sets up the device and its entries for a route. It returns the device's index and the gateway address for the kernel
-// route.
+// prepareTunnel sets up the device and its entries for a route to the pod network r.To, on the node with the address r.Via. It returns
+// the device's index and the gateway address for the kernel route.
 func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs) (int, netip.Addr, error) {
 	mac, err := checkTunnel(r.Tunnel)
 	if err != nil {
@@ -102,6 +105,7 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	// because the kernel rejects a global gateway that another route covers.
 	gateway := r.To.Addr()
 	if id.ipv6 {
+		// fe80::, ending in the MAC address
 		gateway = netip.AddrFrom16([16]byte{0xfe, 0x80, 10: mac[0], mac[1], mac[2], mac[3], mac[4], mac[5]})
 	}
 	return t.device.Index, gateway, p.addEntries(t, gateway, mac.String(), r.Via)
@@ -111,8 +115,7 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 func checkTunnel(t reach.Tunnel) (net.HardwareAddr, error) {
 	mac, err := net.ParseMAC(t.MAC)
 	switch {
-	// the lowest bit of the first byte marks multicast
-	case err != nil || len(mac) != 6 || mac[0]&1 != 0 || [6]byte(mac) == [6]byte{}:
+	case err != nil || !isUnicastEthernetMAC(mac):
 		return nil, fmt.Errorf("the VtepMAC %.32q is not a unicast Ethernet address", t.MAC)
 	case t.VNI >= 1<<24:
 		return nil, fmt.Errorf("the VNI %d has more than 24 bits", t.VNI)
@@ -122,16 +125,25 @@ func checkTunnel(t reach.Tunnel) (net.HardwareAddr, error) {
 	return mac, nil
 }
 
+func isUnicastEthernetMAC(mac net.HardwareAddr) bool {
+	if len(mac) != 6 {
+		return false
+	}
+	isMulticast := mac[0]&1 != 0
+	isZero := [6]byte(mac) == [6]byte{}
+	return !isMulticast && !isZero
+}
+
 // addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
 func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
-	// cmp.Or returns the existing entry if there is one, so other differs only in a conflict.
-	if other := cmp.Or(t.wanted.nodes[mac], node); other != node {
-		return fmt.Errorf("the node %s has the same VtepMAC, %s", other, mac)
+	if otherNode := t.wanted.nodes[mac]; otherNode.IsValid() && otherNode != node {
+		return fmt.Errorf("the node %s has the same VtepMAC, %s", otherNode, mac)
 	}
-	if other := cmp.Or(t.wanted.macs[gateway], mac); other != mac {
-		return fmt.Errorf("the pods of the node %s also begin at %s", t.wanted.nodes[other], gateway)
+	if otherMAC := t.wanted.macs[gateway]; otherMAC != "" && otherMAC != mac {
+		return fmt.Errorf("the pods of the node %s also begin at %s", t.wanted.nodes[otherMAC], gateway)
 	}
-	t.wanted.nodes[mac], t.wanted.macs[gateway] = node, mac
+	t.wanted.nodes[mac] = node
+	t.wanted.macs[gateway] = mac
 	d := t.device
 	if d.nodes[mac] != node {
 		if err := p.Netlink.NeighSet(d.forwardingEntry(mac, node)); err != nil {
@@ -186,13 +198,15 @@ func (p *reconcilePass) removeUnusedEntries(d *device, keep tunnelEntries) error
 	for gateway, mac := range d.macs {
 		if keep.macs[gateway] == "" {
 			p.yield()
-			firstErr = cmp.Or(firstErr, ignoreNotFound(p.Netlink.NeighDel(d.neighbourEntry(gateway, mac))))
+			err := p.Netlink.NeighDel(d.neighbourEntry(gateway, mac))
+			firstErr = cmp.Or(firstErr, ignoreNotFound(err))
 		}
 	}
 	for mac, node := range d.nodes {
 		if !keep.nodes[mac].IsValid() {
 			p.yield()
-			firstErr = cmp.Or(firstErr, ignoreNotFound(p.Netlink.NeighDel(d.forwardingEntry(mac, node))))
+			err := p.Netlink.NeighDel(d.forwardingEntry(mac, node))
+			firstErr = cmp.Or(firstErr, ignoreNotFound(err))
 		}
 	}
 	return firstErr

@@ -65,7 +65,8 @@ func New(c Config) *Manager {
 	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
 	m.prober = nodeprobe.New(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
 	m.services = nodeprobe.NewServices(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
-	if m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.signal, c.Log); m.hostErr != nil {
+	m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.signal, c.Log)
+	if m.hostErr != nil {
 		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", m.hostErr)
 	}
 	return m
@@ -95,7 +96,8 @@ func (k *Manager) Changed() <-chan struct{} { return k.changed }
 func (k *Manager) signal() { wakeup.Send(k.changed) }
 
 func (k *Manager) routesChanged() {
-	if !k.noNodes.Load() || len(k.routes.Observed().Routes) > 0 {
+	hasNodes := !k.noNodes.Load()
+	if hasNodes || len(k.routes.Observed().Routes) > 0 {
 		k.signal()
 	}
 }
@@ -108,15 +110,18 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 	if k.hostErr != nil {
 		return k.plan
 	}
-	k.noNodes.Store(!reach.HasNodes(input.Snapshot))
-	// Add the observations. Applied tells the planner whether the proxy has received the previous plan.
-	input.Host, input.Probes, input.Applied = k.host.Host(), k.prober.Results(), k.applied == k.plan.Table
+	hasNodes := reach.HasNodes(input.Snapshot)
+	k.noNodes.Store(!hasNodes)
+	input.Host = k.host.Host()
+	input.Probes = k.prober.Results()
+	input.Applied = k.applied == k.plan.Table // true if the proxy has received the previous plan
 	awaitingRoutes := false
 	select {
 	case <-k.routes.Ready():
 		input.Observed = k.routes.Observed()
-	default:
-		input.Observed.UnavailableReason, awaitingRoutes = "it has not answered yet", !k.noNodes.Load()
+	default: // the VIP process has not reported the installed routes yet
+		input.Observed.UnavailableReason = "it has not answered yet"
+		awaitingRoutes = hasNodes
 	}
 	before := k.plan.Table
 	k.plan = k.planner.Plan(input)
@@ -124,7 +129,8 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 	// Carry out the plan: request its routes, start its probes, and schedule the next plan.
 	if d := k.plan.Desired; d != nil {
 		k.routes.Set(restrictUnreachable(*d, k.aborting))
-		k.changeLog.logFreeze(d.LowerPriorityReason) // set while most nodes are unreachable at once
+		// If most nodes become unreachable at once, this host is probably at fault. The planner is then "frozen", and sets this reason.
+		k.changeLog.logFreeze(d.LowerPriorityReason)
 	}
 	k.prober.Set(k.plan.Targets)
 	k.prober.Recheck(k.plan.Recheck...)
@@ -135,7 +141,7 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 		k.timer = time.AfterFunc(time.Until(k.plan.Next), k.signal)
 	}
 	if k.plan.Table != before {
-		k.changeLog.logWayChanges(k.planner)
+		k.changeLog.logWayChanges(k.planner) // a "way" is how pods are reached, such as by IP route or by NodePort
 	}
 	return k.plan
 }
@@ -168,8 +174,9 @@ func (k *Manager) Applied() {
 	}
 }
 
-// restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list allowed. Connections to these networks
-// get aborted. If that happened before the proxy had the new endpoints, it would retry the requests on the old ones.
+// restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. The VIP process aborts all
+// stuck connections to these networks. If it did so before the proxy had the new endpoints, the proxy would retry on the old
+// endpoints.
 func restrictUnreachable(d reach.Desired, allowed []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
 		_, found := slices.BinarySearchFunc(allowed, p, netip.Prefix.Compare)

@@ -13,7 +13,8 @@ import (
 
 func testTime() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
-// mustEnsure calls Ensure, and also returns the contents of the certificate file.
+// mustEnsure calls Ensure, and also returns the contents of the certificate file. Ensure provides the proxy's default TLS certificate
+// in dir. If there is no usable certificate, it generates a self-signed one that is valid for ten years.
 func mustEnsure(t *testing.T, dir string, now time.Time) (Files, []byte) {
 	t.Helper()
 	files, err := Ensure(dir, now)
@@ -30,7 +31,9 @@ func mustEnsure(t *testing.T, dir string, now time.Time) (Files, []byte) {
 func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 	dir := t.TempDir()
 	files, first := mustEnsure(t, dir, testTime())
-	if _, again := mustEnsure(t, dir, testTime().AddDate(9, 11, 0)); !bytes.Equal(first, again) {
+	shortlyBeforeExpiry := testTime().AddDate(9, 11, 0)
+	_, again := mustEnsure(t, dir, shortlyBeforeExpiry)
+	if !bytes.Equal(first, again) {
 		t.Error("a second start made another certificate")
 	}
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)
@@ -38,9 +41,17 @@ func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 		t.Fatal(err)
 	}
 	leaf := pair.Leaf
-	if leaf.Subject.CommonName != CommonName || !leaf.NotAfter.Equal(testTime().AddDate(10, 0, 0)) || leaf.IsCA ||
-		leaf.PublicKeyAlgorithm.String() != "ECDSA" {
-		t.Errorf("certificate %v, until %v, CA %t, %v", leaf.Subject, leaf.NotAfter, leaf.IsCA, leaf.PublicKeyAlgorithm)
+	if leaf.Subject.CommonName != CommonName {
+		t.Errorf("the common name is %q, want %q", leaf.Subject.CommonName, CommonName)
+	}
+	if want := testTime().AddDate(10, 0, 0); !leaf.NotAfter.Equal(want) {
+		t.Errorf("the certificate expires at %v, want %v", leaf.NotAfter, want)
+	}
+	if leaf.IsCA {
+		t.Error("the certificate must not be a CA")
+	}
+	if leaf.PublicKeyAlgorithm.String() != "ECDSA" {
+		t.Errorf("the key algorithm is %v, want ECDSA", leaf.PublicKeyAlgorithm)
 	}
 	if !files.NotAfter.Equal(leaf.NotAfter) {
 		t.Errorf("Ensure reports the expiry %v, but the certificate has %v", files.NotAfter, leaf.NotAfter)
@@ -55,12 +66,17 @@ func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 func TestExpiredCertificateIsRegenerated(t *testing.T) {
 	dir := t.TempDir()
 	_, first := mustEnsure(t, dir, testTime())
-	if files, second := mustEnsure(t, dir, testTime().AddDate(11, 0, 0)); bytes.Equal(first, second) || files.SetAsideErr != nil {
-		t.Errorf("an expired certificate was kept, or refused: %v", files.SetAsideErr)
+	files, second := mustEnsure(t, dir, testTime().AddDate(11, 0, 0))
+	if bytes.Equal(first, second) {
+		t.Error("the expired certificate was kept")
+	}
+	if files.SetAsideErr != nil {
+		t.Errorf("the expired certificate was renamed as unusable, want it simply replaced: %v", files.SetAsideErr)
 	}
 }
 
 // Unusable files must not keep the proxy from starting. They may be the administrator's own, so they are renamed and not deleted.
+// SetAsideErr must then list their new paths.
 func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -88,8 +104,11 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 				t.Fatal(err)
 			}
 			files, _ = mustEnsure(t, dir, testTime())
-			if _, err := tls.LoadX509KeyPair(files.Certificate, files.Key); err != nil || !files.NotAfter.Equal(testTime().AddDate(10, 0, 0)) {
-				t.Errorf("no new pair: %v, until %v", err, files.NotAfter)
+			if _, err := tls.LoadX509KeyPair(files.Certificate, files.Key); err != nil {
+				t.Errorf("the new key pair is unusable: %v", err)
+			}
+			if want := testTime().AddDate(10, 0, 0); !files.NotAfter.Equal(want) {
+				t.Errorf("the new certificate expires at %v, want %v", files.NotAfter, want)
 			}
 			var last []byte
 			for _, name := range c.wantRenamed {

@@ -26,7 +26,8 @@ type Set []nginxconf.Include
 
 func compareByContextAndName(a, b nginxconf.Include) int {
 	contexts := nginxconf.Contexts()
-	return cmp.Or(slices.Index(contexts, a.Context)-slices.Index(contexts, b.Context), strings.Compare(a.Name, b.Name))
+	byContext := cmp.Compare(slices.Index(contexts, a.Context), slices.Index(contexts, b.Context))
+	return cmp.Or(byContext, strings.Compare(a.Name, b.Name))
 }
 
 // Equal reports whether both sets have the same files with the same contents. It compares the names of the copies that nginx reads,
@@ -96,10 +97,12 @@ func readFile(path string, context nginxconf.Context) (nginxconf.Include, error)
 	text, err := adminfile.Read(path, maxFileBytes+1)
 	if err != nil {
 		return nginxconf.Include{}, err
-	} else if len(text) > maxFileBytes {
+	}
+	if len(text) > maxFileBytes {
 		return nginxconf.Include{}, errors.New("it is larger than 4 MiB; split it")
 	}
-	if text, err = textfile.Decode(text); err != nil {
+	text, err = textfile.Decode(text)
+	if err != nil {
 		return nginxconf.Include{}, err
 	}
 	return nginxconf.NewInclude(context, filepath.Base(path), text)

@@ -102,12 +102,13 @@ type RouteView struct {
 	Path string `json:"Path"`
 	// When lists the other match conditions, such as headers, formatted by model.Conditions.
 	When string `json:"When"`
-	// Source has the kind, namespace and name of the Kubernetes object that defines the route, and then its Service and port.
+	// Source identifies the Kubernetes object that defines the route, and its backend: kind, namespace, name, Service and port. An
+	// example is ["Ingress", "shop", "web", "cart", "80"].
 	Source [5]string `json:"Source"`
 	// Unavailable is true if the route's Kubernetes objects are invalid.
 	Unavailable bool `json:"Unavailable"`
-	// Protected is true if the request is rejected because Source restricts access to it, but another object's route would serve it
-	// without that check.
+	// Protected is true if the proxy rejects the request to keep it from bypassing an access check. The object in Source restricts access
+	// to the path, but the request matches another object's route, which lacks that check.
 	Protected bool `json:"Protected"`
 	// MaxBody is the body size limit in bytes that the router enforces. If it is 0, the limit of the nginx location applies.
 	MaxBody int64 `json:"MaxBody"`
@@ -166,7 +167,8 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (ProbeResult, error) {
 // sockets take the client IP from that header if trusted proxies are configured.
 func (p Probe) requestHead() (string, error) {
 	var b strings.Builder
-	for i, line := range append([]string{p.Method + " " + p.Target + " HTTP/1.1"}, p.Header...) {
+	requestLine := p.Method + " " + p.Target + " HTTP/1.1"
+	for i, line := range append([]string{requestLine}, p.Header...) {
 		if strings.ContainsAny(line, "\r\n") {
 			return "", fmt.Errorf("%w: %q holds a line end", ErrInvalidProbe, line)
 		}
@@ -204,8 +206,10 @@ func (p Probe) roundTrip(ctx context.Context, conn net.Conn, head string) (Probe
 		return result, fmt.Errorf("read the answer: %w", err)
 	}
 	defer func() { _ = res.Body.Close() }() // only the headers are needed
-	result.Status, result.Location = res.StatusCode, res.Header.Get("Location")
-	return result, result.parseHeaders(res.Header)
+	result.Status = res.StatusCode
+	result.Location = res.Header.Get("Location")
+	err = result.parseHeaders(res.Header)
+	return result, err
 }
 
 // readFinalResponse skips interim responses, such as 100 Continue (RFC 9110 section 15.2). 101 Switching Protocols counts as final.

@@ -16,7 +16,8 @@ func FuzzState(f *testing.F) {
 	f.Add([]byte(`{"revision":1e400}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var s State
-		if decodeResponse(controlResponse{status: 200, body: body}, "GET /v1/state", &s) != nil {
+		err := decodeResponse(controlResponse{status: 200, body: body}, "GET /v1/state", &s)
+		if err != nil {
 			return
 		}
 		text, err := json.Marshal(s)
@@ -24,8 +25,11 @@ func FuzzState(f *testing.F) {
 			t.Fatal(err)
 		}
 		var again State
-		if err := json.Unmarshal(text, &again); err != nil || len(again.Workers) != len(s.Workers) || again.Revision != s.Revision {
-			t.Errorf("%s: %v", text, err)
+		if err := json.Unmarshal(text, &again); err != nil {
+			t.Fatalf("cannot decode %s: %v", text, err)
+		}
+		if len(again.Workers) != len(s.Workers) || again.Revision != s.Revision {
+			t.Errorf("the round trip changed the workers or the revision: got %+v, want %+v", again, s)
 		}
 	})
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestView decodes the proxy's report about an upstream's endpoints ("peers"). A missing "share" must default to 1.
+// TestView decodes the proxy's report about an upstream's endpoints ("peers"). An upstream is a Service port, such as shop/web/80.
+// startFakeProxy returns a client whose requests go to the given handler. The third endpoint omits "share", which must default to 1.
 func TestView(t *testing.T) {
 	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
-		if got := r.URL.Query().Get("upstream"); r.URL.Path != "/v1/peers" || got != "shop/web/80#1" {
-			t.Errorf("asked %s for %q", r.URL.Path, got)
+		if r.URL.Path != "/v1/peers" || r.URL.Query().Get("upstream") != "shop/web/80#1" {
+			t.Errorf("got a request for %s, want /v1/peers for the upstream shop/web/80#1", r.URL)
 		}
 		_, _ = io.WriteString(w, `{"upstream":"shop/web/80#1","revision":7,"pool":"headgate_3","algorithm":"ewma",
 		    "panic":true,"queued":2,"peers":[
@@ -42,12 +43,13 @@ func TestView(t *testing.T) {
 func TestViewWithEmptyOrInvalidResponses(t *testing.T) {
 	c := startFakeProxy(t, respondWith(200, `{"upstream":"n/s/80","peers":{}}`)) // Lua encodes an empty list as {}
 	if got, err := c.View(t.Context(), "n/s/80"); err != nil || len(got.Peers) != 0 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want no endpoints and no error", got, err)
 	}
 	c = startFakeProxy(t, respondWith(404, `{"error":"unknown"}`))
-	var r *ResponseError
-	if _, err := c.View(t.Context(), "x"); !errors.As(err, &r) || r.Status != http.StatusNotFound {
-		t.Error(err)
+	var responseErr *ResponseError
+	_, err := c.View(t.Context(), "x")
+	if !errors.As(err, &responseErr) || responseErr.Status != http.StatusNotFound {
+		t.Errorf("got %v, want a ResponseError with status 404", err)
 	}
 	c = startFakeProxy(t, respondWith(200, `{"peers":[{"weight":"x"}]}`))
 	if _, err := c.View(t.Context(), "x"); err == nil {
@@ -64,10 +66,10 @@ func TestOverview(t *testing.T) {
 	})
 	want := Overview{7, []UpstreamSummary{{Upstream: "n/s/80", Peers: 3, Down: 1, Ejected: 1, InFlight: 9, Panic: true}}}
 	if got, err := c.Overview(t.Context()); err != nil || !cmp.Equal(got, want) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 	c = startFakeProxy(t, respondWith(200, `{"revision":7,"upstreams":{}}`))
 	if got, err := c.Overview(t.Context()); err != nil || len(got.Upstreams) != 0 || got.Revision != 7 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want revision 7 without upstreams", got, err)
 	}
 }

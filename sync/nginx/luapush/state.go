@@ -123,11 +123,12 @@ func (c *Client) State(ctx context.Context) (State, error) {
 		return State{}, err
 	}
 	var s State
-	return s, decodeResponse(resp, "GET /v1/state", &s)
+	err = decodeResponse(resp, "GET /v1/state", &s)
+	return s, err
 }
 
-// Keys lists the contents of the shared dict. Each pushed object is stored as a "body" under its hash.
-// A "pointer" is the object's name, and refers to that hash.
+// Keys lists the contents of the shared dict. Each pushed object takes two entries. Its data, the "body", is stored under the data's
+// hash. Its name, the "pointer", refers to that hash. An example of a pointer is "host/shop.example.com".
 type Keys struct {
 	// Pointers maps each pointer to the hash of its body.
 	Pointers map[string]string
@@ -247,5 +248,6 @@ func (c *Client) Peers(ctx context.Context, upstream string) (json.RawMessage, e
 		return nil, err
 	}
 	var raw json.RawMessage
-	return raw, decodeResponse(resp, "GET /v1/peers", &raw)
+	err = decodeResponse(resp, "GET /v1/peers", &raw)
+	return raw, err
 }

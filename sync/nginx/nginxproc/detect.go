@@ -114,8 +114,11 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 	if err != nil {
 		return Installation{}, err
 	}
-	inst.Version, inst.OpenResty, inst.Features = info.version, info.openResty, info.features()
-	inst.Features.ModSecurity, inst.Features.CoreRules = s.optionalModule(info, "ngx_http_modsecurity_module.so"), s.coreRules()
+	inst.Version = info.version
+	inst.OpenResty = info.openResty
+	inst.Features = info.features()
+	inst.Features.ModSecurity = s.optionalModule(info, "ngx_http_modsecurity_module.so")
+	inst.Features.CoreRules = s.coreRules() // the OWASP Core Rule Set for ModSecurity
 	inst.Features.Brotli = s.optionalModule(info, "ngx_http_brotli_filter_module.so")
 	var errs []error
 	if !versionAtLeast(info.version, minVersion) {
@@ -151,6 +154,7 @@ type buildInfo struct {
 // minVersion is the first nginx version that supports all directives that headgate uses. The newest of them is keepalive_time.
 const minVersion = "1.19.10"
 
+// versionLine captures the product and the version: "openresty" and "1.27.1" in "nginx version: openresty/1.27.1.2".
 var versionLine = regexp.MustCompile(`(?m)^nginx version: ([a-zA-Z-]+)/(\d+\.\d+\.\d+)`)
 
 func parseVersion(text string) (buildInfo, error) {
@@ -158,11 +162,16 @@ func parseVersion(text string) (buildInfo, error) {
 	if m == nil {
 		return buildInfo{}, fmt.Errorf("%.100q contains no nginx version", text)
 	}
-	info := buildInfo{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
+	product, version := m[1], m[2]
+	info := buildInfo{version: version, openResty: strings.EqualFold(product, "openresty")}
 	// Read the configure arguments, which nginx may print in single quotes.
 	for arg := range strings.FieldsSeq(text) {
-		info.hasThreads = info.hasThreads || strings.Trim(arg, "'") == "--with-threads"
-		info.hasHTTP3 = info.hasHTTP3 || strings.Trim(arg, "'") == "--with-http_v3_module"
+		switch strings.Trim(arg, "'") {
+		case "--with-threads":
+			info.hasThreads = true
+		case "--with-http_v3_module":
+			info.hasHTTP3 = true
+		}
 		if path, ok := strings.CutPrefix(arg, "--prefix="); ok {
 			info.prefix = strings.Trim(path, "'")
 		}
@@ -171,8 +180,12 @@ func parseVersion(text string) (buildInfo, error) {
 		}
 		if module, ok := strings.CutPrefix(arg, "--add-module="); ok {
 			name := filepath.Base(strings.Trim(module, "'"))
-			info.hasLua = info.hasLua || strings.HasPrefix(name, "ngx_lua-") || strings.HasPrefix(name, "lua-nginx-module") || name == "ngx_lua"
-			info.hasNDK = info.hasNDK || strings.HasPrefix(name, "ngx_devel_kit")
+			switch {
+			case name == "ngx_lua", strings.HasPrefix(name, "ngx_lua-"), strings.HasPrefix(name, "lua-nginx-module"):
+				info.hasLua = true
+			case strings.HasPrefix(name, "ngx_devel_kit"):
+				info.hasNDK = true
+			}
 		}
 	}
 	return info, nil
@@ -245,7 +258,7 @@ func (s Search) findLuaPaths(inst *Installation, info buildInfo) error {
 	searchDirs := luaDirs()
 	cSearchDirs := luaCDirs()
 	if !info.openResty {
-		// OpenResty's lualib is written for OpenResty's version of the Lua module, so search it last for any other nginx.
+		// Both lists begin with OpenResty's lualib. It needs OpenResty's version of the Lua module, so search it last for any other nginx.
 		moveFirstToEnd := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
 		searchDirs, cSearchDirs = moveFirstToEnd(searchDirs), moveFirstToEnd(cSearchDirs)
 	} else if filepath.IsAbs(info.prefix) {
@@ -287,10 +300,14 @@ func (s Search) findLuaPaths(inst *Installation, info buildInfo) error {
 // unpacked to /opt/trixie, then /opt/trixie/usr/sbin/nginx needs the modules below /opt/trixie. The host's modules would not load.
 func (s Search) installRootOf(binary string) string {
 	tree, found := strings.CutSuffix(binary, "/usr/sbin/nginx")
-	if found && tree != "" && (Search{Root: tree}).findFolderWith(moduleDirs(), "ngx_http_lua_module.so") != "" {
-		return tree
+	if !found || tree == "" {
+		return s.Root
 	}
-	return s.Root
+	searchInTree := Search{Root: tree}
+	if searchInTree.findFolderWith(moduleDirs(), "ngx_http_lua_module.so") == "" {
+		return s.Root
+	}
+	return tree
 }
 
 // chooseBinary sets inst.Binary, inst.Reason and inst.Others.

@@ -51,7 +51,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	if p.child != nil {
 		p.oldMasters = append(p.oldMasters, p.child)
 	}
-	p.setMaster(newMaster, nil)
+	p.setMaster(newMaster, nil) // nil, because the new master is not a child of this process
 	// Interrupt the wait for the old master's exit, so that the new master is watched instead.
 	if p.unwatch != nil {
 		p.unwatch()
@@ -62,11 +62,14 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 // findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
 // either of them. The other master must belong to this proxy too, and must have a worker that accepts requests.
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
+	// If the tracked master is the old one, the new master is among its children.
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {
-		if c, ok := inspectMaster(pid); ok && p.isOwnMaster(c) && hasActiveWorker(c) {
-			return p.master, c, true
+		child, isMaster := inspectMaster(pid)
+		if isMaster && p.isOwnMaster(child) && hasActiveWorker(child) {
+			return p.master, child, true
 		}
 	}
+	// If the tracked master is the new one, the old master is its parent.
 	parent, ok := inspectMaster(p.master.parent)
 	if !ok || !p.isOwnMaster(parent) || !hasActiveWorker(parent) {
 		return process{}, process{}, false

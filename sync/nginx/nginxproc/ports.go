@@ -17,7 +17,8 @@ func (*Proxy) Free(addr netip.AddrPort) bool { return tryBind(addr) == nil }
 // Unavailable returns a message that says why nginx cannot listen on a TCP address. The message is empty if the address is free, or if
 // nginx already listens on it. supervised is true if another systemd unit has the address, and so will bind it again after a restart.
 func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, supervised bool) {
-	if reason, _ = p.examinePort(addr); reason == "" {
+	reason, _ = p.examinePort(addr)
+	if reason == "" {
 		return "", false
 	}
 	// Check a second time. An nginx worker whose master has died looks like another program if it closes its sockets during the check.
@@ -25,7 +26,8 @@ func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, supervised bool
 }
 
 func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool) {
-	switch err := tryBind(addr); {
+	err := tryBind(addr)
+	switch {
 	case err == nil:
 		return "", false
 	case errors.Is(err, unix.EADDRNOTAVAIL):
@@ -43,19 +45,22 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool
 	if err != nil && slices.Contains(configured, listenAddress{AddrPort: addr}) {
 		return "", false
 	}
-	var holder Holder
-	if i := slices.IndexFunc(sockets, func(s listeningSocket) bool { return s.conflictsWith(listenAddress{AddrPort: addr}) }); i >= 0 {
-		held := sockets[i].address
-		switch holder = sockets[i].holder(); {
-		case !slices.Contains(configured, listenAddress{AddrPort: held}) || !p.isOwnNginx(holder): // another program has the socket
-		case held == addr: // nginx already listens on this address
-			return "", false
-		default: // nginx listens on an overlapping address, such as the wildcard
-			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own",
-				addr, held), false
-		}
+	i := slices.IndexFunc(sockets, func(s listeningSocket) bool { return s.conflictsWith(listenAddress{AddrPort: addr}) })
+	if i < 0 {
+		return describeConflict(addr, Holder{}) // the program is unknown
 	}
-	return describeConflict(addr, holder)
+	heldAddress := sockets[i].address
+	holder := sockets[i].holder() // the process that has the socket open
+	heldByOwnNginx := slices.Contains(configured, listenAddress{AddrPort: heldAddress}) && p.isOwnNginx(holder)
+	if !heldByOwnNginx {
+		return describeConflict(addr, holder)
+	}
+	if heldAddress == addr {
+		return "", false
+	}
+	// nginx listens on an overlapping address, such as the wildcard.
+	return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own",
+		addr, heldAddress), false
 }
 
 // InUse checks a TCP address whose connections headgate wants to forward to a Service. If another program listens there, InUse returns
@@ -80,8 +85,9 @@ func (p *Proxy) InUse(addr netip.AddrPort) (reason string, supervised bool) {
 // mayBeStreamProcess reports whether the holder may be headgate's TCP proxy, `headgate stream run`.
 // It does not check the program's name, which can change with an upgrade.
 func (h Holder) mayBeStreamProcess() bool {
-	// A hidden process (PID 0) in this process's own systemd unit gets the benefit of the doubt.
-	if h.PID == 0 && h.Unit == unitOf(os.Getpid()) || h.Unit == "headgate-stream.service" {
+	// PID is 0 if the process is hidden from this user. If it runs in this process's own systemd unit, assume that it is the TCP proxy.
+	hiddenInOwnUnit := h.PID == 0 && h.Unit == unitOf(os.Getpid())
+	if hiddenInOwnUnit || h.Unit == "headgate-stream.service" {
 		return true
 	}
 	holderProcess, ok := inspect(h.PID)
@@ -96,9 +102,11 @@ func describeConflict(addr netip.AddrPort, holder Holder) (reason string, superv
 // tryBind binds the address with the same socket options as nginx, and closes it again. It does not call listen, so it neither
 // receives connections nor blocks another program.
 func tryBind(addr netip.AddrPort) error {
-	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()})
+	family := unix.AF_INET6
+	var address unix.Sockaddr = &unix.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()}
 	if addr.Addr().Is4() {
-		family, address = unix.AF_INET, &unix.SockaddrInet4{Port: int(addr.Port()), Addr: addr.Addr().As4()}
+		family = unix.AF_INET
+		address = &unix.SockaddrInet4{Port: int(addr.Port()), Addr: addr.Addr().As4()}
 	}
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -108,5 +116,7 @@ func tryBind(addr netip.AddrPort) error {
 	if family == unix.AF_INET6 {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1)
 	}
-	return errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, address))
+	reuseErr := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
+	bindErr := unix.Bind(fd, address)
+	return errors.Join(err, reuseErr, bindErr)
 }

@@ -35,14 +35,16 @@ const forkedFlag = 0x40
 // inspect reads a process from /proc. It returns false if the process does not exist or is a zombie.
 func inspect(pid int) (process, bool) {
 	stat, err := hostprocess.ByPID(pid).Stat()
-	if err != nil || stat.State == "Z" || stat.State == "X" {
+	if err != nil || stat.State == "Z" || stat.State == "X" { // zombie or dead
 		return process{}, false
 	}
 	title, err := hostprocess.ByPID(pid).CommandLine()
 	if err != nil {
 		return process{}, false
 	}
-	forkedOnly := stat.Flags&forkedFlag != 0 && stat.Session != pid // setsid would have made the process its own session leader
+	calledExec := stat.Flags&forkedFlag == 0
+	calledSetsid := stat.Session == pid // setsid makes a process the leader of its own session
+	forkedOnly := !calledExec && !calledSetsid
 	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, forkedOnly: forkedOnly}, true
 }
 
