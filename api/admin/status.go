@@ -335,7 +335,9 @@ type Certificate struct {
 // starts after two thirds of the lifetime, so it has failed for a while by then. The alert HeadgateCertificateExpiresSoon
 // has the same rule.
 func (c Certificate) ExpiresSoon(now time.Time) bool {
-	return c.NotAfter.Sub(now) < min(c.NotAfter.Sub(c.NotBefore)/6, 30*24*time.Hour)
+	lifetime := c.NotAfter.Sub(c.NotBefore)
+	remaining := c.NotAfter.Sub(now)
+	return remaining < min(lifetime/6, 30*24*time.Hour)
 }
 
 // OneLine removes line breaks and control characters from a text, and truncates it. The result is safe for a terminal, and for

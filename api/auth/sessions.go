@@ -24,7 +24,10 @@ func (k *Keyring) CreateLink(grant Grant, issuer string) (Issued, error) {
 	e.Lifetime = cmp.Or(grant.lifetime(), SessionLifetime)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.links = append(k.links[max(0, len(k.links)+1-maxSessions):], e) // Drops the oldest link if the list is full.
+	k.links = append(k.links, e)
+	if excess := len(k.links) - maxSessions; excess > 0 {
+		k.links = k.links[excess:] // Drop the oldest.
+	}
 	return issued, nil
 }
 
@@ -37,7 +40,8 @@ func (k *Keyring) Redeem(code string) (Issued, bool) {
 		return Issued{}, false
 	}
 	k.links = slices.DeleteFunc(k.links, func(e entry) bool { return e.Hash == linkEntry.Hash })
-	return k.openSession(Credential{Kind: Session, Role: linkEntry.Role, Issuer: linkEntry.Issuer}, linkEntry.Lifetime, ""), true
+	session := Credential{Kind: Session, Role: linkEntry.Role, Issuer: linkEntry.Issuer}
+	return k.openSession(session, linkEntry.Lifetime, ""), true
 }
 
 // LogIn opens a session with a token. It returns false if the token is not valid, or if its role allows only metrics.
@@ -48,7 +52,8 @@ func (k *Keyring) LogIn(token string) (Issued, bool) {
 	if !ok || !slices.Contains(Session.Roles(), tokenEntry.Role) {
 		return Issued{}, false
 	}
-	return k.openSession(Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.Who()}, SessionLifetime, tokenEntry.Hash), true
+	session := Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.Who()}
+	return k.openSession(session, SessionLifetime, tokenEntry.Hash), true
 }
 
 // openSession creates a session. tokenHash identifies the token that was used to log in, and is empty for a link.
@@ -60,7 +65,12 @@ func (k *Keyring) openSession(c Credential, lifetime time.Duration, tokenHash st
 	e.Parent = tokenHash
 	k.issued = append(k.validIssued(), e)
 	// Count the sessions of the same token, or all sessions from links. The list is in order of creation, so the first is the oldest.
-	siblings := slices.DeleteFunc(slices.Clone(k.issued), func(o entry) bool { return o.Kind != Session || o.Parent != tokenHash })
+	var siblings []entry
+	for _, other := range k.issued {
+		if other.Kind == Session && other.Parent == tokenHash {
+			siblings = append(siblings, other)
+		}
+	}
 	if len(siblings) > maxSessions {
 		k.issued = slices.DeleteFunc(k.issued, hasName(siblings[0].Name))
 	}

@@ -43,6 +43,7 @@ func ToSlog(l config.LogLevel) slog.Level {
 	case config.Error:
 		return slog.LevelError
 	case config.Info:
+		return slog.LevelInfo
 	}
 	return slog.LevelInfo
 }
@@ -71,7 +72,8 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 		case http.MethodGet: // The response is written below.
 		case http.MethodPut:
 			var wanted Answer
-			if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&wanted); err != nil {
+			body := http.MaxBytesReader(w, r.Body, maxBodyBytes)
+			if err := json.NewDecoder(body).Decode(&wanted); err != nil {
 				http.Error(w, "decode the level: "+err.Error(), http.StatusBadRequest)
 				return
 			}
@@ -123,7 +125,6 @@ func GetOrSet(ctx context.Context, path string, wanted config.LogLevel) (config.
 	status, text, err := socket.Call(ctx, socket.Request{
 		Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, MaxBytes: maxBodyBytes,
 	})
-	var response Answer
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("%w on %s: %s",
@@ -133,6 +134,7 @@ func GetOrSet(ctx context.Context, path string, wanted config.LogLevel) (config.
 	case status != http.StatusOK:
 		return "", fmt.Errorf("%w: %s", ErrRefused, strings.TrimSpace(string(text)))
 	}
+	var response Answer
 	if err := json.Unmarshal(text, &response); err != nil {
 		return "", fmt.Errorf("%w on %s: no answer of ours: %w", ErrUnreachable, path, err)
 	}

@@ -124,6 +124,7 @@ func relabel(routes []*proxymetrics.Route, controller string, canaries canaries)
 		}
 		key := route.RouteKey
 		key.Ingress = name
+		// As in ingress-nginx, a canary's requests count under the name of its main Ingress. For other routes, canary.labels is empty.
 		canary, isCanary := canaries[canaryRoute{route.Host, route.Ingress, route.Service}]
 		if isCanary {
 			key.Ingress = canary.mainIngress

@@ -37,7 +37,8 @@ func (r Report) Expand(w *Writer) {
 	}
 	for _, family := range families() {
 		w.Family(family.Name, family.Kind, family.Help)
-		if !strings.HasPrefix(family.Labels, "host,") { // only per-route metrics start with the label host
+		isPerRoute := strings.HasPrefix(family.Labels, "host,") // only per-route metrics start with the label host
+		if !isPerRoute {
 			r.writeUpstreams(w, family.Name)
 			continue
 		}
@@ -81,7 +82,7 @@ func (r *Route) Write(w *Writer, metric, name string, labels RouteLabels) {
 	switch metric {
 	case "requests_total":
 		for _, c := range r.requests {
-			method, status, _ := strings.Cut(c.name, "/")
+			method, status, _ := strings.Cut(c.name, "/") // such as "GET/200"
 			w.Sample(name, c.count, labels.BeforeMethod, `,method="`, method, `"`, labels.BeforeReason, labels.BeforeStatus,
 				`,status="`, status, `"`)
 		}

@@ -57,19 +57,24 @@ type namedCount struct {
 }
 
 type upstream struct {
-	label string // such as upstream="shop/cart/80"
+	label   string  // such as upstream="shop/cart/80"
+	peers   float64 // the number of all endpoints
+	ejected float64 // endpoints that are skipped after failed requests
+	down    float64 // endpoints that fail their health check
 	// panicking is 1 while so many endpoints are down or ejected that the proxy uses all of them.
-	peers, ejected, down, panicking float64 // endpoints: in all, ejected after failures, and failing their health check
-	inFlight                        float64
-	countsInFlight                  bool // false if the proxy does not count requests in flight for this upstream
+	panicking      float64
+	inFlight       float64
+	countsInFlight bool // false if the proxy does not count requests in flight for this upstream
 }
 
 // Parse reads a response of GET /v1/metrics. It fails if a compact line is malformed, or if the response is cut off within a line.
 func Parse(response []byte) (Report, error) {
 	p := parser{routes: map[RouteKey]*Route{}}
-	for line := range strings.Lines(strings.ToValidUTF8(string(response), "\uFFFD")) {
+	text := strings.ToValidUTF8(string(response), "\uFFFD")
+	for line := range strings.Lines(text) {
 		content, complete := strings.CutSuffix(line, "\n")
-		switch kind, fields, _ := strings.Cut(content, "\t"); {
+		kind, fields, _ := strings.Cut(content, "\t")
+		switch {
 		case !complete:
 			p.err = errors.New("it is cut off")
 		case kind == "#route":

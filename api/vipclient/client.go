@@ -93,10 +93,11 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 // extraDrainTimeout returns the additional time that a drain needs if vip.hook is set. That script moves a cloud's floating IP.
 // The drain waits for the script, and moves the VIPs back if it fails.
 func extraDrainTimeout(ctx context.Context, p Paths) time.Duration {
-	if s, err := FetchStatus(ctx, p); err == nil && s.Hook != nil { // Ignore an error here, because the drain request will report it.
-		return s.Hook.timeout() + MoveTimeout
+	status, err := FetchStatus(ctx, p)
+	if err != nil || status.Hook == nil { // Ignore an error here, because the drain request will report it.
+		return 0
 	}
-	return 0
+	return status.Hook.timeout() + MoveTimeout
 }
 
 // callTimeout is longer than MoveTimeout, so that the process has time to report a failed move.
@@ -111,7 +112,8 @@ func send(ctx context.Context, request socket.Request) (int, []byte, error) {
 	code, text, err := socket.Call(ctx, request)
 	if err != nil {
 		why := socket.DescribeError(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
-		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, request.Socket, why), err}
+		message := fmt.Sprintf("%v on %s: %s", ErrUnreachable, request.Socket, why)
+		return 0, nil, &unreachableError{text: message, cause: err}
 	}
 	return code, text, nil
 }

@@ -25,6 +25,7 @@ func perVIP(value func(speaker.VIPStatus) float64) func(vipclient.Status, metric
 	}
 }
 
+// emitOwnGrade emits 1 for this host's health grade, and 0 for every other grade. VIPs prefer the hosts with the best grade.
 func emitOwnGrade(s vipclient.Status, emit metric.Emit) {
 	for _, g := range grade.All() {
 		emit(metric.Bool(s.Grade.Grade == g), string(g))
@@ -42,7 +43,7 @@ func emitPeerGrades(s vipclient.Status, emit metric.Emit) {
 func metricList() metric.Table[vipclient.Status] {
 	vipLabel := []string{"vip"}
 	peerLabel := []string{"peer"} // a peer is another edge host
-	return append(metric.Table[vipclient.Status]{
+	general := metric.Table[vipclient.Status]{
 		metric.GaugeVec("headgate_vip_active",
 			"1 while this host owns the VIP.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.State == speaker.Active) })),
@@ -117,21 +118,27 @@ func metricList() metric.Table[vipclient.Status] {
 		metric.Gauge("headgate_vip_tunnel_hosts",
 			"Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.",
 			func(s vipclient.Status) float64 {
-				return float64(cmp.Or(s.Tunnel, new(drain.TunnelStatus)).Hosts)
+				if s.Tunnel == nil {
+					return 0
+				}
+				return float64(s.Tunnel.Hosts)
 			}),
 		metric.CounterVec("headgate_vip_rehashed_packets_total",
 			"Packets of the tunnel between the hosts, by result (searched, forwarded, unclaimed, limited, refused).",
 			[]string{"result"}, func(s vipclient.Status, emit metric.Emit) {
+				tunnel := cmp.Or(s.Tunnel, new(drain.TunnelStatus)) // Without a tunnel, all counters are 0.
 				for _, result := range drain.PacketResults() {
-					emit(float64(cmp.Or(s.Tunnel, new(drain.TunnelStatus)).Packets[result]), result)
+					emit(float64(tunnel.Packets[result]), result)
 				}
 			}),
 		metric.GaugeVec("headgate_vip_hook_failing",
 			"1 while this host owns the VIP and the last run of vip.hook has failed.",
 			vipLabel, emitHookFailing),
-	}, slices.Concat(serviceMetrics(), detectorMetrics(), bgpMetrics())...)
+	}
+	return slices.Concat(general, serviceMetrics(), detectorMetrics(), bgpMetrics())
 }
 
+// emitHookFailing reports on vip.hook, the script that assigns a cloud's floating IP to the owner of a VIP.
 func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	for _, v := range s.VIPs {
 		a, _ := s.Assignment(v.Name)
@@ -142,7 +149,12 @@ func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 func serviceMetrics() metric.Table[vipclient.Status] {
 	// fromServices reads a number from the Services' status, which is nil on a host without TCP or UDP Services.
 	fromServices := func(value func(*vipclient.Services) uint64) func(vipclient.Status) float64 {
-		return func(s vipclient.Status) float64 { return float64(value(cmp.Or(s.Services, new(vipclient.Services)))) }
+		return func(s vipclient.Status) float64 {
+			if s.Services == nil {
+				return 0
+			}
+			return float64(value(s.Services))
+		}
 	}
 	return metric.Table[vipclient.Status]{
 		metric.Gauge("headgate_vip_copied_flows",

@@ -96,7 +96,9 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	if err != nil {
 		return measurements{}, err
 	}
-	results.changes, results.reloads, results.maxLag = b.changes, edge.Reloads(after)-edge.Reloads(before), b.maxLag
+	results.changes = b.changes
+	results.reloads = edge.Reloads(after) - edge.Reloads(before)
+	results.maxLag = b.maxLag
 	results.stale, results.staleFirst = b.stale.result()
 	return results, nil
 }
@@ -128,14 +130,16 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	if err := c.CreateUnwatched(ctx); err != nil {
 		return nil, err
 	}
-	b.gateway, err = edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
-	}, func(status admin.Status) error {
-		if status.Counts.Routes != opts.upstreams+1 || len(status.Problems) > 0 {
+	hasAllRoutes := func(status admin.Status) error {
+		wantRoutes := opts.upstreams + 1 // including the route of the main Service
+		if status.Counts.Routes != wantRoutes || len(status.Problems) > 0 {
 			return fmt.Errorf("%d routes, %d problems", status.Counts.Routes, len(status.Problems))
 		}
 		return nil
-	})
+	}
+	b.gateway, err = edge.Start(ctx, s, edge.Config{
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
+	}, hasAllRoutes)
 	if err != nil {
 		return nil, err
 	}
@@ -274,7 +278,11 @@ func (b *testbed) changeCluster(ctx context.Context, kind change) error {
 		b.swapped[i] = !b.swapped[i]
 		return b.cluster.SetEndpoints(ctx, serviceName(i), b.endpointsOf(i)...)
 	}
-	b.size = minEndpoints + maxEndpoints - b.size // toggle between the two sizes
+	if b.size == maxEndpoints {
+		b.size = minEndpoints
+	} else {
+		b.size = maxEndpoints
+	}
 	endpoints := mainEndpoints(b.size)
 	b.stale.markActive(endpoints)
 	if err := b.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
@@ -290,7 +298,8 @@ func (b *testbed) writeUnwatched(ctx context.Context, _ change) error {
 
 // awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
 func (b *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error {
-	const pollInterval, timeout = 2 * time.Millisecond, 5 * time.Second
+	const pollInterval = 2 * time.Millisecond
+	const timeout = 5 * time.Second
 	deadline := time.Now().Add(timeout)
 	for {
 		inProxy, err := b.gateway.Endpoints(ctx, fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService))
