@@ -106,13 +106,15 @@ func faults() []fault {
 		}},
 		{"heal", func(sim *simulation, _, _ *simHost) { sim.healNetwork() }},
 		{"loss", func(sim *simulation, _, _ *simHost) {
-			sim.loss, sim.duplicates = 0.2*sim.rand.Float64(), 0.3*sim.rand.Float64()
+			sim.loss = 0.2 * sim.rand.Float64()
+			sim.duplicates = 0.3 * sim.rand.Float64()
 		}},
 		{"delay", func(sim *simulation, _, _ *simHost) {
 			sim.maxDelay = sim.randomDuration(time.Millisecond, 60*time.Millisecond)
 		}},
 		{"drain", onHost(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
 		{"undrain", onHost(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
+		// These three change the host's health grade: it cannot reach the Kubernetes nodes, gets no configuration updates, or recovers.
 		{"lose the nodes", onHost(func(h *simHost) { h.setFaults(grade.Network) })},
 		{"become stale", onHost(func(h *simHost) { h.setFaults(grade.Source) })},
 		{"become current", onHost(func(h *simHost) { h.setFaults() })},
@@ -153,7 +155,9 @@ func (h *simHost) setLinkUp(up bool) {
 func (h *simHost) command(do func(m *machine)) { h.deliver(h.boot, do) }
 
 func (w *simulation) healNetwork() {
-	w.loss, w.duplicates, w.maxDelay = 0, 0, 2*time.Millisecond
+	w.loss = 0
+	w.duplicates = 0
+	w.maxDelay = 2 * time.Millisecond
 	for _, h := range w.hosts {
 		for i := range w.hosts {
 			h.heartbeatsTo[i], h.l2To[i] = true, true
@@ -173,7 +177,9 @@ func (w *simulation) repair() {
 		if h.paused || h.isFrozen {
 			h.resume(w.now)
 		}
-		h.proxyUp, h.proxyHangs, h.off = true, false, false
+		h.off = false
+		h.proxyUp = true
+		h.proxyHangs = false
 		h.start()
 		h.command(func(m *machine) { m.undrain() })
 		h.setFaults()
@@ -219,7 +225,7 @@ func (w *simulation) isConverged() bool {
 // TestRandomSchedules injects 5 to 29 random faults. After their repair, each VIP must have exactly one owner.
 func TestRandomSchedules(t *testing.T) {
 	first, n := seedRange(t)
-	longest := map[string]time.Duration{}
+	longest := map[string]time.Duration{} // the longest time with two owners, for each kind of conflict
 	for seed := first; seed < first+n; seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			sim := randomSimulation(t, seed)
@@ -227,6 +233,7 @@ func TestRandomSchedules(t *testing.T) {
 			for range 5 + sim.rand.IntN(25) {
 				sim.run(sim.randomDuration(0, 2*time.Second))
 				h := sim.hosts[sim.rand.IntN(len(sim.hosts))]
+				// The second host is the next one or the one after that, but never h itself.
 				other := sim.hostAfter(h)
 				if sim.chance(0.5) {
 					other = sim.hostAfter(other)
@@ -262,10 +269,8 @@ func TestAlwaysAnOwner(t *testing.T) {
 			}
 			sim.runUntil("one owner each", 2*time.Second, sim.oneOwnerEach)
 			sim.run(2 * time.Second)
-			proxyFaults := slices.DeleteFunc(faults(), func(f fault) bool {
-				return !slices.Contains([]string{"proxy dies", "proxy is back", "proxy flaps", "proxy hangs", "proxy goes on", "all proxies hang"},
-					f.name)
-			})
+			names := []string{"proxy dies", "proxy is back", "proxy flaps", "proxy hangs", "proxy goes on", "all proxies hang"}
+			proxyFaults := slices.DeleteFunc(faults(), func(f fault) bool { return !slices.Contains(names, f.name) })
 			for range 20 {
 				h := sim.hosts[sim.rand.IntN(len(sim.hosts))]
 				f := proxyFaults[sim.rand.IntN(len(proxyFaults))]
@@ -280,8 +285,10 @@ func TestAlwaysAnOwner(t *testing.T) {
 				}
 				sim.addTrace("%s: %s", f.name, h.name)
 				f.do(sim, h, sim.hostAfter(h))
-				for end := sim.now + sim.randomDuration(0, 4*time.Second); sim.now < end; sim.run(5 * time.Millisecond) {
+				end := sim.now + sim.randomDuration(0, 4*time.Second)
+				for sim.now < end {
 					sim.wantAllVIPsHeld()
+					sim.run(5 * time.Millisecond)
 				}
 			}
 			sim.wantRecovery()
@@ -321,12 +328,15 @@ func randomSimulation(t *testing.T, seed uint64) *simulation {
 // variant of every third pair. If HEADGATE_TEST_SCHEDULES is set, it runs all of them.
 func TestEveryPairOfFaults(t *testing.T) {
 	const variants = 8
+	runAll := os.Getenv("HEADGATE_TEST_SCHEDULES") != ""
 	for i, a := range faults() {
 		t.Run(a.name, func(t *testing.T) {
 			for j, b := range faults() {
 				for variant := range variants {
-					if os.Getenv("HEADGATE_TEST_SCHEDULES") != "" || variant == (i*7+j)%variants && (i+j)%3 == 0 {
-						runFaultPair(t, uint64(i*1000+j*10+variant), a, b)
+					isSampled := (i+j)%3 == 0 && variant == (i*7+j)%variants
+					if runAll || isSampled {
+						uniqueSeed := uint64(i*1000 + j*10 + variant)
+						runFaultPair(t, uniqueSeed, a, b)
 					}
 				}
 			}

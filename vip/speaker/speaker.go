@@ -254,10 +254,12 @@ func randomBootID() uint64 {
 }
 
 func (c Config) validate() error {
-	if c.Host == "" || c.Kernel == nil || c.Wire == nil || c.Publisher == nil || c.Log == nil {
+	lacksDependency := c.Kernel == nil || c.Wire == nil || c.Publisher == nil
+	if c.Host == "" || c.Log == nil || lacksDependency {
 		return errors.New("a speaker needs a host, a kernel, a wire, a publisher and a log")
 	}
-	c.VIPs = slices.Concat(mergeIntoVIPs(c.VIPs, c.Groups))
+	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.Groups)
+	c.VIPs = slices.Concat(configured, separateGroups)
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
 	}
@@ -342,6 +344,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 			c.done <- c.do(time.Now())
 		case <-timer.C:
 		}
+		// After each event, let the machine act, and publish its status. step returns the time at which it must run again.
 		now := time.Now()
 		lastStep = now
 		next := s.machine.step(now)

@@ -125,7 +125,8 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	vip.reason = c.reason
 	m.desiredCache = nil // the list of addresses for the kernel must be computed again
 	// After a planned move or any BGP withdrawal, this host keeps serving its open connections for the configured time.
-	if t.From == Active && (c.reason == HandedOver || vip.Mode.BGP()) {
+	keepsConnections := c.reason == HandedOver || vip.Mode.BGP()
+	if t.From == Active && keepsConnections {
 		vip.drainUntil = now.Add(m.KeepFlows)
 	}
 	// If a single owner announces the VIP by BGP, keep announcing it until the routers have learned the new owner's route.
@@ -134,7 +135,8 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	}
 	m.recentTransitions = append(m.recentTransitions, t)
 	// Keep only the newest transitions, in a new slice, because earlier Status snapshots share the old one.
-	m.recentTransitions = slices.Clone(m.recentTransitions[max(0, len(m.recentTransitions)-maxRecentTransitions):])
+	excess := max(0, len(m.recentTransitions)-maxRecentTransitions)
+	m.recentTransitions = slices.Clone(m.recentTransitions[excess:])
 	m.Log.Info("VIP "+t.To.String(), //nolint:sloglint // the state is one of three words
 		slog.String("vip", t.VIP), slog.String("from", t.From.String()), slog.String("reason", string(t.Reason)),
 		slog.Uint64("term", uint64(t.Term)), slog.String("peer", string(t.Member)), slog.String("detail", t.Detail))

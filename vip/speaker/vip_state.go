@@ -88,7 +88,9 @@ func newVIPState(v VIP) *vipState {
 			s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
 			continue
 		}
-		s.onlyIPv4Slash32 = s.onlyIPv4Slash32 && a.IP.Is4() && a.Bits == a.IP.BitLen()
+		if !a.IP.Is4() || a.Bits != a.IP.BitLen() {
+			s.onlyIPv4Slash32 = false
+		}
 		s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d %s", a.IP, a.Bits, a.Interface))
 		if !slices.Contains(s.interfaces, a.Interface) {
 			s.interfaces = append(s.interfaces, a.Interface)
@@ -228,7 +230,9 @@ func (u *vipState) markContested(now time.Time, d time.Duration) {
 // announceDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
 func (u *vipState) announceDue(now time.Time) bool {
 	// An announcement is due in response to a conflict, as a periodic repeat, or as part of the scheduled series.
-	due := !u.defendAt.IsZero() && !now.Before(u.defendAt) || !now.Before(u.nextRepeat(now))
+	defenceDue := !u.defendAt.IsZero() && !now.Before(u.defendAt)
+	repeatDue := !now.Before(u.nextRepeat(now))
+	due := defenceDue || repeatDue
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
 		u.announces = u.announces[1:]
 		due = true
