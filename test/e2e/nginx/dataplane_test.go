@@ -90,10 +90,11 @@ func TestPathMatching(t *testing.T) {
 	p.push()
 	for i, row := range rows {
 		got := p.get(fmt.Sprintf("row%d.test", i), row.request)
-		switch {
-		case row.want == "" && (got.Status != 404 || got.Body != "default backend - 404"):
-			t.Errorf("%v %s: %d %q, want 404", row.paths, row.request, got.Status, got.Body)
-		case row.want != "" && (!got.Echoed() || got.Echo.Name != row.want):
+		if row.want == "" {
+			if got.Status != 404 || got.Body != "default backend - 404" {
+				t.Errorf("%v %s: %d %q, want 404", row.paths, row.request, got.Status, got.Body)
+			}
+		} else if !got.Echoed() || got.Echo.Name != row.want {
 			t.Errorf("%v %s: %d %q, want %s", row.paths, row.request, got.Status, got.Body, row.want)
 		}
 	}
@@ -135,6 +136,7 @@ func TestHosts(t *testing.T) {
 	}
 }
 
+// Regular expressions match without regard to case. The three rewrites below stand for the targets "/new/$2", "/q?was=$1" and "$1".
 func TestRegexHost(t *testing.T) {
 	t.Parallel()
 	rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}}
@@ -259,8 +261,12 @@ func TestRedirects(t *testing.T) {
 		{"plain.test", "/", ""},
 	} {
 		got := p.get(c.host, c.path)
-		if got.Header.Get("Location") != c.location || (c.location != "") != (got.Status == 308) {
-			t.Errorf("%s%s: %d to %q, want %q", c.host, c.path, got.Status, got.Header.Get("Location"), c.location)
+		if location := got.Header.Get("Location"); location != c.location {
+			t.Errorf("%s%s: Location %q, want %q", c.host, c.path, location, c.location)
+		}
+		wantRedirect := c.location != ""
+		if redirected := got.Status == 308; redirected != wantRedirect {
+			t.Errorf("%s%s: status %d, want a redirect: %t", c.host, c.path, got.Status, wantRedirect)
 		}
 	}
 	if got := p.send(testRequest{host: "tls.test", path: "/", tls: true}); got.Status != 200 {
@@ -412,7 +418,7 @@ func TestBodyLimits(t *testing.T) {
 		{"/open", 20 << 20, false, 200},
 		{"/open", 20 << 20, true, 200},
 	} {
-		for _, over := range []struct{ tls, http2 bool }{{}, {true, false}, {true, true}} {
+		for _, over := range []struct{ tls, http2 bool }{{tls: false}, {tls: true}, {tls: true, http2: true}} {
 			var body io.Reader = bytes.NewReader(make([]byte, c.size))
 			if c.chunked {
 				body = io.MultiReader(body) // hides the length
@@ -574,14 +580,19 @@ func TestAccessLogOmitsQueryStrings(t *testing.T) {
 	p.send(testRequest{host: "a.test", path: "/login?token=s3cret", header: map[string]string{
 		"Referer": "https://x.test/page?code=s3cret", "Authorization": "Bearer s3cret", "Cookie": "id=s3cret", "X-Request-ID": "id7",
 	}})
+	// After the fields of nginx's "combined" format come the request's size and duration, the upstream and an empty alternative upstream,
+	// the backend's address, response size, duration and status, and the request ID.
 	want := regexp.MustCompile(
 		`^127\.0\.0\.1 - - \[[^]]+\] "GET /login HTTP/1\.1" 200 \d+ "https://x\.test/page" "Go-http-client/1\.1" \d+ [\d.]+ \[d/a/80\] \[\] ` +
 			regexp.QuoteMeta(echoBackend.address.String()) + ` \d+ [\d.]+ 200 id7\n$`)
 	p.eventually("the request is logged", func() error {
 		b, err := os.ReadFile(p.layout.AccessLog)
-		if err == nil && (!want.Match(b) || bytes.Contains(b, []byte("s3cret"))) {
-			err = fmt.Errorf("%q", b)
+		if err != nil {
+			return err
 		}
-		return err
+		if !want.Match(b) || bytes.Contains(b, []byte("s3cret")) {
+			return fmt.Errorf("the log has %q, want one line without the secret", b)
+		}
+		return nil
 	})
 }

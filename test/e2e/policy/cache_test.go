@@ -90,6 +90,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: product.Issue(t, nil, "ca")}
 	product.DependOnSources(t)
 	originAddress := s.origin.address()
+	httpPort := s.HTTP[strings.LastIndex(s.HTTP, ":")+1:]
 	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // the hash of "password"
 	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(originAddress),
 		product.Service{Name: "next"}.At(originAddress),
@@ -114,7 +115,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 		cacheIngress("certificate", "web", "plain", "auth-tls-secret: default/ca"),
 		cacheIngress("cors", "web", "plain", "enable-cors: 'true'", "cors-allow-origin: 'https://a.test, https://b.test'"),
 		cacheIngress("split", "web", "plain"), cacheIngress("split-canary", "next", "plain", "canary: 'true'", "canary-by-header: X-Canary"),
-		fmt.Sprintf(cacheRoutes, s.HTTP[strings.LastIndex(s.HTTP, ":")+1:]))
+		fmt.Sprintf(cacheRoutes, httpPort))
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(originAddress))
 	s.Start()
 	s.Settle(t)
@@ -124,6 +125,8 @@ func newCacheSite(t *testing.T) *cacheSite {
 	return s
 }
 
+// The subtests use three helpers. withResponseHeaders builds a URL that makes the origin send the given headers. expectMissThenHit and
+// expectCacheStatus send requests and return the response body. A status such as "STALE UPDATING" accepts either word.
 func TestCache(t *testing.T) {
 	t.Parallel()
 	s := newCacheSite(t)
@@ -193,8 +196,10 @@ func (s *cacheSite) testLifetimes(t *testing.T) {
 	c.expectMissThenHit("/missing?status=404")
 
 	checked := withResponseHeaders("/checked", "Cache-Control: no-cache", `ETag: "1"`)
-	if first, second := c.expectCacheStatus("MISS", checked), c.expectCacheStatus("REVALIDATED", checked); first != second {
-		t.Errorf("%q, and then %q", first, second)
+	first := c.expectCacheStatus("MISS", checked)
+	second := c.expectCacheStatus("REVALIDATED", checked)
+	if first != second {
+		t.Errorf("revalidation changed the body from %q to %q", first, second)
 	}
 	c.expectCacheStatus("REVALIDATED", checked)
 	renewed := withResponseHeaders("/renewed", append(expiredHeaders, `ETag: "1"`)...)
@@ -214,7 +219,9 @@ func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 		withResponseHeaders("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
 	} {
 		// The proxy remembers that the URL is not cacheable, so later requests bypass the cache instead of waiting for each other.
-		if c.expectCacheStatus("MISS", target) == c.expectCacheStatus("BYPASS", target) {
+		firstBody := c.expectCacheStatus("MISS", target)
+		secondBody := c.expectCacheStatus("BYPASS", target)
+		if firstBody == secondBody {
 			t.Errorf("%s was stored", target)
 		}
 	}
@@ -259,10 +266,10 @@ func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 		c.base, c.via = "https://certificate.test", transport
 		c.expectMissThenHit("/me")
 	}
+	encodedPassword := base64.StdEncoding.EncodeToString([]byte("ann:password"))
 	s.walkCache(t, func(path string, _ fs.FileInfo) {
-		// [21:] strips "Authorization: Basic ".
 		text, _ := os.ReadFile(path)
-		if strings.Contains(string(text), "key-of-ann") || strings.Contains(string(text), basic("ann:password")[21:]) {
+		if strings.Contains(string(text), "key-of-ann") || strings.Contains(string(text), encodedPassword) {
 			t.Errorf("%s holds a credential", path)
 		}
 	})
@@ -298,11 +305,13 @@ func (s *cacheSite) testSeparatesVariants(t *testing.T) {
 // A stale response is served while it is refreshed in the background. The Service allows 50 concurrent requests, so 60 refreshes also
 // prove that each refresh releases its slot.
 func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
-	c, target := s.client(t, "updating"), withResponseHeaders("/updated", expiredHeaders...)
+	c := s.client(t, "updating")
+	target := withResponseHeaders("/updated", expiredHeaders...)
 	last := c.expectCacheStatus("MISS", target)
 	for i := range 60 {
 		if i == 30 {
-			c.base, last = "https://updating.test", "" // HTTP/2
+			c.base = "https://updating.test" // the second half uses HTTP/2, and a new cache entry
+			last = ""
 			c.expectCacheStatus("MISS", target)
 		}
 		product.Until(t, "the cached response is replaced", func() bool {
@@ -318,7 +327,8 @@ func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 	s.origin.failures.Store("/updated", http.StatusForbidden)
 	product.Until(t, "the 403 replaces the cached response", func() bool { return c.fetch(target).Status == http.StatusForbidden })
 
-	paged, deleted := s.client(t, "pages"), withResponseHeaders("/deleted", expiredHeaders...)
+	paged := s.client(t, "pages")
+	deleted := withResponseHeaders("/deleted", expiredHeaders...)
 	paged.expectCacheStatus("MISS", deleted)
 	s.origin.failures.Store("/deleted", http.StatusNotFound)
 	product.Until(t, "the error page replaces it", func() bool { return paged.fetch(deleted).Body == "gone" })
@@ -326,17 +336,23 @@ func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 
 // With staleIfError, a stale response hides backend errors, unless the response's own stale-if-error period has passed.
 func (s *cacheSite) testStaleIfError(t *testing.T) {
-	c, expiredURL := s.client(t, "stale"), withResponseHeaders("/failing", expiredHeaders...)
+	c := s.client(t, "stale")
+	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
 	tooOld := withResponseHeaders("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
-	stored, fresh := c.expectCacheStatus("MISS", expiredURL), c.expectMissThenHit("/fresh")
+	stored := c.expectCacheStatus("MISS", expiredURL)
+	fresh := c.expectMissThenHit("/fresh")
 	c.expectCacheStatus("MISS", tooOld)
 	for _, failure := range []int{http.StatusInternalServerError, http.StatusServiceUnavailable, hangUp} {
 		s.origin.failures.Store("/failing", failure)
 		if got := c.fetch(expiredURL); got.Status != http.StatusOK || got.Header.Get(cacheStatusHeader) != "STALE" || got.Body != stored {
 			t.Errorf("failure %d: %+v", failure, got)
 		}
-		if got := c.fetch(tooOld); got.Status < http.StatusInternalServerError || failure != hangUp && !strings.Contains(got.Body, "own page") {
-			t.Errorf("failure %d after the time: %+v", failure, got)
+		got := c.fetch(tooOld)
+		if got.Status < http.StatusInternalServerError {
+			t.Errorf("failure %d after the stale-if-error period: %+v, want a server error", failure, got)
+		}
+		if failure != hangUp && !strings.Contains(got.Body, "own page") {
+			t.Errorf("failure %d after the stale-if-error period: %+v, want the origin's error page", failure, got)
 		}
 	}
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At())
@@ -353,7 +369,8 @@ func (s *cacheSite) testStaleIfError(t *testing.T) {
 
 // Errors that the cache hides still open the circuit breaker. While it is open, only cached responses are served.
 func (s *cacheSite) testOpenCircuitBreaker(t *testing.T) {
-	c, expiredURL := s.client(t, "breaker"), withResponseHeaders("/broken", expiredHeaders...)
+	c := s.client(t, "breaker")
+	expiredURL := withResponseHeaders("/broken", expiredHeaders...)
 	stored := c.expectCacheStatus("MISS", expiredURL)
 	s.origin.failures.Store("/broken", http.StatusInternalServerError)
 	for range 10 {
@@ -410,7 +427,7 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	for i := range kept {
 		quiet.expectMissThenHit(fmt.Sprint("/kept", i))
 	}
-	for i := range 3 * cacheSpace / 2 / size {
+	for i := range 3 * cacheSpace / 2 / size { // 1.5 times the whole cache space
 		greedy.expectCacheStatus("MISS", fmt.Sprintf("/%d?size=%d", i, size))
 	}
 	const endless = "/?endless&chunked&size=10000"
@@ -436,7 +453,8 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 }
 
 func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
-	c, master := s.client(t, "plain"), s.Status(t).Proxy.MasterPID
+	c := s.client(t, "plain")
+	master := s.Status(t).Proxy.MasterPID
 	stored := c.expectMissThenHit("/lasting")
 	title := func(pid int) string {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it is empty once the process has ended

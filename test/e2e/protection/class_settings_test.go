@@ -52,16 +52,21 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Cleanup(refusing.Close)
 	// Both CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
 	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
+	// In the class external, auth.test leads to a Service that denies every request.
+	externalAuth := classIngress{name: "auth", class: external, host: "auth.test"}.String()
+	externalAuth = strings.Replace(externalAuth, "{name: external,", "{name: refusing,", 1)
 	documents := []string{
-		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort), caSecretManifest("internal-ca", staffCA),
+		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort),
+		caSecretManifest("internal-ca", staffCA),
 		caSecretManifest("external-ca", partnerCA),
 		product.Service{Name: "refusing"}.At(refusing.Listener.Addr().String()),
-		strings.Replace(classIngress{name: "auth", class: external, host: "auth.test"}.String(), "{name: external,", "{name: refusing,", 1),
+		externalAuth,
 		classIngress{name: "auth-internal", class: internal, host: "auth.test"}.String(),
 		classIngress{name: "private", class: internal, host: "private.test"}.String(),
 		classIngress{name: "open", class: shared, host: "b.test", hasTLS: true}.String(),
 	}
 	for _, class := range ingressClasses {
+		// The name is inserted into the YAML metadata as it is, so it can also set the namespace.
 		inGuarded := classIngress{name: "guarded-" + class.name + ", namespace: guarded", class: class, host: "guarded.test"}
 		documents = append(documents, inGuarded.String(), classIngress{name: "a-" + class.name, class: class, host: "a.test"}.String())
 	}
@@ -78,7 +83,8 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	expect := func(t *testing.T, req classRequest, status int) httpclient.Response {
 		t.Helper()
 		got := s.send(t, req)
-		if got.Status != status || status == http.StatusOK && got.Body != req.to.name {
+		reachedWrongBackend := status == http.StatusOK && got.Body != req.to.name
+		if got.Status != status || reachedWrongBackend {
 			t.Errorf("%s%s in class %s: got %+v, want status %d", req.host, req.target, req.to.name, got, status)
 		}
 		return got
@@ -88,6 +94,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		expect(t, classRequest{to: external, host: "a.test", target: "/"}, http.StatusFound) // app-root of the common ConfigMap
 		s.expectExplain(t, "ClientRefused", "http://a.test/x", "--address", internal.address, "--client", "127.0.0.9")
 		s.expectExplain(t, "default/external", "http://a.test/x", "--address", external.address, "--client", "127.0.0.9")
+		// The class internal has the default limit of 1 MiB. The class external gets 5 MiB from the common ConfigMap.
 		s.expectExplain(t, `"maxBodyBytes": 1048576`, "http://a.test/x", "--address", internal.address, "-o", "json")
 		s.expectExplain(t, `"maxBodyBytes": 5242880`, "http://a.test/x", "--address", external.address, "-o", "json")
 		expectContains(t, s.Output("status"), "use-gzip cannot differ for class internal")
@@ -113,7 +120,8 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			partner.MaxVersion = version
 			expect(t, classRequest{external, "b.test", "/x", partner}, http.StatusOK)
-			if got := expect(t, classRequest{internal, "b.test", "/x", partner}, http.StatusBadRequest); got.TLS != nil && got.TLS.DidResume {
+			got := expect(t, classRequest{internal, "b.test", "/x", partner}, http.StatusBadRequest)
+			if got.TLS != nil && got.TLS.DidResume {
 				t.Error("a TLS session of class external was resumed in class internal")
 			}
 		}
@@ -160,8 +168,14 @@ func (s *classSite) checkClassesOverHTTP3(t *testing.T) {
 		}
 		for host, isServed := range map[string]bool{"a.test": true, "private.test": class.name == "internal"} {
 			got := httpclient.Client{}.Do(t.Context(), httpclient.Request{URL: "https://" + host + "/x", Via: transport}).Must(t)
-			if got.CommonName() != class.name || isServed && got.Body != class.name || !isServed && got.Status != http.StatusNotFound {
-				t.Errorf("%s in class %s: got %+v with the certificate of %s", host, class.name, got, got.CommonName())
+			if got.CommonName() != class.name {
+				t.Errorf("%s in class %s: got the certificate of %s", host, class.name, got.CommonName())
+			}
+			if isServed && got.Body != class.name {
+				t.Errorf("%s in class %s: got %+v, want a response from the class's backend", host, class.name, got)
+			}
+			if !isServed && got.Status != http.StatusNotFound {
+				t.Errorf("%s in class %s: got %+v, want status 404", host, class.name, got)
 			}
 		}
 		_ = transport.Close()

@@ -25,12 +25,15 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 			t.Errorf("%s is never drawn: add a feature that uses it to site_features_test.go", what)
 		}
 	}
+	// A block is a top-level field of an EdgePolicy's spec. Features hold it as YAML text, such as "cache: {ttl: 1h}".
 	hasBlock := func(prefix string) bool {
 		return drawn.any(func(f *feature) bool { return strings.HasPrefix(f.block, prefix+":") })
 	}
+	// A second table, filters, has further annotations. An entry counts only if it can predict which requests it admits.
 	hasAnnotation := func(name string) bool {
-		return drawn.any(func(f *feature) bool { return f.annotations[name] != "" }) ||
-			slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
+		inFeatures := drawn.any(func(f *feature) bool { return f.annotations[name] != "" })
+		inFilters := slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
+		return inFeatures || inFilters
 	}
 	for _, kind := range all.Kinds() {
 		var names []string
@@ -42,13 +45,15 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 			require("filter "+kind.Name()+" of an Ingress", slices.ContainsFunc(names, hasAnnotation))
 		}
 		if ruleType != "" {
-			require("filter "+ruleType, drawn.any(func(f *feature) bool { return strings.HasPrefix(f.inRule, "{type: "+ruleType+",") }))
+			usesRuleFilter := func(f *feature) bool { return strings.HasPrefix(f.inRule, "{type: "+ruleType+",") }
+			require("filter "+ruleType, drawn.any(usesRuleFilter))
 		}
 		if kind.Policy.Name != "" {
 			require("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
 		}
 		if names == nil && ruleType == "" && kind.Policy.Name == "" {
-			require("filter "+kind.Name()+" (see featureForKind)", drawn.any(func(f *feature) bool { return f.name == featureForKind[kind.Name()] }))
+			coversKind := func(f *feature) bool { return f.name == featureForKind[kind.Name()] }
+			require("filter "+kind.Name()+" (see featureForKind)", drawn.any(coversKind))
 		}
 	}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[authenticate.Spec]()) {
@@ -64,7 +69,10 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 		t.Error("the reference of EdgePolicy no longer has a heading for each field")
 	}
 	for _, heading := range headings {
-		require("field "+heading[1]+" of EdgePolicy", hasBlock(heading[1]) || circumstances["with "+heading[1]] != nil)
+		field := heading[1]
+		// The table circumstances lists situations in which some request must be served, such as "with except".
+		hasCircumstance := circumstances["with "+field] != nil
+		require("field "+field+" of EdgePolicy", hasBlock(field) || hasCircumstance)
 	}
 }
 

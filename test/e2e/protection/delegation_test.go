@@ -15,21 +15,25 @@ const delegatingWorlds = 8
 // enableDelegation chooses the delegated prefixes. It also limits the world to Gateway API routes, so that no Ingress can take a
 // hostname from the Gateway.
 func (w *world) enableDelegation() {
-	w.kinds, w.delegated = routes, []string{w.lengthen("/api"), w.lengthen("/admin/pub")}
+	w.kinds = routes
+	w.delegated = []string{w.lengthen("/api"), w.lengthen("/admin/pub")}
 }
 
 func (w *world) delegationPolicy() string {
+	owner, tenant := w.namespaces[0], w.namespaces[1]
 	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: %s, name: paths},
-  spec: {delegate: [{host: "*.%s", paths: {%q: [%[5]s], %[4]q: [%[5]s]}}]}}`,
-		w.namespaces[0], w.domain, w.delegated[0], w.delegated[1], w.namespaces[1])
+  spec: {delegate: [{host: "*.%s", paths: {%q: [%s], %q: [%s]}}]}}`,
+		owner, w.domain, w.delegated[0], tenant, w.delegated[1], tenant)
 }
 
 // forbidsPath reports whether the Gateway o forbids a namespace to serve a path. A prefix comparison also works for regular
 // expressions, because all generated patterns start with literal segments.
 func (o *object) forbidsPath(namespace, path string) bool {
-	return o.delegated != nil && namespace != o.namespace && !slices.ContainsFunc(o.delegated, func(prefix string) bool {
-		return hasPathPrefix(path, prefix)
-	})
+	if o.delegated == nil || namespace == o.namespace {
+		return false
+	}
+	isDelegated := slices.ContainsFunc(o.delegated, func(prefix string) bool { return hasPathPrefix(path, prefix) })
+	return !isDelegated
 }
 
 // withRefusedRules records matching rules that the delegation forbids as losers against the winning rule c. Such rules never affect
@@ -37,7 +41,9 @@ func (o *object) forbidsPath(namespace, path string) bool {
 func (c choice) withRefusedRules(refused []choice) choice {
 	for _, r := range refused {
 		if c.object != nil && r.namespace == c.namespace {
-			c.losers, c.unsure = append(c.losers, loser{r, r.rank() > c.rank() && slices.Equal(r.hosts, c.hosts)}), true
+			outranksWinner := r.rank() > c.rank() && slices.Equal(r.hosts, c.hosts)
+			c.losers = append(c.losers, loser{r, outranksWinner})
+			c.unsure = true
 		}
 	}
 	return c
@@ -47,10 +53,15 @@ func (c choice) withRefusedRules(refused []choice) choice {
 // delegated, or "" otherwise. Only that namespace's own rules use this Service. For the coverage report, it also counts the requests
 // that match a forbidden rule.
 func (s scene) delegationViolation(req request, path string, got outcome, seen tally) string {
-	for _, delegating := range s.find(gateway, func(o *object) bool { return o.delegated != nil && path != "" }) {
-		for _, o := range s.find(httpRoute, func(o *object) bool {
+	if path == "" {
+		return ""
+	}
+	delegatingGateways := s.find(gateway, func(o *object) bool { return o.delegated != nil })
+	for _, delegating := range delegatingGateways {
+		forbiddenRoutes := s.find(httpRoute, func(o *object) bool {
 			return delegating.forbidsPath(o.namespace, path) && slices.ContainsFunc(o.hosts, covers(req.host))
-		}) {
+		})
+		for _, o := range forbiddenRoutes {
 			if delegating.permissive && slices.ContainsFunc(o.rules, func(r rule) bool { return r.matchesPlainly(path) }) {
 				seen["delegate refuses"]++
 			}
@@ -58,8 +69,9 @@ func (s scene) delegationViolation(req request, path string, got outcome, seen t
 		for _, a := range got.arrivals {
 			// The namespaces of one world differ only in their last letter, as in w7-a and w7-b.
 			namespace, name, _ := strings.Cut(a.service, "/")
-			if name == "web" && strings.HasPrefix(namespace, strings.TrimSuffix(delegating.namespace, "a")) &&
-				delegating.forbidsPath(namespace, path) {
+			worldPrefix := strings.TrimSuffix(delegating.namespace, "a")
+			inSameWorld := strings.HasPrefix(namespace, worldPrefix)
+			if name == "web" && inSameWorld && delegating.forbidsPath(namespace, path) {
 				return fmt.Sprintf("reached a backend of namespace %s, to which %s does not delegate %q", namespace, delegating.id(), path)
 			}
 		}

@@ -37,12 +37,18 @@ func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 // settingsOf derives each setting from one bit of the seed, so that a few chosen seeds cover all settings. Seeds from siteSeeds
 // upwards generate another kind of scenario, with other settings.
 func settingsOf(seed uint64) settings {
+	hasBit := func(position int) bool { return seed&(1<<position) != 0 }
 	if seed >= siteSeeds {
-		return settings{requiresGrants: seed&1 != 0, filters: ifElse(seed&2 != 0, where(filters, isGlobalAuth), nil), twoClusters: seed&8 != 0}
+		s := settings{requiresGrants: hasBit(0), twoClusters: hasBit(3)}
+		if hasBit(1) {
+			s.filters = where(filters, isGlobalAuth)
+		}
+		return s
 	}
-	s := settings{trustsProxy: seed&1 != 0, guardsLoosePaths: seed&2 != 0}
-	for i, f := range where(filters, func(f *filter) bool { return f.setting != "" }) {
-		if seed&(4<<i) != 0 {
+	s := settings{trustsProxy: hasBit(0), guardsLoosePaths: hasBit(1)}
+	configurableFilters := where(filters, func(f *filter) bool { return f.setting != "" })
+	for i, f := range configurableFilters {
+		if hasBit(2 + i) {
 			s.filters = append(s.filters, f)
 		}
 	}
@@ -50,8 +56,13 @@ func settingsOf(seed uint64) settings {
 }
 
 func (s settings) String() string {
-	text := ifElse(s.trustsProxy, "useForwardedHeaders: true\ntrustedProxies: ["+trustedProxy+"/32]\n", "") +
-		ifElse(s.guardsLoosePaths, "guardLoosePaths: true\n", "")
+	text := ""
+	if s.trustsProxy {
+		text += "useForwardedHeaders: true\ntrustedProxies: [" + trustedProxy + "/32]\n"
+	}
+	if s.guardsLoosePaths {
+		text += "guardLoosePaths: true\n"
+	}
 	for _, f := range s.filters {
 		text += f.setting + "\n"
 	}
@@ -73,6 +84,8 @@ const clusterSettings = `clusters: [{name: blue, home: true}, {name: green, kube
 clusterTestNetworks: [127.1.0.0/16]
 `
 
+// configuration is the template of headgate.yaml. Its arguments are the test's folder, the listen address, the HTTP port, the HTTPS
+// port and the path of the Lua code.
 const configuration = `
 stateDir: %[1]s/state
 runtimeDir: %[1]s/run
@@ -176,8 +189,13 @@ func (e *testGateway) restartProxy() {
 	product.Within(e.t, waitTimeout, func() error { return e.getJSON(controlSocket, "state", &before) })
 	noError(e.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
 	product.Within(e.t, waitTimeout, func() error {
-		return errors.Join(e.getJSON(controlSocket, "state", &after),
-			ifElse(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
+		if err := e.getJSON(controlSocket, "state", &after); err != nil {
+			return err
+		}
+		if after.MasterPID == before.MasterPID || after.MasterPID == 0 {
+			return errors.New("no new master")
+		}
+		return nil
 	})
 }
 
@@ -217,7 +235,9 @@ func (e *testGateway) awaitSync() (s status) {
 		var waiting []string
 		pendingMarkers := []string{string(ingress), string(httpRoute)}
 		for _, p := range s.Problems {
-			pendingMarkers = where(pendingMarkers, func(k string) bool { return p.Name != name || p.Kind != k })
+			if p.Name == name {
+				pendingMarkers = slices.DeleteFunc(pendingMarkers, func(markerKind string) bool { return markerKind == p.Kind })
+			}
 			if p.Reason == "SettingsWait" { // a route is waiting for an nginx reload
 				waiting = append(waiting, p.Message)
 			}
@@ -227,7 +247,11 @@ func (e *testGateway) awaitSync() (s status) {
 				waiting = append(waiting, "a worker of an earlier configuration")
 			}
 		}
-		if waiting = slices.Concat(waiting, pendingMarkers, ifElse(s.Ready, nil, []string{"readiness"})); len(waiting) > 0 {
+		waiting = append(waiting, pendingMarkers...)
+		if !s.Ready {
+			waiting = append(waiting, "readiness")
+		}
+		if len(waiting) > 0 {
 			return fmt.Errorf("%s: still waiting for %s\n%s", name, strings.Join(waiting, ", "), tail(e.log.String()))
 		}
 		return nil
