@@ -53,7 +53,9 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
 	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
-		if pending := d.components.all.CatchUp(ctx); len(pending) > 0 { // Plugins can only be loaded now that nginx is running.
+		// Wait for the components, because plugins can only be loaded now that nginx is running.
+		pending := d.components.all.CatchUp(ctx)
+		if len(pending) > 0 {
 			return fmt.Errorf("%s: %w", pending[0], ctx.Err())
 		}
 		s, _, err := d.syncer.loop.CatchUp(ctx)
@@ -94,8 +96,8 @@ func runPrivately(
 	ctx, cancel := context.WithTimeout(ctx, privateTimeout)
 	defer cancel()
 	// If the command runs as root and headgate's system account exists, run nginx under that account.
-	daemonAccount, switchUser := account.Find("", account.Daemon)
-	switchUser = switchUser && os.Geteuid() == 0
+	daemonAccount, accountExists := account.Find("", account.Daemon)
+	switchUser := accountExists && os.Geteuid() == 0
 	if switchUser {
 		// Make the files that this process creates from now on accessible to that account.
 		stopSharing, err := daemonAccount.ShareNewFiles()

@@ -31,13 +31,17 @@ func (sy *syncer) hostAddresses(active *activeConfig) (addresses []netip.Addr) {
 	reserved := func(a netip.Addr) bool {
 		return active.options.Settings.Classes.At(a) != "" || active.options.IsExclusive(a)
 	}
-	if vips := slices.DeleteFunc(slices.Clone(active.options.VIPs), reserved); len(vips) > 0 {
+	vips := slices.DeleteFunc(slices.Clone(active.options.VIPs), reserved)
+	if len(vips) > 0 {
 		return vips
 	}
 	for _, l := range active.options.Listeners {
-		addresses = append(addresses, l.Address.Addr())
+		address := l.Address.Addr()
+		if !reserved(address) && !address.IsUnspecified() {
+			addresses = append(addresses, address)
+		}
 	}
-	if addresses = slices.DeleteFunc(slices.DeleteFunc(addresses, reserved), netip.Addr.IsUnspecified); len(addresses) > 0 {
+	if len(addresses) > 0 {
 		return addresses
 	}
 	for _, server := range sy.inputs.source.apiServers() {

@@ -110,7 +110,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
 		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
 		// Mark the file as invalid only if it can be the cause: the reload was not cancelled, and the file has changes.
-		if ctx.Err() == nil && len(rl.env.active.Load().configMap.file.Changes(next)) > 0 {
+		changedKeys := rl.env.active.Load().configMap.file.Changes(next)
+		if ctx.Err() == nil && len(changedKeys) > 0 {
 			rl.recordValidation(err)
 		}
 		return admin.Reconfiguration{}, err
@@ -124,8 +125,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	if !before.config.SharesAddresses() {
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
-	// reloadBGP returns true if the process could not apply the changes.
-	if rl.plane.reloadBGP(ctx, active.config) && before.config.SharesAddresses() {
+	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
+	if bgpNeedsRestart && before.config.SharesAddresses() {
 		markBGPKeysForRestart(&report)
 	}
 	report.Done = true
@@ -144,7 +145,9 @@ func (rl *reloader) reconfigureLoop(
 			panic("the loop has a builder that nobody here gave it")
 		}
 		before = rl.env.active.Load()
-		active = rl.translator.restore(change(before.configMap.file), before.configMap.Kept, includeFiles)
+		fileSettings := change(before.configMap.file)
+		// Combine the file's settings with the last good ingress-nginx ConfigMap (Kept), and with the custom nginx directives.
+		active = rl.translator.restore(fileSettings, before.configMap.Kept, includeFiles)
 		rl.syncer.configure(c, active, old.renew(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
@@ -161,7 +164,8 @@ func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 		rl.reloading.Lock()
 		defer rl.reloading.Unlock()
 		unchanged := func(file config.Config) config.Config { return file }
-		if _, _, err := rl.reconfigureLoop(ctx, rl.env.active.Load().included, unchanged); err != nil && ctx.Err() == nil {
+		_, _, err := rl.reconfigureLoop(ctx, rl.env.active.Load().included, unchanged)
+		if err != nil && ctx.Err() == nil {
 			rl.env.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)
 		}
 	})

@@ -41,7 +41,7 @@ func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servi
 			s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
 	})
 	list.Services = page.Items
-	return servicesPage{list, page.Total, page.Next}, err
+	return servicesPage{List: list, Total: page.Total, Next: page.Next}, err
 }
 
 // services returns the TCP and UDP services with their traffic, and the address pools.

@@ -19,5 +19,6 @@ func withoutShadowed(build *compose.Result) (ingresses []snapshot.Key, problems 
 	ingresses = slices.DeleteFunc(slices.Clone(build.Served[ingress.Kind]), func(key snapshot.Key) bool {
 		return build.IsShadowed(problem.Object{Kind: ingress.Kind, Namespace: key.Namespace, Name: key.Name})
 	})
-	return ingresses, slices.DeleteFunc(slices.Clone(build.Problems), func(p problem.Problem) bool { return build.IsShadowed(p.Object) })
+	problems = slices.DeleteFunc(slices.Clone(build.Problems), func(p problem.Problem) bool { return build.IsShadowed(p.Object) })
+	return ingresses, problems
 }

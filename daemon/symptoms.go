@@ -42,7 +42,9 @@ func (rp *reporter) observeSymptoms() health.List {
 	defer s.mu.Unlock()
 	now := time.Now()
 	// Count the routes and endpoints once for each build. At the first build, also restore the losses from before a restart.
-	if loop := rp.syncer.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
+	loop := rp.syncer.loop.Status()
+	hasBuild := loop.Result != nil && loop.Objects != nil
+	if hasBuild && loop.Result != s.counted {
 		if s.counted == nil {
 			s.storedLosses, _ = statefile.Load(rp.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // A missing file means no losses.
 			s.losses.Restore(s.storedLosses)

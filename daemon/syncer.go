@@ -57,10 +57,11 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 		loaded:   make(chan struct{}, 1),
 	}
 	sy.stackLayers()
-	sy.outline.Store(new(sync.OnceValue(func() *compose.Result {
-		pointers, _ := plane.stateLog.Held() // the names and content hashes of the stored objects
-		return &compose.Result{Model: luastate.Outline(pointers, plane.stateLog.Body)}
-	})))
+	readOutline := sync.OnceValue(func() *compose.Result {
+		hashByName, _ := plane.stateLog.Held() // the objects of nginx's configuration that are stored on disk
+		return &compose.Result{Model: luastate.Outline(hashByName, plane.stateLog.Body)}
+	})
+	sy.outline.Store(&readOutline)
 	return sy
 }
 
@@ -194,7 +195,8 @@ func (sy *syncer) apiServers() []netip.Addr {
 func (sy *syncer) acceptLosses() lossguard.Report {
 	report := sy.inputs.guard.Accept()
 	if manager := sy.components.clusters; manager != nil {
-		report = cmp.Or(report, manager.Accept())
+		reportOfOthers := manager.Accept()
+		report = cmp.Or(report, reportOfOthers)
 	}
 	return report
 }

@@ -16,11 +16,14 @@ import (
 
 func readyStatus() admin.Status {
 	s := admin.Status{Ready: true, Revision: admin.Revision{Desired: 4, Applied: 4}, Counts: admin.Counts{Hosts: 2, Routes: 3}}
-	s.Source.Synced, s.Source.Healthy, s.Proxy.Reachable = true, true, true
+	s.Source.Synced = true
+	s.Source.Healthy = true
+	s.Proxy.Reachable = true
 	return s
 }
 
-// The daemon starts, becomes ready, loses its source, and stops. Each change must be sent exactly once.
+// Run reports the daemon's state to systemd (sd_notify). The daemon starts, becomes ready, loses its source of Kubernetes objects, and
+// stops. Each change must be sent exactly once.
 func TestRunSendsEachStateChangeOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Pointer[admin.Status]
@@ -39,7 +42,9 @@ func TestRunSendsEachStateChangeOnce(t *testing.T) {
 		status.Store(&good)
 		time.Sleep(10 * interval) // fake clock
 		lost := readyStatus()
-		lost.Ready, lost.Source.Healthy, lost.Source.Error = false, false, "refused"
+		lost.Ready = false
+		lost.Source.Healthy = false
+		lost.Source.Error = "refused"
 		status.Store(&lost)
 		time.Sleep(interval) // fake clock
 		cancel()
@@ -90,9 +95,12 @@ func TestTheLastKnownGoodStateIsReady(t *testing.T) {
 	cancel()
 	var sent []string
 	status := func() admin.Status { return admin.Status{LastKnownGood: true} }
-	err := Run(ctx, status, noHeartbeats, func(m string) error { sent = append(sent, m); return nil })
+	err := Run(ctx, status, noHeartbeats, func(m string) error {
+		sent = append(sent, m)
+		return nil
+	})
 	if err != nil || !slices.Contains(sent, "READY=1") {
-		t.Errorf("sent %q, %v", sent, err)
+		t.Errorf("sent %q, %v; want READY=1", sent, err)
 	}
 }
 

@@ -28,17 +28,23 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 			local[key.Address.Addr()] = true
 		}
 	}
-	next := &drainableVIPs{maps.Clone(k.configured.vips), maps.Clone(k.configured.interfaces), slices.Clone(k.configured.all)}
+	next := &drainableVIPs{
+		vips:       maps.Clone(k.configured.vips),
+		interfaces: maps.Clone(k.configured.interfaces),
+		all:        slices.Clone(k.configured.all),
+	}
 	for _, g := range groups {
 		for _, a := range g.Addresses {
-			if next.all = append(next.all, a.IP); local[a.IP] && !g.Mode.BGP() {
+			next.all = append(next.all, a.IP)
+			if local[a.IP] && !g.Mode.BGP() {
 				// Clip forces a copy, because the list may be shared with the configured VIPs.
 				next.vips[g.Name] = append(slices.Clip(next.vips[g.Name]), a.IP)
 				next.interfaces[g.Name] = a.Interface
 			}
 		}
 	}
-	if old := k.current.Swap(next); !maps.Equal(old.interfaces, next.interfaces) {
+	old := k.current.Swap(next)
+	if !maps.Equal(old.interfaces, next.interfaces) {
 		wakeup.Send(k.interfacesChanged)
 	}
 }
@@ -47,7 +53,8 @@ func (k *drainer) addresses(vip string) []netip.Addr { return k.current.Load().v
 
 // filterDraining returns the given addresses that this host is currently draining.
 func (k *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return k.flows == nil || k.flows.KeptUntil(a).IsZero() })
+	isNotDraining := func(a netip.Addr) bool { return k.flows == nil || k.flows.KeptUntil(a).IsZero() }
+	return slices.DeleteFunc(slices.Clone(addresses), isNotDraining)
 }
 
 // stopDraining ends the draining of the addresses immediately, and removes them from the loopback interface.

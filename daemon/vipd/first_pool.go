@@ -17,8 +17,9 @@ var ErrStartOver = errors.New("the configuration has addresses to share now")
 
 // serveStartOver handles the request that the daemon sends when the first address pool has been configured.
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
-	// A process that already manages virtual IPs has a speaker.
-	if next, err := p.Reread(); p.speaker != nil || err != nil || !next.SharesAddresses() {
+	alreadyManagesVIPs := p.speaker != nil
+	newConfig, err := p.Reread()
+	if alreadyManagesVIPs || err != nil || !newConfig.SharesAddresses() {
 		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process shares addresses already, or its configuration has none"})
 		return
 	}

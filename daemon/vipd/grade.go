@@ -91,14 +91,19 @@ func (g *grader) run(ctx context.Context) error {
 		now := time.Now()
 		var pause time.Duration
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // The loop is about to end.
 		case err == nil:
 			g.setReport(ctx, history.recordResponse(now, report))
 			// Avoid a busy loop if the daemon returns without waiting, because it is stopping or is of an older release.
 			if report.Equal(known) && now.Sub(requestedAt) < slowRetry {
 				pause = slowRetry
 			}
-		case history.recordFailure(requestedAt, now):
+		default:
+			graceIsOver := history.recordFailure(requestedAt, now)
+			if !graceIsOver {
+				pause = quickRetry
+				break
+			}
 			// The grace period is over. Lower the last known grade, if the daemon has ever reported one.
 			pause = slowRetry
 			if history.last.Assessment.Grade != "" {
@@ -106,8 +111,6 @@ func (g *grader) run(ctx context.Context) error {
 				lost.Serves.Flags &^= servedstate.Changing // Without the daemon, nginx's routes no longer change.
 				g.setReport(ctx, lost)
 			}
-		default: // still within the grace period
-			pause = quickRetry
 		}
 		if pause > 0 {
 			select {

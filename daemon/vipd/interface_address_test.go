@@ -24,8 +24,9 @@ func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 		{2*time.Hour + 2*muteGrace, true, false},
 		{3 * time.Hour, false, false},
 	} {
-		if state = state.next(step.mute, start.Add(step.elapsed)); state.inGracePeriod != step.wantGracePeriod {
-			t.Errorf("after %s: inGracePeriod is %t", step.elapsed, state.inGracePeriod)
+		state = state.next(step.mute, start.Add(step.elapsed))
+		if state.inGracePeriod != step.wantGracePeriod {
+			t.Errorf("after %s: inGracePeriod is %t, want %t", step.elapsed, state.inGracePeriod, step.wantGracePeriod)
 		}
 	}
 }

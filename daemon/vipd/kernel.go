@@ -45,7 +45,7 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
 			if err != nil || p.Addr().Is6() {
-				continue // validated before
+				continue // Only IPv4 is affected. The text was validated when the configuration was loaded.
 			}
 			k.ipv4[g.Interface] = true
 			if p.IsSingleIP() {

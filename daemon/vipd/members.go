@@ -29,7 +29,7 @@ type members struct {
 	events            chan<- speaker.MemberEvent // to the speaker
 	own               func() []netip.Addr        // this host's addresses on the VIPs' networks
 	log               *slog.Logger
-	interfacesChanged <-chan struct{} // signals that own may have changed
+	interfacesChanged <-chan struct{} // signals that ownAddresses may have changed
 	direct            *dsr.Manager    // direct server return; must be set before run
 	metadataChanged   chan struct{}   // signals that the metadata of direct has changed; capacity 1
 	published         string          // the metadata that was last published

@@ -53,15 +53,19 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 	defer stop(nil)
 	e := &echoSession{conn: conn, ended: make(chan struct{})}
 	e.unanswered.Store(true) // Opening the connection counts as the first echo.
-	go func() { stop(e.readReplies()) }()
+	go func() {
+		cause := e.readReplies()
+		stop(cause)
+	}()
 	sentAt := time.Now()
 	// Align the poll with the process's other periodic timers. The half interval makes the echo at that moment the last one.
 	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
 	_ = p.every(ctx, echoInterval, func() { // If the timer fails, the caller falls back to polling.
 		now := time.Now()
-		switch unanswered := e.unanswered.Load(); {
-		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The worker has not had a full interval yet.
-		case unanswered || p.relay.lost() || p.veto() != "": // The reply is late, or the host has another fault.
+		unanswered := e.unanswered.Load()
+		switch {
+		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The worker has not had a full interval yet; allow for timer jitter.
+		case unanswered || p.relay.lost() || p.veto() != "": // The reply is late, the stream process is lost, or the host must not serve.
 			stop(nil)
 		default:
 			sentAt = now

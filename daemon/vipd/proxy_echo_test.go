@@ -22,7 +22,8 @@ type fakeWorker struct {
 }
 
 func (w *fakeWorker) open(context.Context) (echoer, error) {
-	w.requests, w.closed = make(chan struct{}, 1), make(chan struct{})
+	w.requests = make(chan struct{}, 1)
+	w.closed = make(chan struct{})
 	return w, w.Ping()
 }
 
@@ -48,7 +49,8 @@ func (w *fakeWorker) AwaitReply() error {
 // newEchoCheck returns a health check that sends echoes to w. Its ticker uses the fake clock of synctest.
 func newEchoCheck(w *fakeWorker) *proxyCheck {
 	p := newTestProxyCheck(&fakeProxy{state: healthyProxyState()}, hung)
-	p.luaBuild, p.echo = "build", w.open
+	p.luaBuild = "build" // the version of the Lua code in nginx
+	p.echo = w.open
 	p.every = func(ctx context.Context, period time.Duration, f func()) error {
 		for {
 			select {
@@ -63,6 +65,8 @@ func newEchoCheck(w *fakeWorker) *proxyCheck {
 }
 
 // An echo session must end whenever the full state has to be polled. Each case checks when that happens.
+// The first echo is sent at once, so a worker with three responses gives its last one after two intervals. If it then hangs, the next
+// echo is sent after three intervals, and is overdue after four.
 func TestWhenAnEchoSessionEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		worker         fakeWorker
@@ -80,8 +84,10 @@ func TestWhenAnEchoSessionEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p, begin := newEchoCheck(&c.worker), time.Now()
-				p.veto, p.newWorkers = func() string { return c.veto }, c.workersChanged
+				begin := time.Now()
+				p := newEchoCheck(&c.worker)
+				p.veto = func() string { return c.veto }
+				p.newWorkers = c.workersChanged
 				session := p.runEchoSession(t.Context())
 				defer session.end()
 				if time.Since(begin) != c.wantDuration || session.overdue() != c.wantOverdue {
@@ -97,12 +103,14 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newEchoCheck(&fakeWorker{finalErr: luapush.ErrNoEcho})
 		p.runEchoSession(t.Context()).end()
-		if p.runEchoSession(t.Context()) != nil {
+		second := p.runEchoSession(t.Context())
+		if second != nil {
 			t.Error("the same build is asked again")
 		}
 		p.luaBuild = "newer"
 		session := p.runEchoSession(t.Context())
-		if session.end(); session == nil {
+		session.end()
+		if session == nil {
 			t.Error("a newer build is not asked")
 		}
 	})
@@ -112,6 +120,7 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 // another worker still responds, nginx stays healthy.
 func TestAHungWorker(t *testing.T) {
 	const lastEcho = 2 * echoInterval
+	// A poll times out after 100 ms if the workers hang, but only after a second if they merely lack CPU time.
 	for name, c := range map[string]struct {
 		pollDelay    time.Duration // the response time of the other workers; -1 means no response
 		cause        stallCause    // hung, or starved of CPU
@@ -124,11 +133,13 @@ func TestAHungWorker(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p, begin := newEchoCheck(&fakeWorker{responsesLeft: 3}), time.Now()
+				begin := time.Now()
+				p := newEchoCheck(&fakeWorker{responsesLeft: 3})
 				p.diagnose = func([]int) stallCause { return c.cause }
 				p.state = func(ctx context.Context) (luapush.State, error) {
 					proxy := fakeProxy{state: healthyProxyState()}
-					if proxy.state.LuaBuild = "build"; time.Since(begin) > lastEcho {
+					proxy.state.LuaBuild = "build"
+					if time.Since(begin) > lastEcho {
 						proxy.delay = c.pollDelay
 					}
 					return proxy.getState(ctx)
@@ -156,8 +167,10 @@ func TestALateEchoRestoresTheTimeout(t *testing.T) {
 		var answered atomic.Bool
 		time.AfterFunc(10*time.Millisecond, func() { answered.Store(true) })
 		p := newTestProxyCheck(&fakeProxy{state: healthyProxyState(), delay: 90 * time.Millisecond}, hung)
-		if h := p.checkOnce(t.Context(), func() bool { return !answered.Load() }); !h.Ready {
-			t.Errorf("%+v", h)
+		echoIsOverdue := func() bool { return !answered.Load() }
+		h := p.checkOnce(t.Context(), echoIsOverdue)
+		if !h.Ready {
+			t.Errorf("got %+v, want a ready proxy", h)
 		}
 	})
 }

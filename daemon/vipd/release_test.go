@@ -22,7 +22,9 @@ func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.Connect))
 	samples.DecodeExchanges[vipclient.HolderRequest, programmed.Response](t, fileOf(gossip.Holder))
 	for _, sample := range samples.Messages(t, fileOf(gossip.Holder), "request") {
-		samples.Decode[programmed.Request](t, samples.Decode[vipclient.HolderRequest](t, sample).Question)
+		// A request to the holder of a virtual IP wraps another message, which must decode too.
+		envelope := samples.Decode[vipclient.HolderRequest](t, sample)
+		samples.Decode[programmed.Request](t, envelope.Question)
 	}
 	for _, sample := range samples.Messages(t, fileOf(gossip.Floating), "response") {
 		samples.Decode[[]floating.Assignment](t, sample)
@@ -32,8 +34,14 @@ func TestMessagesOfRelease04(t *testing.T) {
 func TestMemberMetadataOfRelease04(t *testing.T) {
 	sample := samples.Messages(t, "testdata/0.4/metadata.txt", "metadata")[0]
 	got := parseMember(gossip.Member{Meta: sample}, 1) // 1 is the default port, which the metadata must override
-	if got.address.Port() != 7947 || got.lacksHook || len(got.own) != 2 {
-		t.Errorf("%q is read as %+v", sample, got)
+	if port := got.address.Port(); port != 7947 {
+		t.Errorf("%q: the heartbeat port is %d, want 7947", sample, port)
+	}
+	if got.lacksHook {
+		t.Errorf("%q: the host's vip.hook was not recognized", sample)
+	}
+	if len(got.own) != 2 {
+		t.Errorf("%q: the host's addresses are %v, want two", sample, got.own)
 	}
 }
 

@@ -23,15 +23,18 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 			continue
 		}
 		ip := key.Address.Addr()
-		protocol := uint8(unix.IPPROTO_TCP)
 		// A wildcard port has a single list of entries. It is sent by the owner of the first virtual IP of its family.
-		if at := slices.IndexFunc(state.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
-			ip = state.network.VIPs[at]
+		if ip.IsUnspecified() {
+			sameFamily := func(a netip.Addr) bool { return a.Is4() == ip.Is4() }
+			if at := slices.IndexFunc(state.network.VIPs, sameFamily); at >= 0 {
+				ip = state.network.VIPs[at]
+			}
 		}
 		// Skip the addresses of other hosts. With ECMP, all hosts serve the address.
 		if _, servedHere := s.Owner(ip); !servedHere && !s.isECMP(ip) {
 			continue
 		}
+		protocol := uint8(unix.IPPROTO_TCP)
 		if key.Transport == model.UDP {
 			protocol = unix.IPPROTO_UDP
 		}

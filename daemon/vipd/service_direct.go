@@ -20,7 +20,7 @@ import (
 // responds directly to the client.
 func (s *services) openDirect() {
 	p := s.p
-	s.dupSupportErrors = map[bool]error{}
+	s.dupSupportErrors = map[bool]error{} // The key is true for IPv4, and false for IPv6.
 	s.direct = dsr.New(dsr.Config{
 		Host: p.host, PathProber: pathprobe.Prober{},
 		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Yield: p.throttle.yield, Log: s.log,
@@ -95,10 +95,11 @@ func (s *services) adaptDirect(state *serviceState) {
 func (s *services) directObstacle(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
 	// DSR needs the nftables statement "dup". Test for it once for each IP family.
-	if _, tried := s.dupSupportErrors[address.Is4()]; !tried {
-		s.dupSupportErrors[address.Is4()] = nat.CheckDupSupport(address)
+	isIPv4 := address.Is4()
+	if _, tried := s.dupSupportErrors[isIPv4]; !tried {
+		s.dupSupportErrors[isIPv4] = nat.CheckDupSupport(address)
 	}
-	if err := s.dupSupportErrors[address.Is4()]; err != nil {
+	if err := s.dupSupportErrors[isIPv4]; err != nil {
 		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.p.host, err)
 	}
 	if state.vipOf[address] == "" {
@@ -107,7 +108,9 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 	// networkOf returns the index of this host's subnet that contains the address, or -1.
 	serviceNetwork := s.localNetwork.networkOf(address)
 	for _, n := range service.Direct.Nodes {
-		switch node, nodeNetwork := n.Address.Addr(), s.localNetwork.networkOf(n.Address.Addr()); {
+		node := n.Address.Addr()
+		nodeNetwork := s.localNetwork.networkOf(node)
+		switch {
 		case state.own[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeNetwork < 0:
@@ -133,8 +136,9 @@ func (s *services) countDirect(state *serviceState, all map[forward.Key]forward.
 			continue
 		}
 		stats := all[key]
-		// ByAll means that all hosts serve the address at once (ECMP).
-		if _, servedHere := s.Owner(key.Address.Addr()); servedHere || state.modes[key.Address.Addr()] == speaker.ByAll {
+		_, ownedHere := s.Owner(key.Address.Addr())
+		servedByAllHosts := state.modes[key.Address.Addr()] == speaker.ByAll // ECMP
+		if ownedHere || servedByAllHosts {
 			flows, err := nat.DirectFlows(key, s.p.throttle.yield)
 			if err != nil {
 				return err
