@@ -77,8 +77,9 @@ func TestChangesKeepConnections(t *testing.T) {
 	env.load(s)
 	var old []client
 	for range 40 { // enough to put connections on both event loops
-		old = append(old, env.dial(s))
-		env.sendAndExpect(old[len(old)-1], "", "a\n")
+		c := env.dial(s)
+		env.sendAndExpect(c, "", "a\n")
+		old = append(old, c)
 	}
 	s.Peers = peersAt(env.startPod("b"))
 	env.load(s)
@@ -107,7 +108,9 @@ func TestRetryAndAccessLog(t *testing.T) {
 	line := fmt.Sprintf(`"client":"%s","peers":["%s","%s"],"result":"served","bytesIn":2,"bytesOut":4,`, c.LocalAddr(), dead, alive)
 	env.waitForStatus(line, func(got []StreamStatus) bool {
 		log, _ := os.ReadFile(env.dir + "/stream.log")
-		return got[0].Failed == 1 && got[1].Retries == 1 && bytes.Count(log, []byte("\n")) == 1 && bytes.Contains(log, []byte(line))
+		counted := got[0].Failed == 1 && got[1].Retries == 1
+		loggedOnce := bytes.Count(log, []byte("\n")) == 1 && bytes.Contains(log, []byte(line))
+		return counted && loggedOnce
 	})
 }
 
@@ -161,8 +164,9 @@ func TestPortInUse(t *testing.T) {
 	taken, other := env.newStream(model.TCP, env.startPod("a")), env.newStream(model.TCP, env.startPod("b"))
 	holder, err := net.Listen("tcp", taken.Address.String())
 	env.must(err)
-	if got := env.load(taken, other).Streams; !strings.Contains(got[0].Error, "another process uses the port") || got[1].Error != "" {
-		t.Errorf("status: %+v", got)
+	streams := env.load(taken, other).Streams
+	if !strings.Contains(streams[0].Error, "another process uses the port") || streams[1].Error != "" {
+		t.Errorf("want an error only for the stream whose port is in use, got %+v", streams)
 	}
 	env.sendAndExpect(env.dial(other), "", "b\n")
 	env.must(holder.Close())
@@ -197,7 +201,9 @@ func clientHello(name string) string {
 func TestServerNames(t *testing.T) {
 	env := startRelay(t, 100)
 	exact, wild := env.newStream(model.TCP, env.startPod("exact")), env.newStream(model.TCP, env.startPod("wild"))
-	exact.ServerName, wild.ServerName, wild.Address = "a.example.com", "*.example.com", exact.Address
+	exact.ServerName = "a.example.com"
+	wild.ServerName = "*.example.com"
+	wild.Address = exact.Address
 	env.load(wild, exact)
 	for name, pod := range map[string]string{"A.example.com": "exact\n", "b.example.com": "wild\n"} {
 		c, hello := env.dial(exact), clientHello(name)
@@ -246,13 +252,15 @@ func TestUDP(t *testing.T) {
 	env.load(s)
 	env.sendAndExpect(c, "3", "b3")
 
-	s.AcceptProxy, s.SendProxy = true, 2
+	s.AcceptProxy = true
+	s.SendProxy = 2
 	env.load(s)
 	header := strings.Replace(headerV2, "\x21\x11", "\x21\x12", 1) // changes the transport from TCP to UDP
 	env.sendAndExpect(env.dial(s), header+"4", "b"+header+"4")
 	s.Sources = []netip.Prefix{}
 	env.load(s)
 	_, _ = io.WriteString(c, "5")
+	// Datagrams "1", "3" and "4" each began a session, four one-byte datagrams were forwarded, and "5" was denied.
 	env.waitForStatus("counters", func(got []StreamStatus) bool {
 		return got[0].Denied == 1 && got[0].Connections == 3 && got[0].BytesIn == 4
 	})

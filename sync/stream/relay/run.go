@@ -96,7 +96,8 @@ func Run(ctx context.Context, c Config) error {
 
 // initState restores the state from before an upgrade or a restart. Without such a state, it starts afresh with the stored Table.
 func (r *relay) initState(c Config) (err error) {
-	switch stateFD, upgraded := os.LookupEnv(stateFDEnvVar); {
+	stateFD, upgraded := os.LookupEnv(stateFDEnvVar)
+	switch {
 	case upgraded:
 		if err := r.resumeAfterUpgrade(stateFD); err != nil {
 			return fmt.Errorf("take over from the previous binary: %w", err)
@@ -107,7 +108,9 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStored(c.TableFile)
 	default:
-		if r.files, err = (runtimeFiles{noFD, noFD, noFD}).open(c.Dir); err != nil {
+		nothingInherited := runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD}
+		r.files, err = nothingInherited.open(c.Dir)
+		if err != nil {
 			return err
 		}
 		r.loadStored(c.TableFile)
@@ -169,11 +172,14 @@ func (r *relay) controlHandler(tableLoaded chan<- struct{}, stop func()) http.Ha
 	status := func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, r.status()) }
 	mux.HandleFunc("GET /v1/status", status)
 	mux.HandleFunc("GET /v1/ping", func(w http.ResponseWriter, _ *http.Request) {
-		r.pause()() // pause and resume at once, so that the ping hangs if an event loop does
+		// Pause and resume at once, so that the ping hangs if an event loop does.
+		resume := r.pause()
+		resume()
 		socket.WriteJSON(w, http.StatusOK, struct{}{})
 	})
 	mux.HandleFunc("PUT /v1/table", func(w http.ResponseWriter, request *http.Request) {
-		table, err := io.ReadAll(http.MaxBytesReader(w, request.Body, 256<<20))
+		const maxTableBytes = 256 << 20
+		table, err := io.ReadAll(http.MaxBytesReader(w, request.Body, maxTableBytes))
 		if err == nil {
 			err = r.loadTable(table)
 		}

@@ -27,13 +27,13 @@ func (f runtimeFiles) open(dir string) (runtimeFiles, error) {
 	if err != nil {
 		return runtimeFiles{}, err
 	}
-	var errs [4]error
+	var lockErr, intakeErr, controlErr error
 	// Keep a raw duplicate of the lock's descriptor. The lock stays held after the os.File is closed below.
-	f.Lock, errs[0] = unix.FcntlInt(lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	f.Intake, errs[1] = listenUnix(filepath.Join(dir, passthroughSocket), unix.SOCK_SEQPACKET, f.Intake)
-	f.Control, errs[2] = listenUnix(filepath.Join(dir, controlSocket), unix.SOCK_STREAM, f.Control)
-	errs[3] = lock.Close()
-	return f, errors.Join(errs[:]...)
+	f.Lock, lockErr = unix.FcntlInt(lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	f.Intake, intakeErr = listenUnix(filepath.Join(dir, passthroughSocket), unix.SOCK_SEQPACKET, f.Intake)
+	f.Control, controlErr = listenUnix(filepath.Join(dir, controlSocket), unix.SOCK_STREAM, f.Control)
+	closeErr := lock.Close()
+	return f, errors.Join(lockErr, intakeErr, controlErr, closeErr)
 }
 
 // listenUnix returns a listening socket at path. It reuses the inherited descriptor, which may be noFD, only if that is bound to path
@@ -41,8 +41,10 @@ func (f runtimeFiles) open(dir string) (runtimeFiles, error) {
 func listenUnix(path string, socketType, inherited int) (int, error) {
 	if inherited != noFD {
 		name, _ := unix.Getsockname(inherited) // nil after an error
+		address, ok := name.(*unix.SockaddrUnix)
+		boundToPath := ok && address.Name == path
 		_, err := os.Lstat(path)
-		if at, ok := name.(*unix.SockaddrUnix); ok && at.Name == path && err == nil {
+		if boundToPath && err == nil {
 			return inherited, nil
 		}
 		closeFD(inherited)
@@ -50,7 +52,10 @@ func listenUnix(path string, socketType, inherited int) (int, error) {
 	_ = os.Remove(path) // left by a dead process; if it cannot be removed, bind fails
 	fd, err := unix.Socket(unix.AF_UNIX, socketType|socketFlags, 0)
 	if err == nil {
-		err = cmp.Or(unix.Bind(fd, &unix.SockaddrUnix{Name: path}), os.Chmod(path, 0o660), unix.Listen(fd, backlog))
+		bindErr := unix.Bind(fd, &unix.SockaddrUnix{Name: path})
+		chmodErr := os.Chmod(path, 0o660)
+		listenErr := unix.Listen(fd, backlog)
+		err = cmp.Or(bindErr, chmodErr, listenErr)
 	}
 	if err != nil {
 		return noFD, fmt.Errorf("listen on %s: %w", path, err)

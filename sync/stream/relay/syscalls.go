@@ -45,16 +45,19 @@ type rawAddress [unix.SizeofSockaddrInet6]byte
 // Offsets in a rawAddress.
 const portOffset, ipv4Offset, ipv6Offset = 2, 4, 8
 
+// accept returns the socket and the client address of the next pending connection.
 func accept(listener int) (int, netip.AddrPort, unix.Errno) {
 	var raw rawAddress
 	size := uint32(len(raw))
 	fd, _, errno := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(listener), uintptr(unsafe.Pointer(&raw)),
 		uintptr(unsafe.Pointer(&size)), socketFlags, 0, 0)
 	ip := netip.AddrFrom4([4]byte(raw[ipv4Offset:]))
-	if binary.NativeEndian.Uint16(raw[:]) == unix.AF_INET6 {
+	family := binary.NativeEndian.Uint16(raw[:])
+	if family == unix.AF_INET6 {
 		ip = netip.AddrFrom16([16]byte(raw[ipv6Offset:]))
 	}
-	return int(fd), netip.AddrPortFrom(ip, binary.BigEndian.Uint16(raw[portOffset:])), errno
+	clientPort := binary.BigEndian.Uint16(raw[portOffset:])
+	return int(fd), netip.AddrPortFrom(ip, clientPort), errno
 }
 
 func connect(fd int, to netip.AddrPort) unix.Errno {

@@ -82,8 +82,9 @@ type Peer struct {
 
 // TableOf returns the table of those streams in the routing model that the kernel cannot forward by itself.
 func TableOf(m *model.Model) Table {
-	t := Table{
-		TLSListeners: m.Gateways != nil && slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream }),
+	var t Table
+	if m.Gateways != nil {
+		t.TLSListeners = slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })
 	}
 	for _, s := range m.Streams {
 		if s.InKernel() {
@@ -92,9 +93,7 @@ func TableOf(m *model.Model) Table {
 		out := Stream{
 			Key: KeyOf(s), Sources: s.Sources, AcceptProxy: s.AcceptProxy, SendProxy: s.SendProxy, Retry: s.Retry, AccessLog: s.AccessLog,
 		}
-		https := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Covers(s.Address) }
-		// nginx owns the port of a stream that is selected by TLS server name, if that port is a Gateway's listener or an HTTPS listener.
-		if s.ServerName != "" && (s.Listener != "" || slices.ContainsFunc(m.Listeners, https)) {
+		if isHandedOverByNginx(m, s) {
 			out.HandedOver = true
 			t.TrustedProxies = m.Settings.TrustedProxies
 		}
@@ -117,12 +116,23 @@ func TableOf(m *model.Model) Table {
 	return t
 }
 
+// isHandedOverByNginx reports whether nginx owns the stream's port. It does if the stream is selected by TLS server name, and the port
+// is a Gateway's listener or an HTTPS listener.
+func isHandedOverByNginx(m *model.Model, s *model.Stream) bool {
+	if s.ServerName == "" {
+		return false
+	}
+	servesHTTPSOnPort := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Covers(s.Address) }
+	return s.Listener != "" || slices.ContainsFunc(m.Listeners, servesHTTPSOnPort)
+}
+
 // usablePeers returns the ready peers. If there are none, it returns the draining ones, and as a last resort those that fail their
 // health check.
 func usablePeers(peers []model.Peer) []Peer {
 	var ready, draining, down []Peer
 	for _, p := range peers {
-		switch peer := (Peer{p.Address, p.Weight}); {
+		peer := Peer{Address: p.Address, Weight: p.Weight}
+		switch {
 		case p.Down:
 			down = append(down, peer)
 		case p.Draining:

@@ -32,8 +32,13 @@ func startRelay(t *testing.T, maxConnections int) testEnv {
 
 // run starts a relay and waits until it is ready. The relay runs until stop is called or the test ends.
 func (l testEnv) run(c Config) (stop func()) {
-	ready, ended := make(chan struct{}), make(chan error, 1)
-	c.Dir, c.Loops, c.TLSArgs, c.Ready, c.Log = l.dir, 2, []string{tlsChildArg}, func() { close(ready) }, slog.New(slog.DiscardHandler)
+	ready := make(chan struct{})
+	ended := make(chan error, 1)
+	c.Dir = l.dir
+	c.Loops = 2
+	c.TLSArgs = []string{tlsChildArg}
+	c.Ready = func() { close(ready) }
+	c.Log = slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(l.Context())
 	go func() { ended <- Run(ctx, c) }()
 	select {
@@ -76,7 +81,8 @@ func (l testEnv) loadTable(t Table) Status {
 // waitForStatus polls the status of the streams until done returns true. On a timeout it fails the test with the description.
 func (l testEnv) waitForStatus(description string, done func([]StreamStatus) bool) {
 	l.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; <-time.After(5 * time.Millisecond) {
+	deadline := time.Now().Add(waitTimeout)
+	for {
 		status, err := FetchStatus(l.Context(), l.dir)
 		l.must(err)
 		if done(status.Streams) {
@@ -85,6 +91,7 @@ func (l testEnv) waitForStatus(description string, done func([]StreamStatus) boo
 		if time.Now().After(deadline) {
 			l.Fatalf("%s: %+v", description, status)
 		}
+		<-time.After(5 * time.Millisecond)
 	}
 }
 
@@ -108,7 +115,7 @@ func (l testEnv) newStream(transport model.Transport, peers ...netip.AddrPort) S
 
 func peersAt(addresses ...netip.AddrPort) (peers []Peer) {
 	for _, a := range addresses {
-		peers = append(peers, Peer{a, 1})
+		peers = append(peers, Peer{Address: a, Weight: 1})
 	}
 	return peers
 }
@@ -119,7 +126,11 @@ func (l testEnv) startTCPServer(handle func(*net.TCPConn)) netip.AddrPort {
 	l.must(err)
 	l.Cleanup(func() { _ = listener.Close() })
 	go func() {
-		for c, err := listener.AcceptTCP(); err == nil; c, err = listener.AcceptTCP() {
+		for {
+			c, err := listener.AcceptTCP()
+			if err != nil {
+				return
+			}
 			go func() {
 				handle(c)
 				_ = c.Close()
@@ -149,7 +160,11 @@ func (l testEnv) echoDatagrams(c net.PacketConn, name string) {
 	l.Cleanup(func() { _ = c.Close() })
 	go func() {
 		b := make([]byte, 1500)
-		for n, from, err := c.ReadFrom(b); err == nil; n, from, err = c.ReadFrom(b) {
+		for {
+			n, from, err := c.ReadFrom(b)
+			if err != nil {
+				return
+			}
 			_, _ = c.WriteTo(append([]byte(name), b[:n]...), from)
 		}
 	}()
@@ -178,7 +193,9 @@ func (l testEnv) sendAndExpect(c client, text, want string) {
 	_, _ = io.WriteString(c, text)
 	got := make([]byte, max(len(want), 1))
 	n, err := io.ReadFull(c.in, got)
-	if timeout, ok := err.(net.Error); string(got[:n]) != want || ok && timeout.Timeout() { //nolint:errorlint // not wrapped
+	netErr, ok := err.(net.Error) //nolint:errorlint // not wrapped
+	timedOut := ok && netErr.Timeout()
+	if timedOut || string(got[:n]) != want {
 		l.Fatalf("after %q: got %q (%v), want %q", text, got[:n], err, want)
 	}
 }

@@ -53,7 +53,9 @@ func (li *listener) receive(l *loop) {
 // destinationAddr returns the address that a datagram was sent to, from its IP_PKTINFO control message (see ip(7)). It returns listenAddr
 // if there is no such message.
 func destinationAddr(control []byte, listenAddr netip.Addr) netip.Addr {
-	switch data := control[min(len(control), unix.CmsgLen(0)):]; {
+	headerSize := min(len(control), unix.CmsgLen(0))
+	data := control[headerSize:]
+	switch {
 	case listenAddr.Is4() && len(data) >= unix.SizeofInet4Pktinfo:
 		return netip.AddrFrom4([4]byte(data[4:])) // The local address follows the 4-byte interface index.
 	case listenAddr.Is6() && len(data) >= unix.SizeofInet6Pktinfo:
@@ -75,9 +77,11 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 		s = nil
 	}
 	// Some proxies put a PROXY header before every datagram, and others only before the first.
-	if svc.AcceptProxy && (s == nil || bytes.HasPrefix(data, []byte(signatureV2))) {
+	mayHaveHeader := s == nil || bytes.HasPrefix(data, []byte(signatureV2))
+	if svc.AcceptProxy && mayHaveHeader {
 		var err error
-		if clientFlow, data, err = parseProxyHeader(data, sender); err != nil {
+		clientFlow, data, err = parseProxyHeader(data, sender)
+		if err != nil {
 			svc.failed.Add(1)
 			return
 		}
@@ -119,13 +123,15 @@ func (s *session) connect(l *loop) bool {
 	l.close(s.FD)
 	var result outcome
 	s.FD, result = s.dialNext(unix.SOCK_DGRAM, l.now)
-	if result == served && l.watch(s.FD, unix.EPOLLIN, s) != nil {
-		result = overLimit
-	}
 	if result != served {
 		s.end(l, result)
+		return false
 	}
-	return result == served
+	if err := l.watch(s.FD, unix.EPOLLIN, s); err != nil {
+		s.end(l, overLimit)
+		return false
+	}
+	return true
 }
 
 func (s *session) send(l *loop, data []byte) {
@@ -147,7 +153,8 @@ func (s *session) send(l *loop, data []byte) {
 
 // retryWithNextPeer moves on to the next peer after an error from the current peer, and resends the last datagram if it was kept.
 func (s *session) retryWithNextPeer(l *loop) {
-	if s.connect(l) && s.lastDatagram != nil {
+	connected := s.connect(l)
+	if connected && s.lastDatagram != nil {
 		_, _ = send(s.FD, s.lastDatagram) // datagrams may be lost
 	}
 }
@@ -163,7 +170,9 @@ func (s *session) ready(l *loop, _ uint32) {
 		s.retryWithNextPeer(l)
 		return
 	}
-	s.Answered, s.lastDatagram, s.Deadline = true, nil, l.now.Add(s.Timeout)
+	s.Answered = true
+	s.lastDatagram = nil
+	s.Deadline = l.now.Add(s.Timeout)
 	s.BytesOut += uint64(n)
 	s.service.bytesOut.Add(uint64(n))
 	var source []byte

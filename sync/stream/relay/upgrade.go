@@ -64,14 +64,16 @@ type serviceState struct {
 func (r *relay) upgrade(ctx context.Context, binary string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	formats, err := exec.CommandContext(ctx, binary, slices.Concat(os.Args[1:], []string{"--" + FormatFlag})...).Output()
+	args := slices.Concat(os.Args[1:], []string{"--" + FormatFlag})
+	formats, err := exec.CommandContext(ctx, binary, args...).Output()
 	if err != nil {
 		return fmt.Errorf("try the new binary: %w", err)
 	}
 	if !slices.Contains(strings.Fields(string(formats)), StateFormat) {
 		return errors.New("the new binary cannot take over connections; stop the stream process, and start it again")
 	}
-	defer r.pause()() // Pause the event loops now, and resume them if the upgrade fails.
+	resume := r.pause()
+	defer resume() // Runs only if the upgrade fails.
 	r.access.flush(r.log)
 	file, err := r.save().write()
 	if err != nil {
@@ -80,7 +82,8 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 	defer func() { _ = file.Close() }() // closing an in-memory file loses no data
 	r.setDescriptorFlags(0)             // clears FD_CLOEXEC, so that the sockets survive execve
 	defer r.setDescriptorFlags(unix.FD_CLOEXEC)
-	return unix.Exec(binary, os.Args, append(os.Environ(), stateFDEnvVar+"="+strconv.Itoa(int(file.Fd()))))
+	stateVariable := stateFDEnvVar + "=" + strconv.Itoa(int(file.Fd()))
+	return unix.Exec(binary, os.Args, append(os.Environ(), stateVariable))
 }
 
 // write encodes the state into an in-memory file, which stays open across execve.
@@ -100,7 +103,9 @@ func (s *state) write() (*os.File, error) {
 func readState(fd int) (*state, error) {
 	file := os.NewFile(uintptr(fd), "state")
 	s := new(state)
-	return s, errors.Join(json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(s), file.Close())
+	fromStart := io.NewSectionReader(file, 0, math.MaxInt64) // Writing has left the file's offset at its end.
+	err := json.NewDecoder(fromStart).Decode(s)
+	return s, errors.Join(err, file.Close())
 }
 
 func (r *relay) setDescriptorFlags(flags int) {
@@ -136,11 +141,15 @@ func (r *relay) save() *state {
 			s := stateOf(w.service)
 			s.Sessions = append(s.Sessions, w)
 		case *side:
-			switch s, c := stateOf(w.conn.service), w.conn; {
-			case w != &c.Front: // a connection has two sides, and is saved only for its client side
-			case c.Handshake != nil || c.PeerTLS && !c.Connected: // A handshake is running, or is still to come with the endpoint.
+			c := w.conn
+			s := stateOf(c.service)
+			if w != &c.Front {
+				continue // A connection has two sides, and is saved only for its client side.
+			}
+			peerHandshakePending := c.PeerTLS && !c.Connected
+			if c.Handshake != nil || peerHandshakePending {
 				s.AwaitingTLS = append(s.AwaitingTLS, c)
-			default:
+			} else {
 				s.Connections = append(s.Connections, c)
 			}
 		}
@@ -203,13 +212,15 @@ func (r *relay) restore(previous *state) error {
 		}
 		s.restore(saved.Counters)
 		for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
-			c.service, c.backend = s, s.split.findOrNew(c.Upstream)
+			c.service = s
+			c.backend = s.split.findOrNew(c.Upstream)
 			s.acquire()
 			errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
 		}
 		for _, udpSession := range saved.Sessions {
 			l := r.loopsOf(s.port())[0]
-			udpSession.service, udpSession.backend = s, s.split.findOrNew(udpSession.Upstream)
+			udpSession.service = s
+			udpSession.backend = s.split.findOrNew(udpSession.Upstream)
 			s.acquire()
 			udpSession.register(l, r.ensureListener(s.port()))
 			errs = append(errs, l.watch(udpSession.FD, unix.EPOLLIN, udpSession))

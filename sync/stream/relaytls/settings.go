@@ -95,8 +95,9 @@ func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
 		return err
 	}
 	leaf := chain[0]
-	if slices.ContainsFunc(p.DNSNames, func(name string) bool { return matchesDNSName(leaf, name) }) ||
-		slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) }) {
+	hasDNSName := slices.ContainsFunc(p.DNSNames, func(name string) bool { return matchesDNSName(leaf, name) })
+	hasURI := slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) })
+	if hasDNSName || hasURI {
 		return nil
 	}
 	return fmt.Errorf("the certificate has none of the subjectAltNames, but %v and %v", leaf.DNSNames, leaf.URIs)

@@ -105,7 +105,8 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	maps.DeleteFunc(h.unrouted, func(_ string, at time.Time) bool { return expired(at) })
 	for _, group := range groups {
 		// A timestamp in the future is treated as now.
-		if at := time.Unix(min(group.Second, now.Unix()), 0).UTC(); !group.Overflow && !expired(at) {
+		at := time.Unix(min(group.Second, now.Unix()), 0).UTC()
+		if !group.Overflow && !expired(at) {
 			h.count(at, group)
 			h.rememberDetails(at, group)
 		}
@@ -115,7 +116,11 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 func (h *failureHistory) count(at time.Time, group failureGroup) {
 	key := routeAndReason{group.Route, group.Reason}
 	if h.routes[key] == nil {
-		if len(h.routes) >= maxRemembered || group.class == failure.Routine && len(h.routes) >= maxRemembered/2 {
+		limit := maxRemembered
+		if group.class == failure.Routine {
+			limit = maxRemembered / 2
+		}
+		if len(h.routes) >= limit {
 			return
 		}
 		h.routes[key] = &failureCounts{}
@@ -162,10 +167,11 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			Reason: key.reason, Last: counted.last,
 		}
 		for _, step := range &counted.steps {
-			if currentStep-step.number < recentSteps {
+			age := currentStep - step.number
+			if age < recentSteps {
 				s.Recent += uint64(step.count)
 			}
-			if currentStep-step.number < windowSteps {
+			if age < windowSteps {
 				s.Failed += uint64(step.count)
 			}
 		}
