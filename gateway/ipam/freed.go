@@ -50,7 +50,8 @@ func (h History) Merge(other History) History {
 }
 
 // Record returns the history extended by the addresses that were just released: they were served in the previous allocation, but are
-// no longer in their owner's status. claims holds the objects that currently exist.
+// no longer in their owner's status. Here, a Lease is the set of addresses allocated to one object, not a Kubernetes Lease. claims
+// holds the objects that currently exist.
 func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	inStatus := make(map[claim.Key][]netip.Addr, len(claims))
 	hasNoStatus := map[claim.Key]bool{}
@@ -93,9 +94,13 @@ func ParseHistory(text string) History {
 		var record Freed
 		var address string
 		_, err := fmt.Sscan(line, &record.Serial, &address, &record.Owner.Kind, &record.Owner.Namespace, &record.Owner.Name)
-		if err == nil && record.Address.UnmarshalText([]byte(address)) == nil {
-			records = append(records, record)
+		if err != nil {
+			continue
 		}
+		if err := record.Address.UnmarshalText([]byte(address)); err != nil {
+			continue
+		}
+		records = append(records, record)
 	}
 	return History(nil).Merge(records) // Merge sorts, deduplicates and limits the records
 }

@@ -49,6 +49,7 @@ func TestProviderSetSkipsUnusableKeys(t *testing.T) {
 		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"}, jose.JSONWebKey{KeyID: "b", Key: ecKey.Public(), Use: "sig"}, padded,
 		jose.JSONWebKey{KeyID: "short", Key: rsaKey(1024)}, jose.JSONWebKey{KeyID: "encrypts", Key: rsaKey(2048), Use: "enc"},
 		jose.JSONWebKey{KeyID: "confused", Key: rsaKey(2048), Algorithm: "HS256"}, jose.JSONWebKey{KeyID: "private", Key: ecKey},
+		// the last three are no keys of a known type
 		jose.JSONWebKey{KeyID: "secret", Key: make([]byte, 32)}, map[string]any{"kty": "future"}, 7, nil,
 	))
 	if want := []string{"a:OKPEd25519", "b:ECP-384", "c:RSA"}; err != nil || !slices.Equal(describeKeys(keys), want) {
@@ -108,7 +109,10 @@ func TestInvalidKeysAreRejected(t *testing.T) {
 func TestASecretIsNotPrinted(t *testing.T) {
 	key := must(FromSecret(make([]byte, 32)))
 	// In base64, 32 zero bytes are 43 times "A".
-	if printed := fmt.Sprintf("%v %+v %#v", key, key, key); string(key.K) != strings.Repeat("A", 43) || strings.Contains(printed, "AAAA") {
+	if string(key.K) != strings.Repeat("A", 43) {
+		t.Error("the key does not hold the secret in base64")
+	}
+	if printed := fmt.Sprintf("%v %+v %#v", key, key, key); strings.Contains(printed, "AAAA") {
 		t.Errorf("the key is printed as %s", printed)
 	}
 }

@@ -83,7 +83,8 @@ func describeClusters(upstream fields) []Part {
 		return nil
 	}
 	common := filter.Settings{}.Add("oldest cluster", c.First, "")
-	if testClientList := read[fields](read[fields](upstream, fieldClusters), fieldTestClients); testClientList != nil {
+	pushed := read[fields](upstream, fieldClusters)
+	if testClientList := read[fields](pushed, fieldTestClients); testClientList != nil {
 		// The three texts are the note for a list that is too long to show, the label for allowed ranges, and the label for denied ranges.
 		common = append(common,
 			describeAllowList("see the configuration", testClientList, "clusterTestNetworks", "outside clusterTestNetworks")...)

@@ -19,13 +19,16 @@ const shownDigits = 16
 func describeCertificate(object fields) filter.Settings {
 	var settings filter.Settings
 	var fingerprints []string
-	for rest := []byte(read[string](object, fieldChain)); ; {
+	rest := []byte(read[string](object, fieldChain))
+	for {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
 		// Only the first certificate of the chain, the leaf, is described in detail.
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil && fingerprints == nil {
+		isFirst := len(fingerprints) == 0
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil && isFirst {
 			settings = settings.Add("names", strings.Join(leaf.DNSNames, ", "), "")
 			settings = settings.Add("valid until", leaf.NotAfter.UTC().Format(time.RFC3339), "")
 			settings = settings.Add("serial number", leaf.SerialNumber.Text(16), "")

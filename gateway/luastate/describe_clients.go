@@ -26,7 +26,8 @@ func describeAllowListOfRoute(name string, refs References) filter.Settings {
 	return filter.Settings{}.Add("allowlist-source-range", name, "")
 }
 
-// describeAllowList describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after it.
+// describeAllowList describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after
+// it. For example, 10.0.0.0/8 has the bounds 10.0.0.0 and 11.0.0.0.
 // Normally it shows the allowed ranges under allowedLabel. If the list allows both 0.0.0.0 and ::, it is really a deny-list,
 // so the gaps are shown under deniedLabel.
 func describeAllowList(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
@@ -36,7 +37,9 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 	for _, n := range v4 {
 		// The bound after 255.255.255.255 is not an address. Dropping it leaves the last range open-ended.
 		if n <= 1<<32-1 {
-			bounds4 = append(bounds4, netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(n)))))
+			var address [4]byte
+			binary.BigEndian.PutUint32(address[:], uint32(n))
+			bounds4 = append(bounds4, netip.AddrFrom4(address))
 		}
 	}
 	// IPv6 bounds are hexadecimal, without trailing zero bytes.

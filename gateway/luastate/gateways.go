@@ -138,13 +138,14 @@ func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
-		settings = settings.Add("certificates in caCertificateRefs",
-			filter.Number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
+		certificates := strings.Count(read[string](f, fieldPEM), "-----BEGIN")
+		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "")
 	case strings.HasPrefix(pointer, ListenerPointer):
 		settings = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):
-		settings = settings.Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").Add("shared with Ingresses",
-			filter.OnOff(read[bool](f, fieldShared)), "off").
+		settings = settings.
+			Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").
+			Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
 			Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
 		listeners := read[map[model.HostName]string](f, fieldListeners)
 		for _, name := range slices.Sorted(maps.Keys(listeners)) {
@@ -168,7 +169,8 @@ func describeListener(f fields) filter.Settings {
 	var secrets, namesAndAlgorithms []string
 	for _, c := range read[[]fields](f, fieldCertificates) {
 		secrets = append(secrets, read[string](c, fieldCertificate))
-		namesAndAlgorithms = append(namesAndAlgorithms, strings.Join(append(read[[]string](c, fieldNames), read[string](c, fieldAlgorithm)), " "))
+		words := append(read[[]string](c, fieldNames), read[string](c, fieldAlgorithm))
+		namesAndAlgorithms = append(namesAndAlgorithms, strings.Join(words, " "))
 	}
 	return filter.Settings{}.Add("closed", filter.OnOff(read[bool](f, fieldClosed)), "off").
 		Add("protocol TLS", filter.OnOff(read[bool](f, fieldStream)), "off").

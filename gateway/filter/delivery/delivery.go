@@ -47,22 +47,31 @@ type Session struct {
 func New(env *filter.Env, d *model.Delivery) Filter {
 	f := Filter{TLS: ShareTLS(env, d.TLS), RequestMs: d.Request.Milliseconds(), TryMs: d.Try.Milliseconds()}
 	if r := d.Retries; r != nil {
-		f.Attempts, f.BackoffMs, f.Codes = &r.Attempts, r.Backoff.Milliseconds(), r.Codes
+		f.Attempts = &r.Attempts
+		f.BackoffMs = r.Backoff.Milliseconds()
+		f.Codes = r.Codes
 	}
 	if s := d.Session; s != nil {
-		f.Session = Session{s.Name, filter.Secret(s.Key), s.Lifetime.Milliseconds(), s.Header, s.Permanent}
+		f.Session = Session{
+			Name: s.Name, Key: filter.Secret(s.Key), LifetimeMs: s.Lifetime.Milliseconds(), Header: s.Header, Permanent: s.Permanent,
+		}
 	}
 	return f
 }
 
 func (Filter) Kind() string { return "delivery" }
 
+// Describe lists the settings for display. Add takes a name, the value and the default.
 func (f Filter) Describe() filter.Settings {
+	attempts := ""
+	if f.Attempts != nil {
+		attempts = strconv.Itoa(*f.Attempts)
+	}
 	return filter.Settings{}.
 		Add("TLS to the backend", f.TLS, "").
 		Add("timeouts.request", filter.Milliseconds(f.RequestMs), "0s").
 		Add("timeouts.backendRequest", filter.Milliseconds(f.TryMs), "0s").
-		Add("retry.attempts", filter.Either(f.Attempts == nil, "", strconv.Itoa(filter.Or(f.Attempts, 0))), "").
+		Add("retry.attempts", attempts, "").
 		Add("retry.backoff", filter.Milliseconds(f.BackoffMs), "0s").
 		Add("retry.codes", strings.Trim(fmt.Sprint(f.Codes), "[]"), "").
 		Add("sessionPersistence.sessionName", f.Session.Name, "").
@@ -105,7 +114,10 @@ func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
 		for _, uri := range t.URIs {
 			names = append(names, "URI:"+uri)
 		}
-		return TLS{t.ServerName, t.Unverified, t.SystemCA, string(t.CA), strings.Join(names, " "), string(t.Certificate), filter.Secret(t.Key)}
+		return TLS{
+			ServerName: t.ServerName, Unverified: t.Unverified, SystemCA: t.SystemCA, CA: string(t.CA),
+			Names: strings.Join(names, " "), Chain: string(t.Certificate), Key: filter.Secret(t.Key),
+		}
 	})
 	return name
 }
@@ -113,7 +125,10 @@ func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
 func (t TLS) Describe() filter.Settings {
 	const shownDigits = 16
 	digest := func(pem string) string {
-		return filter.Either(pem == "", "", "with SHA-256 "+filter.Hash([]byte(pem))[:shownDigits]+"…")
+		if pem == "" {
+			return ""
+		}
+		return "with SHA-256 " + filter.Hash([]byte(pem))[:shownDigits] + "…"
 	}
 	return filter.Settings{}.
 		Add("validation", filter.OnOff(!t.Unverified), "on").

@@ -18,6 +18,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// AdmitsAll means that the filter identifies no client, so it cannot substitute for another access check.
 		Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", readBlock),
 	}
 }
@@ -106,7 +107,8 @@ func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
 		var headers []string
 		for _, pair := range e.Headers {
-			headers = append(headers, pair[0]+": "+cmp.Or(pair[1], "(removed)"))
+			header, claim := pair[0], pair[1]
+			headers = append(headers, header+": "+cmp.Or(claim, "(removed)"))
 		}
 		settings = settings.Add("forward of "+e.Policy, strings.Join(headers, ", "), "")
 	}

@@ -72,7 +72,9 @@ type Cache struct {
 }
 
 // defaultServer returns the settings that apply if only auth-url is set.
-func defaultServer() Server { return Server{Method: "GET", Keepalive: [3]int64{128, 1000, 60_000}} }
+func defaultServer() Server {
+	return Server{Method: "GET", Keepalive: [3]int64{idleConnections: 128, requestsPerConnection: 1000, idleTimeoutMs: 60_000}}
+}
 
 // NewServer creates the Server for an EdgePolicy. It only fails if signIn is invalid. signIn may be "".
 func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
@@ -106,7 +108,8 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	s.Host = remote.Host
 	// An Ingress uses its read timeout. A policy has set its own timeout already.
 	if env.Route != nil {
-		s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
+		readTimeout := cmp.Or(env.Route.Timeouts.Read, maxTimeout)
+		s.TimeoutMs = min(readTimeout, maxTimeout).Milliseconds()
 	}
 	if s.HeadersFrom.Name != "" {
 		if s.Headers, err = s.allHeaders(env); err != nil {
@@ -144,10 +147,13 @@ func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
 	return headers, nil
 }
 
+// Describe lists the settings for display. Add takes a name, the value and the default. Derived adds a value that users do not set.
+// filter.Number formats a number, or returns its second argument for 0.
 func (s Server) Describe() filter.Settings {
 	var times []string
 	for _, t := range s.Cache.Times {
-		times = append(times, filter.Number(t[0], "any")+" "+filter.Milliseconds(t[1]))
+		status, ttlMs := t[0], t[1]
+		times = append(times, filter.Number(status, "any")+" "+filter.Milliseconds(ttlMs))
 	}
 	return filter.Settings{}.
 		Add("auth-url", filter.Either(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").

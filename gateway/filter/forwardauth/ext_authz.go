@@ -56,14 +56,16 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	readHeaderNames := func(field string, list []string) []string {
 		return strings.Fields(strings.ToLower(strings.Join(filter.Tokens(r, field, list), " ")))
 	}
-	check := Check{
-		Call: call.FromRule(r, config.BackendRef), MaxBodyBytes: int(filter.Or(config.ForwardBody, gatewayv1.ForwardBodyConfig{}).MaxSize),
+	check := Check{Call: call.FromRule(r, config.BackendRef)}
+	if config.ForwardBody != nil {
+		check.MaxBodyBytes = int(config.ForwardBody.MaxSize)
 	}
 	switch {
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && config.HTTPAuthConfig == nil:
-		check.GRPC, check.Callee.HTTP2 = true, true
-		check.Headers = readHeaderNames(".grpc.allowedHeaders",
-			filter.Or(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}).AllowedRequestHeaders)
+		check.GRPC = true
+		check.Callee.HTTP2 = true
+		grpc := filter.Or(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}) // Or dereferences a pointer, with a default for nil
+		check.Headers = readHeaderNames(".grpc.allowedHeaders", grpc.AllowedRequestHeaders)
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && config.GRPCAuthConfig == nil:
 		http := filter.Or(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
 		check.Prefix = strings.TrimRight(rewrite.ReadPath(r, ".http.path", http.Path), "/")

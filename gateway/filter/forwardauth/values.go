@@ -32,6 +32,7 @@ func withReturnAddress(signIn model.Template, param string) model.Template {
 	return signIn + model.Template(separator+param+"=${scheme}://${http_host}${escaped_request_uri}")
 }
 
+// signInURL matches a path such as /login, or a URL such as https://id.example/login or ${scheme}://id.example, without spaces.
 var signInURL = regexp.MustCompile(`^(/|(https?|\$\{(scheme|pass_access_scheme)\})://[^/ ])[^ ]*$`)
 
 func parseSignIn(value string) (model.Template, error) {
@@ -50,7 +51,8 @@ func parseText(value string) (model.Template, error) { return model.ParseTemplat
 func parseResponseHeaders(value string) ([]string, error) {
 	var names []string
 	for name := range strings.SplitSeq(value, ",") {
-		if name = strings.TrimSpace(name); name == "" {
+		name = strings.TrimSpace(name)
+		if name == "" {
 			continue
 		}
 		if _, err := model.ParseTemplateHeader(name, ""); err != nil {
@@ -114,9 +116,9 @@ func parseNginxDuration(text string) time.Duration {
 	var sum time.Duration
 	for _, part := range timePart.FindAllStringSubmatch(text, -1) {
 		n, _ := strconv.ParseInt(part[1], 10, 64)
-		unit := int64(units[part[2]])
-		// Cap n before multiplying, to avoid an overflow.
-		sum = min(year, sum+time.Duration(min(n, int64(year)/unit)*unit))
+		unit := units[part[2]]
+		n = min(n, int64(year/unit)) // cap n before multiplying, to avoid an overflow
+		sum = min(year, sum+time.Duration(n)*unit)
 	}
 	return sum
 }

@@ -14,6 +14,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// AdmitsAll: a limit identifies no client. Skippable: it does not apply to the gateway's own calls to an authentication server.
 		Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true,
 		Policy: filter.ReadsBlock("limits", readBlock),
 	}
@@ -54,11 +55,17 @@ type Limit struct {
 }
 
 const (
-	byAddress, byConsumer = "address", "sub"
+	// Values of Limit.By.
+	byAddress  = "address"
+	byConsumer = "sub"
 
-	maxLimits                  = 16
-	maxRate, maxQuota          = 1_000_000, 1_000_000_000
-	shortestPrefix, ipv6Length = 32, 128
+	maxLimits = 16
+	maxRate   = 1_000_000     // per second or minute
+	maxQuota  = 1_000_000_000 // per hour, day or month
+
+	// The range of ipv6Prefix.
+	shortestPrefix = 32
+	ipv6Length     = 128
 )
 
 func readBlock(b *filter.Block, specs *[]Spec) {
@@ -92,7 +99,7 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", spec.IPv6Prefix, shortestPrefix, ipv6Length)
 	}
 	switch spec.By {
-	case byAddress:
+	case byAddress: // valid as it is
 	case "consumer":
 		limit.By = byConsumer
 	case "ip", "IP", "client", "addresses":
@@ -115,8 +122,9 @@ func counterID(l *Limit) string {
 	}
 	var conditions []string
 	for _, condition := range l.Claims {
-		// a condition is a claim's name and its values
-		conditions = append(conditions, fmt.Sprintf("%q %q", condition[0], slices.Sorted(slices.Values(condition[1:]))))
+		name := condition[0]
+		values := slices.Sorted(slices.Values(condition[1:]))
+		conditions = append(conditions, fmt.Sprintf("%q %q", name, values))
 	}
 	return filter.Hash(fmt.Appendf(nil, "%q %s %q %d %s", l.Policy, l.Per, l.By, prefix, conditions))
 }

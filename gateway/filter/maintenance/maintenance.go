@@ -39,7 +39,6 @@ type Filter struct {
 // Entry is the maintenance block of one policy.
 type Entry struct {
 	filter.Origin
-	// RetryAfter is in seconds.
 	RetryAfter int64         `json:"retryAfter,omitzero"`
 	Bypass     *clients.List `json:"bypass,omitzero"`
 }

@@ -54,7 +54,7 @@ func declareAnnotations() []annotations.Annotation {
 			"baggage reach the backend unchanged.",
 		Values: annotations.BooleanValues, Default: "tracing.allRoutes", Example: "true", Risk: annotations.Low,
 		Lenient: true,
-		Parse:   annotations.Boolean(func(v *settings, on bool) { v.On, v.Off = on, !on }),
+		Parse:   annotations.Boolean(func(v *settings, on bool) { v.On, v.Off = on, !on }), // both stay false without the annotation
 	}, {
 		Name:   "opentelemetry-trust-incoming-span",
 		Doc:    `With "false", the client's traceparent and tracestate are removed, and a new trace begins.`,

@@ -111,8 +111,9 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	list := slices.Clone(f.List)
 	var firstErr error
-	for i := range list {
-		if err := list[i].resolve(env); firstErr == nil {
+	for i := range list { // resolve all entries, so that each reports its problems
+		err := list[i].resolve(env)
+		if firstErr == nil {
 			firstErr = err
 		}
 	}
@@ -139,7 +140,8 @@ func (e *Entry) resolve(env *filter.Env) error {
 	}
 	// The names are hashes of the content, so equal values are pushed only once.
 	code := Code{Name: plugin.Name, Source: filter.Secret(plugin.Source), Hooks: plugin.Hooks, Finite: plugin.Finite}
-	e.Hooks, e.Code = plugin.Hooks, codePrefix+filter.Hash(filter.Encode(code))
+	e.Hooks = plugin.Hooks
+	e.Code = codePrefix + filter.Hash(filter.Encode(code))
 	e.Use = usePrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(use)))
 	env.Share(e.Code, func() any { return code })
 	env.Share(e.Use, func() any { return use })

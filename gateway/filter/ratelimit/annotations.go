@@ -18,6 +18,7 @@ func (s *settings) limitsRequests() bool { return s.PerSecond+s.PerMinute+s.InFl
 
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
+	// Allow and Whitelist are the two annotations as written. Allowlist is the resulting set of clients that are exempt from the limits.
 	if s.Allow != nil || s.Whitelist != nil {
 		s.Allowlist = s.Clients()
 		if s.Allowlist == nil { // the list covers every address, so no client is counted
@@ -41,7 +42,7 @@ func declareAnnotations() []annotations.Annotation {
 		"A client may be ahead of limit-rps and limit-rpm by this many times the limit. These requests are not delayed.", "2",
 		func(s *settings, n int) { s.BurstMultiplier = n })
 	rateAfter := numberAnnotation("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
-		func(s *settings, n int) { s.AfterBytes = int64(n) << 10 })
+		func(s *settings, n int) { s.AfterBytes = int64(n) * 1024 })
 	burst.Default = "5"
 	rateAfter.Needs = "limit-rate"
 	return annotations.Family(settings{Filter: Filter{BurstMultiplier: 5}}, []annotations.Of[settings]{
@@ -54,7 +55,7 @@ func declareAnnotations() []annotations.Annotation {
 				"and an idle connection does not."+scopeNote, "20", func(s *settings, n int) { s.InFlight = n }),
 		numberAnnotation("limit-rate", `KiB per second at which each response is sent. As in ingress-nginx, it needs proxy-buffering: "on".`,
 			"512",
-			func(s *settings, n int) { s.BytesPerSecond = int64(n) << 10 }),
+			func(s *settings, n int) { s.BytesPerSecond = int64(n) * 1024 }),
 		burst, rateAfter,
 		allowlistAnnotation("limit-allowlist", "Client addresses to which limit-rps, limit-rpm and limit-connections do not apply.",
 			func(s *settings, list []netip.Prefix) { s.Allow = list }),
