@@ -118,8 +118,11 @@ func probeForOwner(t *testing.T, link *arp.Link, ip netip.Addr) string {
 	var ownerMAC net.HardwareAddr
 	netns.Eventually(t, waitTimeout, "somebody answers", func() bool {
 		responder, found, err := link.Probe(t.Context(), ip)
-		if err != nil || found != (responder != nil) {
-			t.Fatalf("probe: %s, %t, %v", responder, found, err)
+		if err != nil {
+			t.Fatalf("probe: %v", err)
+		}
+		if hasResponder := responder != nil; found != hasResponder {
+			t.Fatalf("probe: found is %t, but the responder is %q", found, responder)
 		}
 		ownerMAC = responder
 		return found
@@ -131,10 +134,11 @@ func probeForOwner(t *testing.T, link *arp.Link, ip netip.Addr) string {
 func (l *lab) expectRequests(count int) <-chan error {
 	l.t.Helper()
 	var socket *ether.Socket
-	if err := l.rival.Do(func() (err error) {
+	err := l.rival.Do(func() (err error) {
 		socket, err = ether.Open(iface, unix.ETH_P_ARP)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		l.t.Fatal(err)
 	}
 	giveUp := time.AfterFunc(waitTimeout, func() { _ = socket.Close() })
@@ -170,7 +174,8 @@ func TestProbe(t *testing.T) {
 		t.Errorf("want two probes, because the first may be lost: %v", err)
 	}
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	if got := probeForOwner(t, link, netip.AddrFrom16(vip.As16())); got != l.rival.HardwareAddr(t, iface).String() {
+	mappedVIP := netip.AddrFrom16(vip.As16()) // ::ffff:192.0.2.10 must count as IPv4
+	if got := probeForOwner(t, link, mappedVIP); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
 	// A probe must not report the local host's own address as in use.
@@ -248,7 +253,7 @@ func TestConflicts(t *testing.T) {
 		announce(t, rivalLink)
 	}
 	l.awaitDelivery(link, rivalLink)
-	for range 2 {
+	for range 2 { // one conflict for each watched address
 		c := awaitConflict(t, link)
 		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > waitTimeout {
 			t.Errorf("conflict %+v, want the rival's", c)
@@ -402,7 +407,8 @@ func TestProbeThroughMacvlan(t *testing.T) {
 	l := newLab(t)
 	parent := l.local.Link(t, iface)
 	attributes := netlink.NewLinkAttrs()
-	attributes.Name, attributes.ParentIndex = "mac0", parent.Attrs().Index
+	attributes.Name = "mac0"
+	attributes.ParentIndex = parent.Attrs().Index
 	if err := l.local.Netlink().LinkAdd(&netlink.Macvlan{LinkAttrs: attributes, Mode: netlink.MACVLAN_MODE_BRIDGE}); err != nil {
 		t.Fatal(err)
 	}

@@ -36,9 +36,12 @@ func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		asn, err := packet.ValidateOpenMsg(open, 0, 64512, netip.MustParseAddr("192.0.2.2"))
+		if err != nil || asn != 65536 || open.HoldTime != 90 {
+			t.Errorf("%s: AS %d, hold time %d, error %v; want AS 65536 and hold time 90", name, asn, open.HoldTime, err)
+		}
 		families, _ := new(session).readCapabilities(open)
-		if err != nil || asn != 65536 || open.HoldTime != 90 || !slices.Equal(families, []packet.Family{packet.RF_IPv6_UC}) {
-			t.Errorf("%s: AS %d, hold time %d, families %v: %v", name, asn, open.HoldTime, families, err)
+		if !slices.Equal(families, []packet.Family{packet.RF_IPv6_UC}) {
+			t.Errorf("%s: families %v, want only IPv6 unicast", name, families)
 		}
 		for length := range body {
 			if _, err := parseOpen(body[:length]); err == nil {
@@ -67,7 +70,8 @@ func newScriptedRouter(t *testing.T, peer bgpconfig.Peer) *scriptedRouter {
 	peer.LocalASN = 64512
 	s := New("edge1", slog.New(slog.DiscardHandler))
 	s.Configure(bgpconfig.Plan{Peers: []bgpconfig.Peer{peer}})
-	t.Cleanup(startGoroutine(context.WithoutCancel(t.Context()), func(ctx context.Context) { _ = s.Run(ctx) }))
+	stop := startGoroutine(context.WithoutCancel(t.Context()), func(ctx context.Context) { _ = s.Run(ctx) })
+	t.Cleanup(stop)
 	return &scriptedRouter{t: t, listener: listener, speaker: s}
 }
 
@@ -82,7 +86,9 @@ func (s *scriptedRouter) accept() (router, uint16) {
 	s.t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
 	r := router{conn, s.t}
-	return r, binary.BigEndian.Uint16(r.expect(packet.BGP_MSG_OPEN)[3:])
+	open := r.expect(packet.BGP_MSG_OPEN)
+	const holdTimeOffset = 3 // after the version and the AS
+	return r, binary.BigEndian.Uint16(open[holdTimeOffset:])
 }
 
 func (s *scriptedRouter) expectStatus(fault bgpconfig.Fault, text string) {
@@ -101,7 +107,11 @@ func notification(code, subcode uint8, data ...byte) []byte {
 func TestRefusedHoldTime(t *testing.T) {
 	t.Parallel()
 	refusal := notification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNACCEPTABLE_HOLD_TIME)
-	for isDefault, wantHoldTimes := range map[bool][]uint16{true: {9, 90, 180}, false: {9}} {
+	for _, isDefault := range []bool{true, false} {
+		wantHoldTimes := []uint16{9}
+		if isDefault {
+			wantHoldTimes = []uint16{9, 90, 180}
+		}
 		s := newScriptedRouter(t, bgpconfig.Peer{HoldTime: bgpconfig.DefaultHoldTime, HoldTimeIsDefault: isDefault})
 		for _, want := range wantHoldTimes {
 			r, offered := s.accept()
@@ -130,7 +140,9 @@ func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 		notification                       []byte
 		wantAfterCease, wantAfterRejection string
 	}{
+		// The data is the family IPv4 (0, 1), unicast (1), and a limit of 2 in four bytes.
 		{cease(packet.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED, 0, 1, 1, 0, 0, 0, 2), "the limit is 2", "the limit is 2): raise"},
+		// The data is a length byte and the administrator's message.
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, []byte("\x08ticket\n7")...), `"ticket\n7"`, `"ticket\n7"): enable`},
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, 9, 'x'), "administrative shutdown", "(administrative shutdown)"},
 		{cease(packet.BGP_ERROR_SUB_PEER_DECONFIGURED), "peer deconfigured", "as a neighbor"},

@@ -38,7 +38,8 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 	value := standard[fixedFieldsSize+3:]
 	body := append(slices.Clone(standard[:fixedFieldsSize]), 255, extendedFormat)
 	body = binary.BigEndian.AppendUint16(body, uint16(3+len(value)))
-	body = binary.BigEndian.AppendUint16(append(body, parameterType), uint16(len(value)))
+	body = append(body, parameterType)
+	body = binary.BigEndian.AppendUint16(body, uint16(len(value)))
 	return append(body, value...), nil
 }
 
@@ -72,7 +73,8 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 	for len(parameters) > 0 {
 		parameterType := parameters[0]
 		var value []byte
-		if value, parameters, ok = cutLengthPrefixed(parameters[1:], lengthBytes); !ok {
+		value, parameters, ok = cutLengthPrefixed(parameters[1:], lengthBytes)
+		if !ok {
 			return nil, malformedOpen()
 		}
 		if parameterType != packet.BGP_OPT_CAPABILITY {

@@ -77,10 +77,15 @@ func pickLocalAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, err
 	slices.SortStableFunc(all, func(a, b netlink.Addr) int { return cmp.Compare(b.ValidLft, a.ValidLft) })
 	for _, a := range all {
 		ip := addrOf(a.IP)
+		if a.LinkIndex != link || !ip.IsGlobalUnicast() {
+			continue
+		}
 		const unusableFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_TEMPORARY | unix.IFA_F_DADFAILED
 		const maxVIPLifetime = 60 // seconds
-		usable := a.LinkIndex == link && ip.IsGlobalUnicast() && a.Flags&unusableFlags == 0 && a.ValidLft > maxVIPLifetime
-		if family := bgpconfig.FamilyOf(ip); usable && !picked[family].IsValid() {
+		if a.Flags&unusableFlags != 0 || a.ValidLft <= maxVIPLifetime {
+			continue
+		}
+		if family := bgpconfig.FamilyOf(ip); !picked[family].IsValid() {
 			picked[family] = ip
 		}
 	}

@@ -37,7 +37,7 @@ func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 		return p.Password, nil
 	}
 	info, err := os.Stat(p.PasswordFile)
-	if err == nil && (!info.Mode().IsRegular() || info.Mode().Perm()&0o007 != 0) {
+	if err == nil && !isPrivateRegularFile(info.Mode()) {
 		return "", fmt.Errorf("passwordFile: %s must be a file that others cannot read: give it mode 0640 and the group headgate", p.PasswordFile)
 	}
 	data, err := os.ReadFile(p.PasswordFile)
@@ -51,16 +51,26 @@ func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 	return bgpconfig.Password(password), nil
 }
 
+// isPrivateRegularFile reports whether the mode belongs to a regular file that only its owner and its group can access.
+func isPrivateRegularFile(mode os.FileMode) bool {
+	return mode.IsRegular() && mode.Perm()&0o007 == 0
+}
+
 // setAuthKey installs the password on a socket, for TCP-AO if the peer configures it and otherwise for TCP MD5. The kernel then signs
 // outgoing segments, and drops incoming segments that are not signed.
 func setAuthKey(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	if password == "" {
 		return nil
 	}
-	name, option, key := "TCP MD5", unix.TCP_MD5SIG, any(md5Key(p.Address.Addr(), password))
-	if p.AO != (bgpconfig.AO{}) {
+	name := "TCP MD5"
+	option := unix.TCP_MD5SIG
+	var key any = md5Key(p.Address.Addr(), password)
+	usesAO := p.AO != (bgpconfig.AO{})
+	if usesAO {
 		const addKey = 38 // TCP_AO_ADD_KEY
-		name, option, key = "TCP-AO", addKey, aoKey(p.Address.Addr(), p.AO, password)
+		name = "TCP-AO"
+		option = addKey
+		key = aoKey(p.Address.Addr(), p.AO, password)
 	}
 	value, err := binary.Append(nil, binary.NativeEndian, key)
 	if err == nil {
@@ -69,7 +79,7 @@ func setAuthKey(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, unix.ENOPROTOOPT) && p.AO != (bgpconfig.AO{}):
+	case errors.Is(err, unix.ENOPROTOOPT) && usesAO:
 		return newFault(bgpconfig.LocalError,
 			"this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
 	}

@@ -34,12 +34,17 @@ func (s *session) syncRoutes() error {
 	routes := desired.plan.Routes(p.speaker.host, p.Name, addresses)
 	unsentReason := s.dropUnsendable(routes, desired.plan)
 	// Announce before withdrawing. If an aggregate replaces individual addresses, the router then has a route at all times.
-	if err := s.write(append(s.announcements(routes, s.sent), s.withdrawals(routes)...)...); err != nil {
+	updates := append(s.announcements(routes, s.sent), s.withdrawals(routes)...)
+	if err := s.write(updates...); err != nil {
 		return err
 	}
 	s.sent = routes
 	// Publish the result for the status, and for callers that wait until this revision has been sent.
-	p.withLock(func() { p.sent, p.revision, p.state.UnsentReason = routes, desired.revision, unsentReason })
+	p.withLock(func() {
+		p.sent = routes
+		p.revision = desired.revision
+		p.state.UnsentReason = unsentReason
+	})
 	// With no routes yet, End-of-RIB is left to a timer, so that a router with graceful restart keeps the previous routes for a while.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()
@@ -62,9 +67,9 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 			return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
 		})
 		switch {
-		// No warning: nothing was dropped, the family is turned off, or this session runs over the other family and another peer covers it.
-		case len(routes) == before, !slices.Contains(s.offeredFamilies(), family), hasSeparatePeer &&
-			bgpconfig.FamilyOf(s.peerPath.source) != family:
+		case len(routes) == before: // nothing was dropped
+		case !slices.Contains(s.offeredFamilies(), family): // the family is turned off for this peer
+		case hasSeparatePeer && bgpconfig.FamilyOf(s.peerPath.source) != family: // the family has its own session
 		case slices.Contains(s.families, family): // negotiated, so the next hop is what is missing
 			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
 				family, s.peerPath.source, family)
@@ -160,7 +165,11 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 		packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.asPath(a.Prepend)),
 	}
 	if s.peer.Internal() {
-		list = append(list, packet.NewPathAttributeLocalPref(*cmp.Or(a.LocalPref, new(uint32(defaultLocalPref)))))
+		localPref := uint32(defaultLocalPref)
+		if a.LocalPref != nil {
+			localPref = *a.LocalPref
+		}
+		list = append(list, packet.NewPathAttributeLocalPref(localPref))
 	}
 	if a.MED != nil {
 		list = append(list, packet.NewPathAttributeMultiExitDisc(*a.MED))

@@ -51,7 +51,12 @@ const (
 )
 
 // Open reports whether data can still flow in at least one direction. A UDP flow is always open.
-func (f Flow) Open() bool { return f.State == 0 || f.State >= Established && f.State <= closeWait }
+func (f Flow) Open() bool {
+	if f.State == 0 {
+		return true
+	}
+	return f.State >= Established && f.State <= closeWait
+}
 
 // Movable reports whether another host could take over the flow. That is the case if the backend replies to the service's address,
 // because the replies then follow that address to its next host.
@@ -65,9 +70,15 @@ const (
 	msgStatistics = msgNew + 5
 
 	// The top-level attributes (CTA_*).
-	ctaOriginal, ctaReply, ctaStatus, ctaProtoInfo = 1, 2, 3, 4
-	ctaSourceNAT, ctaTimeout, ctaMark              = 6, 7, 8
-	ctaDestinationNAT, ctaMarkMask                 = 13, 21
+	ctaOriginal       = 1
+	ctaReply          = 2
+	ctaStatus         = 3
+	ctaProtoInfo      = 4
+	ctaSourceNAT      = 6
+	ctaTimeout        = 7
+	ctaMark           = 8
+	ctaDestinationNAT = 13
+	ctaMarkMask       = 21
 
 	// The attributes that are nested in a tuple, in a NAT range, or in the protocol information.
 	tupleIP, tupleProto                        = 1, 2
@@ -108,8 +119,9 @@ func decodeTuple(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrP
 	ports := tuple.At(tupleProto)
 	source, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family)))
 	destination, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family) + 1))
-	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination,
-		uint16(ports.At(protoDestination).Number()))
+	sourcePort := uint16(ports.At(protoSource).Number())
+	destinationPort := uint16(ports.At(protoDestination).Number())
+	return netip.AddrPortFrom(source, sourcePort), netip.AddrPortFrom(destination, destinationPort)
 }
 
 // sourceIPAttribute returns the type of the attribute that holds a tuple's source address.
@@ -130,11 +142,14 @@ func (k Key) family() uint8 {
 // encodeTuple encodes the key as a conntrack tuple from Client to Service. kind is ctaOriginal or ctaReply.
 func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
 	source := sourceIPAttribute(k.family())
-	return nfnetlink.Nested(kind,
-		nfnetlink.Nested(tupleIP, nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...),
-			nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...)),
-		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), encodePort(protoSource, k.Client),
-			encodePort(protoDestination, k.Service)))
+	ips := nfnetlink.Nested(tupleIP,
+		nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...),
+		nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...))
+	ports := nfnetlink.Nested(tupleProto,
+		nfnetlink.Attribute(protoNumber, k.Protocol),
+		encodePort(protoSource, k.Client),
+		encodePort(protoDestination, k.Service))
+	return nfnetlink.Nested(kind, ips, ports)
 }
 
 // encodeNAT encodes a source or destination NAT to exactly one address and port.

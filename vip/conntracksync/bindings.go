@@ -12,7 +12,8 @@ import (
 const (
 	// A binding is an entry of session affinity: it ties a client IP to one backend of a service. Bindings are polled every
 	// bindingPollInterval. If a poll is slow, the pause grows to pollPauseFactor times its duration, to limit the CPU load.
-	bindingPollInterval, pollPauseFactor = time.Second, 20
+	bindingPollInterval = time.Second
+	pollPauseFactor     = 20
 	// maxPendingBindings limits the bindings from other hosts that are waiting to be written to the kernel.
 	maxPendingBindings = 1 << 18
 )
@@ -27,8 +28,9 @@ type sentBinding struct {
 // the kernel, and sends them the local changes. It polls, because the kernel has no events for bindings.
 func (c *Copier) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
-	var lastDurations [2]time.Duration // the shorter one counts, because a round may have been starved of CPU
-	for retry.Sleep(ctx, max(bindingPollInterval, pollPauseFactor*min(lastDurations[0], lastDurations[1]))) {
+	var previousDuration time.Duration
+	pause := bindingPollInterval
+	for retry.Sleep(ctx, pause) {
 		if c.resendBindings.Swap(false) { // a snapshot was requested, for example for a newly connected host
 			sent = nil
 		}
@@ -37,8 +39,11 @@ func (c *Copier) copyBindings(ctx context.Context) {
 		c.pendingBindings = nil
 		c.mu.Unlock()
 		// Write the received bindings to the kernel. Count every failure, but log only the first.
-		if err := c.Edge.Bind(received); err != nil && c.refused.Add(1) == 1 {
-			c.Log.Warn("the kernel refused copies of session affinity; further ones are only counted", "err", err)
+		if err := c.Edge.Bind(received); err != nil {
+			failures := c.refused.Add(1)
+			if failures == 1 {
+				c.Log.Warn("the kernel refused copies of session affinity; further ones are only counted", "err", err)
+			}
 		}
 		began := time.Now()
 		bindings, err := c.Edge.Bindings() // the kernel's bindings for the addresses that this host serves
@@ -46,10 +51,15 @@ func (c *Copier) copyBindings(ctx context.Context) {
 			c.Log.Debug("session affinity is not copied completely", "err", err)
 		}
 		var records []byte
-		if records, sent = c.changedBindings(bindings, received, sent, began); len(records) > 0 {
+		records, sent = c.changedBindings(bindings, received, sent, began)
+		if len(records) > 0 {
 			c.eachLink(func(l *link) { l.send(records) })
 		}
-		lastDurations = [2]time.Duration{lastDurations[1], time.Since(began)}
+
+		// The shorter of the last two rounds counts, because a single round may have been starved of CPU.
+		duration := time.Since(began)
+		pause = max(bindingPollInterval, pollPauseFactor*min(previousDuration, duration))
+		previousDuration = duration
 	}
 }
 
@@ -65,10 +75,16 @@ func (c *Copier) changedBindings(bindings []conntrack.Flow, received map[conntra
 	for _, b := range bindings {
 		known := previouslySent[b.Key]
 		remaining := time.Duration(b.TimeoutSeconds) * time.Second
-		if peer, copied := received[b.Key]; copied && peer == b.Peer && c.Spread(b.Service.Addr()) {
-			known = sentBinding{b.Peer, now.Add(remaining)}
-		} else if known.peer != b.Peer || known.expires.Sub(now) < remaining-remaining/10-2*time.Second { // 2 s allow for rounding
-			known, records = sentBinding{b.Peer, now.Add(remaining)}, appendRecord(records, opBind, b)
+		current := sentBinding{peer: b.Peer, expires: now.Add(remaining)}
+		tolerance := remaining/10 + 2*time.Second // the 2 s allow for rounding
+		wasExtended := known.expires.Sub(now) < remaining-tolerance
+		receivedPeer, wasReceived := received[b.Key]
+		switch {
+		case wasReceived && receivedPeer == b.Peer && c.Spread(b.Service.Addr()):
+			known = current
+		case known.peer != b.Peer || wasExtended:
+			known = current
+			records = appendRecord(records, opBind, b)
 		}
 		sent[b.Key] = known
 	}

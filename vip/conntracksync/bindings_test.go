@@ -11,7 +11,8 @@ import (
 // A binding is a session affinity entry, which ties a client to a backend. If all hosts serve an address (Spread), a host must not
 // echo a binding that it has received, or the binding would never expire. It sends the binding only after the client has extended it.
 func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
-	copier, now := new(Copier), time.Now()
+	now := time.Now()
+	copier := new(Copier)
 	copier.Spread = func(netip.Addr) bool { return true }
 	binding := conntrack.Flow{
 		Key:  conntrack.Key{Protocol: 6, Client: netip.MustParseAddrPort("192.0.2.7:0"), Service: netip.MustParseAddrPort("192.0.2.10:22")},
@@ -23,7 +24,10 @@ func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
 	later, sent := copier.changedBindings([]conntrack.Flow{binding}, nil, sent, now.Add(time.Second))
 	// Two minutes later the binding still has its full timeout, so the client must have used it again.
 	prolonged, _ := copier.changedBindings([]conntrack.Flow{binding}, nil, sent, now.Add(2*time.Minute))
-	if len(echo) > 0 || len(later) > 0 || len(prolonged) == 0 {
-		t.Errorf("%d bytes at once, %d a second later, %d after its client came back", len(echo), len(later), len(prolonged))
+	if len(echo) > 0 || len(later) > 0 {
+		t.Errorf("sent %d bytes at once and %d a second later, want no echo of the received binding", len(echo), len(later))
+	}
+	if len(prolonged) == 0 {
+		t.Error("the binding was not sent after its client had extended it")
 	}
 }

@@ -47,9 +47,15 @@ func newSweepLab(t *testing.T) *sweepLab {
 	l := &sweepLab{T: t, link: &link{abort: func(error) {}}, now: time.Now(), ownsVIP: true}
 	host := netns.New(t)
 	var table *conntrack.Table
-	l.must(host.Do(func() (err error) { table, err = conntrack.Open(func() { l.yields++ }); return err }))
+	l.must(host.Do(func() (err error) {
+		table, err = conntrack.Open(func() { l.yields++ })
+		return err
+	}))
 	t.Cleanup(table.Close)
-	l.must(host.Do(func() (err error) { l.socket, err = nfnetlink.Open(); return err }))
+	l.must(host.Do(func() (err error) {
+		l.socket, err = nfnetlink.Open()
+		return err
+	}))
 	t.Cleanup(l.socket.Close)
 	c := New(Config{Edge: l})
 	c.links["other"] = l.link
@@ -66,13 +72,20 @@ func (l *sweepLab) must(err error) {
 
 // clearActiveMarks removes the bit conntrack.Active from the marks of all flows, as a FIN would. Ordinary sweeps do not list such flows.
 func (l *sweepLab) clearActiveMarks() {
-	const msgNew, msgGet, ctaOriginal, ctaMark = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 + 1, 1, 8
+	// These values come from linux/netfilter/nfnetlink_conntrack.h.
+	const (
+		msgNew      = unix.NFNL_SUBSYS_CTNETLINK << 8
+		msgGet      = msgNew + 1
+		ctaOriginal = 1
+		ctaMark     = 8
+	)
 	var tuples []nfnetlink.Attributes
 	l.must(l.socket.Do(nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
 		tuples = append(tuples, nfnetlink.Nested(ctaOriginal, m.Attributes.At(ctaOriginal)))
 	}))
+	markWithoutActive := nfnetlink.Attribute(ctaMark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...)
 	for _, tuple := range tuples {
-		attributes := slices.Concat(tuple, nfnetlink.Attribute(ctaMark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...))
+		attributes := slices.Concat(tuple, markWithoutActive)
 		l.must(l.socket.Do(nfnetlink.Message{Type: msgNew, Family: unix.AF_INET, Attributes: attributes}, nil))
 	}
 }
@@ -81,7 +94,8 @@ func (l *sweepLab) clearActiveMarks() {
 // flow 2.
 func (l *sweepLab) expectSweep(after time.Duration, want ...string) {
 	l.Helper()
-	l.now, l.link.queue = l.now.Add(after), nil
+	l.now = l.now.Add(after)
+	l.link.queue = nil
 	l.sender.sweepIfDue(l.now)
 	var got []string
 	for record := range slices.Chunk(l.link.queue, recordBytes) {
@@ -89,7 +103,8 @@ func (l *sweepLab) expectSweep(after time.Duration, want ...string) {
 			got = append(got, fmt.Sprintf("%c%d", op, f.Client.Port()))
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		l.Errorf("the sweep has sent %v, want %v", got, want)
 	}
 }
@@ -116,8 +131,10 @@ func TestAStandbyHostListsNoFlows(t *testing.T) {
 	for port := range uint16(100) {
 		l.must(l.sender.table.Add(flowFrom(1 + port)))
 	}
-	l.ownsVIP, l.yields = false, 0
-	if l.expectSweep(0); l.yields > 0 {
+	l.ownsVIP = false
+	l.yields = 0
+	l.expectSweep(0)
+	if l.yields > 0 {
 		t.Errorf("the table has yielded %d times, so it has read the flows", l.yields)
 	}
 }

@@ -39,7 +39,7 @@ func TestAllExpiresByItself(t *testing.T) {
 		if l.newOwner.forwardedPackets() != sent {
 			t.Error("packets are forwarded after the deadline")
 		}
-		if f, err := l.dial(); err != nil || f.server != "fresh" {
+		if f, err := l.dial(); err != nil || f.server != "fresh" { // "fresh" is the name of the new owner
 			t.Errorf("a new connection after the deadline: %v", err)
 		}
 		for _, e := range []*edge{l.oldOwner, l.newOwner} {
@@ -61,8 +61,9 @@ func TestRunRemovesExpiredTable(t *testing.T) {
 		l.newOwner.forwardTo(n.oldOwner.Addr(), drainTime)
 		l.newOwner.keepVIP(drainTime)
 		if len(l.newOwner.drainer.Status()) != 2 || l.newOwner.tableCount() != 1 {
-			t.Errorf("status %v, %d tables", l.newOwner.drainer.Status(), l.newOwner.tableCount())
+			t.Errorf("status %v, %d tables; want two entries (forward and keep) and one table", l.newOwner.drainer.Status(), l.newOwner.tableCount())
 		}
+		// Shorten both deadlines.
 		l.newOwner.forwardTo(n.oldOwner.Addr(), time.Second)
 		l.newOwner.keepVIP(time.Second)
 		netns.Eventually(t, longTimeout, "the table is gone", func() bool { return l.newOwner.tableCount() == 0 })
@@ -91,11 +92,11 @@ func TestANewProcessGoesOn(t *testing.T) {
 			e.mustDo(e.drainer.Sweep)
 			status := e.drainer.Status()
 			if len(status) != 1 || status[0].VIP != n.vip || time.Until(status[0].Until) < drainTime/2 {
-				t.Errorf("%s: adopted %+v", e.name, status)
+				t.Errorf("%s: adopted %+v, want only the VIP, with most of its drain time left", e.name, status)
 			}
 		}
 		if got := l.newOwner.drainer.Status()[0]; got.Role != drain.Forwarding || got.To != n.oldOwner.Addr() {
-			t.Errorf("adopted %+v", got)
+			t.Errorf("adopted %+v, want forwarding to the old owner", got)
 		}
 		if got := countAlive(oldFlows, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live after both processes started anew", got)
@@ -120,7 +121,8 @@ func TestANewProcessGoesOn(t *testing.T) {
 		}
 		for _, e := range []*edge{l.oldOwner, l.newOwner} {
 			e.mustDo(e.drainer.Clear)
-			if e.tableCount() != 0 || len(e.Addresses(t, "lo")) != 2 || len(e.drainer.Status()) != 0 {
+			hasVIPOnLoopback := len(e.Addresses(t, "lo")) != 2 // 127.0.0.1 and ::1 are always there
+			if e.tableCount() != 0 || hasVIPOnLoopback || len(e.drainer.Status()) != 0 {
 				t.Errorf("%s: left after Clear: %d tables, %v", e.name, e.tableCount(), e.Addresses(t, "lo"))
 			}
 		}

@@ -68,9 +68,11 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	e := newEdge(t, lan, "edge", v4.newOwner, v4)
 	e.AddAddress(t, iface, v6.newOwner)
 	const rounds = 25
-	leftovers, random := 0, seed.Rand(t)
+	random := seed.Rand(t)
+	leftovers := 0
 	for range rounds {
-		e.KillAfter(t, childStateEnv, e.stateFile, time.Duration(5+random.IntN(60))*time.Millisecond)
+		childLifetime := time.Duration(5+random.IntN(60)) * time.Millisecond
+		e.KillAfter(t, childStateEnv, e.stateFile, childLifetime) // starts the child in the host's namespace, and kills it
 		leftovers += e.checkLeftovers(t)
 	}
 	if leftovers == 0 {
@@ -104,11 +106,12 @@ func (e *edge) checkLeftovers(t *testing.T) int {
 	leftovers := len(all)
 	for _, a := range list {
 		ip, _ := netip.AddrFromSlice(a.IP)
-		if ip = ip.Unmap(); ip.IsLoopback() {
+		ip = ip.Unmap()
+		if ip.IsLoopback() {
 			continue
 		}
 		leftovers++
-		if a.ValidLft > 2 {
+		if a.ValidLft > 2 { // childDrainTime, rounded up to whole seconds
 			t.Errorf("%s stays for %d s", ip, a.ValidLft)
 		}
 		if !strings.Contains(string(state), `"`+ip.String()+`"`) {

@@ -129,12 +129,14 @@ func (e *edge) startServer() {
 }
 
 func (e *edge) serveConn(ctx context.Context, conn net.Conn) {
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	stopWatching := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stopWatching()
 	defer func() { _ = conn.Close() }()
 	_, err := io.WriteString(conn, e.name+"\n")
-	for buffer := make([]byte, 1<<16); err == nil; {
-		var length int
-		if length, err = conn.Read(buffer); err != nil {
+	buffer := make([]byte, 1<<16)
+	for err == nil {
+		length, readErr := conn.Read(buffer)
+		if readErr != nil {
 			return
 		}
 		if string(buffer[:length]) == closeCommand {
@@ -350,7 +352,8 @@ func echoBytes(f *flow, size int) error {
 		written <- err
 	}()
 	got, err := io.CopyN(io.Discard, f.reader, int64(size))
-	if err = errors.Join(err, <-written); err != nil {
+	err = errors.Join(err, <-written)
+	if err != nil {
 		return fmt.Errorf("%d of %d bytes came back: %w", got, size, err)
 	}
 	return nil
