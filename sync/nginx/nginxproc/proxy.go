@@ -2,7 +2,8 @@
 // reloads the master. It then waits until a worker reports the new configuration's ID, the "generation", on the control socket.
 // If that fails, it restores the last good nginx.conf. The package does not interpret the configuration.
 //
-// In managed mode, this package also restarts and stops nginx. In external mode, systemd does.
+// In managed mode, this package also restarts and stops nginx. In external mode, systemd does. nginx outlives the headgate daemon, so
+// a restarted daemon "adopts" the running master: it finds the process, and watches it from then on.
 package nginxproc
 
 import (
@@ -165,8 +166,11 @@ func (p *Proxy) Condition() Condition { return *p.condition.Load() }
 
 // HasEnded reports whether a managed master with this PID no longer runs. Its workers may still serve, and report that PID.
 func (p *Proxy) HasEnded(masterPID int) bool {
-	// signal 0 only tests whether the process exists
-	return p.cfg.Mode == Managed && masterPID > 0 && errors.Is(unix.Kill(masterPID, 0), unix.ESRCH)
+	if p.cfg.Mode != Managed || masterPID <= 0 {
+		return false
+	}
+	err := unix.Kill(masterPID, 0) // signal 0 only tests whether the process exists
+	return errors.Is(err, unix.ESRCH)
 }
 
 func (p *Proxy) publishCondition() {
@@ -190,11 +194,15 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	running, err = p.findUsableMaster(ctx)
-	if running || errors.Is(err, ErrSocketGone) {
-		return running, nil
-	}
-	if err != nil || p.cfg.Mode != Managed {
+	switch {
+	case running:
+		return true, nil
+	case errors.Is(err, ErrSocketGone): // Apply reports this error
+		return false, nil
+	case err != nil:
 		return false, err
+	case p.cfg.Mode != Managed: // only systemd may start nginx
+		return false, nil
 	}
 	if _, err := os.Stat(p.cfg.Conf); err != nil {
 		if errors.Is(err, os.ErrNotExist) {
@@ -202,8 +210,7 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 		}
 		return false, fmt.Errorf("look for the last good configuration: %w", err)
 	}
-	// The empty generation accepts a worker of any configuration.
-	if err := p.start(ctx, ""); err != nil {
+	if err := p.start(ctx, anyGeneration); err != nil {
 		return false, err
 	}
 	return true, nil
@@ -290,7 +297,7 @@ func (p *Proxy) rollBack(ctx context.Context) error {
 		return p.triggerReload(ctx)
 	}
 	if p.cfg.Mode == Managed {
-		return p.start(ctx, "")
+		return p.start(ctx, anyGeneration)
 	}
 	return nil
 }
@@ -326,9 +333,10 @@ func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	if p.cfg.Mode != Managed {
-		return false, fmt.Errorf("the control socket %s is gone: %w", p.cfg.Sockets[0], ErrSocketGone)
+		return false, fmt.Errorf("the control socket %s is gone: %w", p.controlSocketPath(), ErrSocketGone)
 	}
-	p.cfg.Log.Warn("the control socket of the proxy is gone: another master takes over", "socket", p.cfg.Sockets[0], "formerPid", p.master.pid)
+	p.cfg.Log.Warn("the control socket of the proxy is gone: another master takes over",
+		"socket", p.controlSocketPath(), "formerPid", p.master.pid)
 	if err := p.master.kill(ctx, maxRestartDelay); err != nil {
 		return false, err
 	}
@@ -340,12 +348,14 @@ func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
 // socketRemoved reports whether the control socket's file was deleted while a process still listens on the socket.
 // It returns false during a normal shutdown, because nginx then also closes the socket.
 func (p *Proxy) socketRemoved() bool {
-	if !isMissing(p.cfg.Sockets[0]) {
+	if !isMissing(p.controlSocketPath()) {
 		return false
 	}
-	inodes, err := hostprocess.UnixListeners(p.cfg.Sockets[0])
+	inodes, err := hostprocess.UnixListeners(p.controlSocketPath())
 	return err == nil && len(inodes) > 0
 }
+
+func (p *Proxy) controlSocketPath() string { return p.cfg.Sockets[0] }
 
 func isMissing(path string) bool {
 	_, err := os.Lstat(path)
@@ -367,14 +377,16 @@ func (p *Proxy) masterByReportedPID(ctx context.Context) (process, bool) {
 
 // masterByOpenSocket searches /proc for the master that has the control socket open. That works even if the Lua code does not respond.
 func (p *Proxy) masterByOpenSocket() (process, bool) {
-	candidates, err := socketHolders(p.cfg.Sockets[0])
+	candidates, err := socketHolders(p.controlSocketPath())
 	if err != nil {
 		p.cfg.Log.Warn("cannot look for a running proxy", "err", err)
 		return process{}, false
 	}
 	for _, candidate := range candidates {
 		// During a binary upgrade there are two masters. Choose the old master, which is the parent.
-		if parent, ok := inspect(candidate.parent); p.isOwnMaster(candidate) && (!ok || !p.isOwnMaster(parent)) {
+		parent, hasParent := inspect(candidate.parent)
+		isChildOfMaster := hasParent && p.isOwnMaster(parent)
+		if p.isOwnMaster(candidate) && !isChildOfMaster {
 			return candidate, true
 		}
 	}
@@ -481,7 +493,7 @@ func (p *Proxy) tryRestart(ctx context.Context) error {
 		return nil // Apply has already started a master, or the other master of an upgrade still runs
 	}
 	p.pendingCondition.Restarts++
-	err := p.start(ctx, "")
+	err := p.start(ctx, anyGeneration)
 	p.pendingCondition.Err = err
 	p.publishCondition()
 	return err

@@ -81,14 +81,18 @@ var (
 	errGaveUp = errors.New("nginx gave up the new configuration")
 )
 
-// reload reloads nginx, and waits until a worker reports the generation, which is the ID of the new configuration.
-// binds lists the listen addresses that the new configuration adds.
+// A generation is the ID of one version of nginx.conf. Each worker reports its generation on the control socket.
+// Passing anyGeneration accepts a worker with any configuration.
+const anyGeneration = ""
+
+// reload reloads nginx, and waits until a worker reports the generation. binds lists the listen addresses that the new configuration adds.
 func (p *Proxy) reload(ctx context.Context, generation string, binds []listenAddress) error {
 	logs := p.openTails(binds)
 	if err := p.triggerReload(ctx); err != nil {
 		return err
 	}
-	if err := p.awaitState(ctx, logs, func(s luapush.State) bool { return hasWorkerOf(s, generation) }, p.master); err != nil {
+	isReady := func(s luapush.State) bool { return hasWorkerOf(s, generation) }
+	if err := p.awaitState(ctx, logs, isReady, p.master); err != nil {
 		return p.newReloadError("reload", logs, err)
 	}
 	return nil
@@ -103,10 +107,10 @@ func (p *Proxy) triggerReload(ctx context.Context) error {
 	return p.cfg.ReloadUnit(ctx)
 }
 
-// hasWorkerOf reports whether a worker runs the given generation. An empty generation matches any worker.
+// hasWorkerOf reports whether a worker runs the given generation.
 func hasWorkerOf(s luapush.State, generation string) bool {
 	for _, w := range s.Workers {
-		if generation == "" || w.Generation == generation {
+		if generation == anyGeneration || w.Generation == generation {
 			return true
 		}
 	}
@@ -158,7 +162,8 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 		}
 	}
 	// Wait until the control socket shows the new master with the expected configuration.
-	err = p.awaitState(ctx, logs, func(s luapush.State) bool { return s.MasterPID == pid && hasWorkerOf(s, generation) }, master)
+	isReady := func(s luapush.State) bool { return s.MasterPID == pid && hasWorkerOf(s, generation) }
+	err = p.awaitState(ctx, logs, isReady, master)
 	if err != nil {
 		return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
 	}
@@ -179,7 +184,7 @@ func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master proces
 	err := unix.Kill(-master.pid, unix.SIGTERM)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	if master.wait(ctx) != nil {
+	if waitErr := master.wait(ctx); waitErr != nil {
 		err = errors.Join(err, unix.Kill(-master.pid, unix.SIGKILL))
 	}
 	_, _ = child.Wait() // the error log has the cause
@@ -198,7 +203,7 @@ const bindTimeout = 3 * time.Second
 func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)
-	// pollMaster extends its deadline while nginx is busy starting workers.
+	// pollMaster calls the function until it returns true. It extends its deadline while nginx is busy starting workers.
 	err := p.pollMaster(ctx, master, 10*time.Millisecond, func() bool {
 		if !master.alive() {
 			failure = errExited
@@ -285,10 +290,15 @@ func (p *Proxy) stop(ctx context.Context) error {
 // stopMaster stops the master, escalating from a graceful shutdown to SIGKILL.
 func (p *Proxy) stopMaster(ctx context.Context) error {
 	var errs []error
-	for _, step := range []struct {
+	steps := []struct {
 		signal unix.Signal
 		wait   time.Duration
-	}{{unix.SIGQUIT, p.cfg.StopTimeout}, {unix.SIGTERM, 2 * time.Second}, {unix.SIGKILL, 2 * time.Second}} {
+	}{
+		{unix.SIGQUIT, p.cfg.StopTimeout},
+		{unix.SIGTERM, 2 * time.Second},
+		{unix.SIGKILL, 2 * time.Second},
+	}
+	for _, step := range steps {
 		if err := p.master.signal(step.signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			errs = append(errs, err)
 		}
@@ -307,7 +317,7 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 // logTails reads the lines that nginx has appended to its logs since openTails was called.
 type logTails struct {
 	paths   []string
-	offsets []int64
+	offsets []int64 // the size of each file in paths when openTails was called
 	// binds lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file to
 	// read if systemd runs nginx.
 	binds []listenAddress

@@ -19,7 +19,8 @@ import (
 )
 
 // These tests cover stray nginx processes: workers whose master has died ("orphans"), and second masters.
-// Each Proxy plays one run of the daemon. conf("one", initLua, "") is a minimal nginx.conf that responds with "one".
+// Each Proxy plays one run of the daemon. Adopt takes over a running master, and Resume also starts one if there is none.
+// env.conf("one", initLua, "") is a minimal nginx.conf that responds with "one". env.eventually waits until a condition holds.
 //
 // crashOnLog is a log writer that simulates a crash of the daemon. It ends the goroutine that logs the given text.
 type crashOnLog string
@@ -48,7 +49,10 @@ func (b *nginxTestEnv) kill(pid int) {
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 		b.t.Fatal(err)
 	}
-	b.eventually("the end of a killed process", func() bool { _, ok := inspect(pid); return !ok })
+	b.eventually("the end of a killed process", func() bool {
+		_, running := inspect(pid)
+		return !running
+	})
 }
 
 // waitForNoStrays waits until the proxy's master and its single worker are the only nginx processes that listen.
@@ -57,7 +61,11 @@ func (b *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
 	b.eventually("one master with its worker", func() bool {
 		master := proxy.Condition().MasterPID
 		all, err := socketHolders(b.path("control.sock"))
-		return err == nil && len(all) == 2 && !slices.ContainsFunc(all, func(h process) bool { return h.pid != master && h.parent != master })
+		if err != nil || len(all) != 2 {
+			return false
+		}
+		isStray := func(p process) bool { return p.pid != master && p.parent != master }
+		return !slices.ContainsFunc(all, isStray)
 	})
 	b.eventually("service", b.serves("one"))
 }
@@ -65,7 +73,8 @@ func (b *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
 // The second daemon starts a new master, but crashes before it stops the orphans of the first master. The third daemon must stop them.
 func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 	env := newNginxTestEnv(t)
-	env.kill(env.startUnsupervised(env.conf("one", "", "")))
+	firstMaster := env.startUnsupervised(env.conf("one", "", ""))
+	env.kill(firstMaster)
 
 	dying := env.proxyConfig()
 	dying.Log = slog.New(slog.NewTextHandler(crashOnLog("ending workers"), nil))
@@ -88,7 +97,10 @@ func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 // yet, and starts another master on the same listeners. It must stop the slow master later.
 func TestTwoMasters(t *testing.T) {
 	env := newNginxTestEnv(t)
-	env.kill(env.startUnsupervised(env.conf("one", env.pauseLua(), "")))
+	firstMaster := env.startUnsupervised(env.conf("one", env.pauseLua(), ""))
+	env.kill(firstMaster)
+
+	// Start a master as the dying daemon would have. The file "hold" pauses it until the test deletes "held"; see pauseLua.
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +108,9 @@ func TestTwoMasters(t *testing.T) {
 	proxy := New(env.proxyConfig())
 	inherited := proxy.copyOrphanSockets()
 	slow := exec.CommandContext(t.Context(), env.installation.Binary, proxy.arguments(env.path("nginx.conf"))...)
-	slow.Env, slow.ExtraFiles, slow.SysProcAttr = append(nginxEnv(), inherited.environment()...), inherited.files, processAttributes(nil)
+	slow.Env = append(nginxEnv(), inherited.environment()...)
+	slow.ExtraFiles = inherited.files
+	slow.SysProcAttr = processAttributes(nil)
 	if err := slow.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -104,6 +118,7 @@ func TestTwoMasters(t *testing.T) {
 	inherited.close()
 	env.eventually("the slow master", func() bool { return !isMissing(env.path("held")) })
 
+	// The next daemon starts its own master. Then the slow master may finish loading.
 	env.runInBackground(proxy)
 	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
@@ -111,7 +126,10 @@ func TestTwoMasters(t *testing.T) {
 	if err := os.Remove(env.path("held")); err != nil {
 		t.Fatal(err)
 	}
-	env.eventually("the end of the slow master", func() bool { _, ok := inspect(slow.Process.Pid); return !ok })
+	env.eventually("the end of the slow master", func() bool {
+		_, running := inspect(slow.Process.Pid)
+		return !running
+	})
 	env.waitForNoStrays(proxy)
 }
 
@@ -127,6 +145,7 @@ func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
+	// Kill the only worker. The master starts a replacement, which pauses during its initialization.
 	env.kill(hostprocess.ByPID(master).Children()[0])
 	env.eventually("the next worker", func() bool { return !isMissing(env.path("held")) })
 	starting := hostprocess.ByPID(master).Children()[0]

@@ -89,14 +89,13 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err != nil {
 		return p.newReloadError("start", logs, err)
 	}
-	// The new master has a worker now. Stop the orphans, and then wait until the control socket shows the new master. The empty
-	// generation (configuration ID) matches any worker.
-	if err := p.stopOrphansIf(ctx, func(o process) bool { return containsProcess(inherited.workers, o) }); err != nil {
+	// The new master has a worker now. Stop the orphans, and then wait until the control socket shows the new master.
+	isOldWorker := func(orphan process) bool { return containsProcess(inherited.workers, orphan) }
+	if err := p.stopOrphansIf(ctx, isOldWorker); err != nil {
 		return err
 	}
-	if err := p.awaitState(ctx, logs, func(s luapush.State) bool {
-		return s.MasterPID == master.pid && hasWorkerOf(s, "")
-	}, master); err != nil {
+	isReady := func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, anyGeneration) }
+	if err := p.awaitState(ctx, logs, isReady, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
 		return errors.Join(p.newReloadError("start", logs, err), master.signal(unix.SIGTERM))
 	}
@@ -206,7 +205,8 @@ func (p *Proxy) Quit(ctx context.Context) error {
 		}
 		errs = append(errs, p.stopMaster(ctx))
 	}
-	return errors.Join(append(errs, p.stopOrphans(ctx))...)
+	errs = append(errs, p.stopOrphans(ctx))
+	return errors.Join(errs...)
 }
 
 // KillMaster kills only the master, for a restart without downtime. Its workers keep serving, and the master that Launch starts next
@@ -262,7 +262,9 @@ func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	p.setMaster(newMaster, nil)
 	waitCtx, cancel := context.WithTimeout(ctx, oldMasterExitWait)
 	defer cancel()
-	return oldMaster.wait(waitCtx) != nil, nil
+	waitErr := oldMaster.wait(waitCtx)
+	stillDraining = waitErr != nil
+	return stillDraining, nil
 }
 
 // oldMasterExitWait is how long Upgrade waits for the old master to exit. If all its connections are idle, it exits immediately.
@@ -295,10 +297,14 @@ func (p *Proxy) completeUpgrade(ctx context.Context, oldMaster, newMaster proces
 	}
 	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
 	if err == nil {
-		err = p.awaitState(ctx, &logTails{}, func(s luapush.State) bool { return s.MasterPID == newMaster.pid && hasWorkerOf(s, "") }, newMaster)
+		isReady := func(s luapush.State) bool { return s.MasterPID == newMaster.pid && hasWorkerOf(s, anyGeneration) }
+		err = p.awaitState(ctx, &logTails{}, isReady, newMaster)
 	}
 	if err != nil {
-		return errors.Join(p.newReloadError("upgrade", &logTails{}, err), oldMaster.signal(unix.SIGHUP), newMaster.signal(unix.SIGQUIT))
+		upgradeErr := p.newReloadError("upgrade", &logTails{}, err)
+		resumeErr := oldMaster.signal(unix.SIGHUP)
+		quitErr := newMaster.signal(unix.SIGQUIT)
+		return errors.Join(upgradeErr, resumeErr, quitErr)
 	}
 	if err := oldMaster.signal(unix.SIGQUIT); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err

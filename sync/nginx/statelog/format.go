@@ -20,15 +20,21 @@ import (
 //
 // A record adds or removes a body (a JSON object, keyed by its hash), sets or deletes a pointer (a name that refers to a body's hash),
 // or commits the push's revision number. The first record of each push has the schema version.
+//
+// For example, a push that changes a host adds the new body, points "host/shop.test" to it, commits, and removes the old body.
 const (
 	magic      = "HGSTATE1"
 	batchMagic = "HGB1"
 	// A batch header consists of batchMagic, flags (uint32), revision (uint64), payload length (uint32) and CRC-32.
-	batchHeaderBytes = 4 + 4 + 8 + 4 + 4
-	flagLast         = uint32(1)
+	batchFlagsOffset    = 4
+	batchRevisionOffset = 8
+	batchLengthOffset   = 16
+	batchChecksumOffset = 20
+	batchHeaderBytes    = 24
+	flagLast            = uint32(1)
 	// maxPayloadBytes limits the payload of a batch, unless a single record is larger.
 	maxPayloadBytes = 1 << 20
-	// maxBatchBytes is the size of the largest possible record. The reader treats a longer payload as corruption.
+	// largestRecordBytes is the size of the largest possible record. The reader treats a longer payload as corruption.
 	maxBatchBytes = luastate.RecordHeaderBytes + luastate.MaxKeyBytes + luastate.MaxValueBytes
 	hashBytes     = 32
 )
@@ -106,7 +112,8 @@ type writer struct {
 // would produce more than 10 MB of garbage.
 func newWriter(prefix string, revision uint64, payloadBytes, bodyCount int) *writer {
 	// To estimate the number of headers, assume that all batches except the last are at least half full.
-	capacity := len(prefix) + payloadBytes + (payloadBytes/maxPayloadBytes*2+1)*batchHeaderBytes
+	batches := 2*(payloadBytes/maxPayloadBytes) + 1
+	capacity := len(prefix) + payloadBytes + batches*batchHeaderBytes
 	w := &writer{revision: revision, out: append(make([]byte, 0, capacity), prefix...), bodyOffsets: make(map[string]int64, bodyCount)}
 	w.beginBatch()
 	return w
@@ -121,7 +128,7 @@ func (w *writer) add(r luastate.Record) {
 	size := r.Len()
 	payload := len(w.out) - w.batchStart - batchHeaderBytes
 	if payload > 0 && payload+size > maxPayloadBytes {
-		w.endBatch(0)
+		w.endBatch(0) // no flagLast, because another batch follows
 		w.beginBatch()
 	}
 	w.out = luastate.AppendRecord(w.out, r)
@@ -136,15 +143,16 @@ func (w *writer) add(r luastate.Record) {
 func (w *writer) endBatch(flags uint32) {
 	batch := w.out[w.batchStart:]
 	copy(batch, batchMagic)
-	binary.BigEndian.PutUint32(batch[4:], flags)
-	binary.BigEndian.PutUint64(batch[8:], w.revision)
-	binary.BigEndian.PutUint32(batch[16:], uint32(len(batch)-batchHeaderBytes))
-	binary.BigEndian.PutUint32(batch[20:], checksum(batch))
+	binary.BigEndian.PutUint32(batch[batchFlagsOffset:], flags)
+	binary.BigEndian.PutUint64(batch[batchRevisionOffset:], w.revision)
+	binary.BigEndian.PutUint32(batch[batchLengthOffset:], uint32(len(batch)-batchHeaderBytes))
+	binary.BigEndian.PutUint32(batch[batchChecksumOffset:], checksum(batch))
 }
 
 // checksum returns the CRC-32 of a batch's flags, revision, length and payload.
 func checksum(batch []byte) uint32 {
-	return crc32.Update(crc32.ChecksumIEEE(batch[4:20]), crc32.IEEETable, batch[batchHeaderBytes:])
+	headerSum := crc32.ChecksumIEEE(batch[batchFlagsOffset:batchChecksumOffset])
+	return crc32.Update(headerSum, crc32.IEEETable, batch[batchHeaderBytes:])
 }
 
 func (w *writer) finish() encodedPush {
@@ -158,7 +166,7 @@ type contents struct {
 	bodies   map[string]bodyLocation
 	revision uint64
 	end      int64 // offset after the last complete push; 0 if the magic is incomplete
-	total    int64 // size of the file
+	total    int64
 }
 
 // readLog replays all complete pushes of f. It stops without an error at the first truncated or corrupt push.
@@ -251,21 +259,24 @@ func readBatch(r io.ReaderAt, offset, total int64) (payload []byte, flags uint32
 	if _, err := r.ReadAt(header[:], offset); err != nil && !errors.Is(err, io.EOF) {
 		return nil, 0, 0, err
 	}
-	flags = binary.BigEndian.Uint32(header[4:])
-	length := int64(binary.BigEndian.Uint32(header[16:]))
-	// Reject a wrong magic, unknown flags, and a length that is impossible or exceeds the file.
-	if string(header[:4]) != batchMagic || flags&^flagLast != 0 ||
-		length > maxBatchBytes || length > total-offset-batchHeaderBytes {
+	flags = binary.BigEndian.Uint32(header[batchFlagsOffset:])
+	hasUnknownFlags := flags&^flagLast != 0
+	if string(header[:len(batchMagic)]) != batchMagic || hasUnknownFlags {
+		return nil, 0, 0, errCorruptPush
+	}
+	length := int64(binary.BigEndian.Uint32(header[batchLengthOffset:]))
+	bytesLeft := total - offset - batchHeaderBytes
+	if length > maxBatchBytes || length > bytesLeft {
 		return nil, 0, 0, errCorruptPush
 	}
 	batch := make([]byte, batchHeaderBytes+length)
 	if _, err := r.ReadAt(batch, offset); err != nil && !errors.Is(err, io.EOF) {
 		return nil, 0, 0, err
 	}
-	if checksum(batch) != binary.BigEndian.Uint32(header[20:]) {
+	if checksum(batch) != binary.BigEndian.Uint32(header[batchChecksumOffset:]) {
 		return nil, 0, 0, errCorruptPush
 	}
-	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(header[8:]), nil
+	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(header[batchRevisionOffset:]), nil
 }
 
 // parseBatch adds the records of one batch to p. offset is the position of the payload in the file.

@@ -66,6 +66,9 @@ func stateOf(t testing.TB, l *Log) logState {
 	return v
 }
 
+// openForTest opens a log, and closes it when the test ends. Recovery reports the revision that was restored, and how many damaged
+// bytes were cut off the file's end. The log's Condition method returns its current write error, or nil. Its maintain method runs the
+// background task that is due, such as a compaction or a rewrite of the file.
 func openForTest(t testing.TB, path string) (*Log, Recovery) {
 	t.Helper()
 	l, recovery := Open(Config{Path: path})
@@ -115,7 +118,7 @@ func TestReopenGivesWhatWasAppended(t *testing.T) {
 	}
 	reopened, recovery := openForTest(t, path)
 	if recovery != (Recovery{Revision: 7}) {
-		t.Errorf("recovery %+v", recovery)
+		t.Errorf("got the recovery %+v, want revision 7 and no damage", recovery)
 	}
 	if d := cmp.Diff(states[len(states)-1], stateOf(t, reopened)); d != "" {
 		t.Error(d)
@@ -125,7 +128,7 @@ func TestReopenGivesWhatWasAppended(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info.Mode().Perm() != 0o640 {
-		t.Errorf("mode %v", info.Mode())
+		t.Errorf("the mode is %v, want 0640", info.Mode())
 	}
 }
 
@@ -185,7 +188,7 @@ func TestCutAtEveryByte(t *testing.T) {
 		}
 	}
 	if lastStateIndex != len(states)-1 {
-		t.Errorf("the whole file gives view %d of %d", lastStateIndex, len(states)-1)
+		t.Errorf("the whole file gives state %d, want the last state, %d", lastStateIndex, len(states)-1)
 	}
 }
 
@@ -209,17 +212,20 @@ func TestFlipEveryByte(t *testing.T) {
 		if err != nil {
 			t.Fatalf("flip at %d: %v", n, err)
 		}
-		ok := false
-		for _, v := range states {
-			ok = ok || v.Revision == c.revision && cmp.Equal(v.Pointers, c.pointers)
+		existed := false
+		for _, state := range states {
+			if state.Revision == c.revision && cmp.Equal(state.Pointers, c.pointers) {
+				existed = true
+			}
 		}
-		if !ok {
+		if !existed {
 			t.Fatalf("flip at %d gives a state that never existed", n)
 		}
 	}
 }
 
 func TestIncompatibleFilesAreMovedAside(t *testing.T) {
+	// newWriter("", 1, 0, 0) starts an empty push with revision 1. The other arguments are a prefix and two size hints.
 	otherSchema := newWriter("", 1, 0, 0)
 	otherSchema.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")})
 	noSchema := newWriter("", 1, 0, 0)
@@ -251,6 +257,7 @@ func TestIncompatibleFilesAreMovedAside(t *testing.T) {
 	}
 }
 
+// Each of 500 pushes replaces the same body. A compaction must shrink the file to the last body, and later pushes must still be stored.
 func TestCompaction(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := Open(Config{Path: path, CompactBytes: 4096})
@@ -412,6 +419,7 @@ func TestFolderMissing(t *testing.T) {
 	}
 }
 
+// While one Log has locked the file, a second Log can read it, but cannot write it until the first is closed.
 func TestSecondProcessIsKeptOut(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	first, _ := Open(Config{Path: path})
@@ -464,7 +472,7 @@ func TestLargePushIsSeveralBatches(t *testing.T) {
 	var p []luastate.Record
 	for i := range 5 {
 		hash := fmt.Sprintf("h%d", i)
-		p = append(p, addBody(hash, strings.Repeat(strconv.Itoa(i), 700<<10)))
+		p = append(p, addBody(hash, strings.Repeat(strconv.Itoa(i), 700<<10))) // two such bodies exceed the 1 MiB of a batch
 	}
 	p = append(p, addBody("huge", strings.Repeat("x", luastate.MaxValueBytes)), setPointer("host/a", "huge"), commit(1))
 	if err := l.Append(1, p); err != nil {
@@ -514,19 +522,23 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 					t.Fatal(err)
 				}
 				l, _ = Open(Config{Path: path, CompactBytes: 1})
-			default:
+			default: // three steps out of five append a push
 				want.Revision++
 				data := rapid.StringN(0, 20, 40).Draw(t, "data")
 				hash := fmt.Sprintf("hash of %q", data)
 				name := rapid.SampledFrom([]string{"host/a", "host/b", "cert/c"}).Draw(t, "pointer")
 				p := []luastate.Record{addBody(hash, data), setPointer(name, hash), commit(want.Revision)}
 				old, had := want.Pointers[name]
-				want.Pointers[name], want.Bodies[hash] = hash, data
-				used := false
+				want.Pointers[name] = hash
+				want.Bodies[hash] = data
+				// Drop the pointer's previous body, unless a pointer still refers to it.
+				stillUsed := false
 				for _, h := range want.Pointers {
-					used = used || h == old
+					if h == old {
+						stillUsed = true
+					}
 				}
-				if had && !used {
+				if had && !stillUsed {
 					p = append(p, dropBody(old))
 					delete(want.Bodies, old)
 				}
@@ -564,6 +576,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(whole)
 	f.Add(whole[:len(whole)-3])
 	f.Add([]byte(magic))
+	// This batch header announces a payload of 4 GiB.
 	f.Add([]byte(magic + "HGB1\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\xff\xff\xff\xff\x00\x00\x00\x00"))
 	f.Add([]byte("HGSTATE2"))
 	f.Fuzz(func(t *testing.T, b []byte) {
