@@ -38,7 +38,7 @@ func TestWrite(t *testing.T) {
 	// No temporary folder is left behind.
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 1 || entries[0].Name() != Build() {
-		t.Errorf("%v %v", entries, err)
+		t.Errorf("got the entries %v and the error %v, want only the folder %s", entries, err, Build())
 	}
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -61,13 +61,13 @@ func TestWriteErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Write(file); err == nil || !strings.Contains(err.Error(), "writing the Lua files") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error because the target is no folder", err)
 	}
 }
 
 func TestBuild(t *testing.T) {
 	if b := Build(); !regexp.MustCompile(`^[0-9a-f]{16}$`).MatchString(b) || b != Build() {
-		t.Errorf("%q", b)
+		t.Errorf("the build ID is %q, want 16 hex digits that are the same for each call", b)
 	}
 }
 
@@ -94,9 +94,10 @@ func TestEveryFileCompiles(t *testing.T) {
 // Only headgate/ffi may depend on the memory layout of nginx's C structs. Other files must neither use the struct
 // declarations, nor declare a struct in an ffi.cdef block that mentions an ngx_ symbol.
 func TestOnlyFFIFolderUsesNginxStructs(t *testing.T) {
+	// Matches the module ffi.structures, a pointer type such as "headgate_request *", and access to a field of the cast request pointer.
 	structUse := regexp.MustCompile(
 		`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
-	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`)
+	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`) // for example: ffi.cdef [[ ... ]]
 	for _, f := range embeddedFiles() {
 		if strings.HasPrefix(f.name, "headgate/ffi/") {
 			continue

@@ -15,8 +15,13 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Matches calls that pass a reason, such as r:fail("some-reason"), and captures the quoted reason.
-	callWithReason := regexp.MustCompile(`(?:(?:answer|:respond|lack_backend)\([^,()]+, |reasons\.exit\(ngx, [^,]+, |` +
-		`(?::fail|:set_reason|:lack_backend|reject)\(|reasons\.set\(ngx, )("[^"]*")`)
+	textBeforeReason := []string{
+		`(?:answer|:respond|lack_backend)\([^,()]+, `,  // the reason is the second argument
+		`reasons\.exit\(ngx, [^,]+, `,                  // the third argument
+		`(?::fail|:set_reason|:lack_backend|reject)\(`, // the first argument
+		`reasons\.set\(ngx, `,
+	}
+	callWithReason := regexp.MustCompile(`(?:` + strings.Join(textBeforeReason, "|") + `)("[^"]*")`)
 	// Matches calls that pass only a status, such as ngx.exit(503), and captures the status.
 	callWithoutReason := regexp.MustCompile(`\b(?:answer|ngx\.exit)\(([^,()]+)\)`)
 	successes := []string{"200", "NO_CONTENT", "ngx.HTTP_OK", "ngx.OK"}

@@ -62,8 +62,9 @@ func checkOwner(info fs.FileInfo, err error) error {
 		return err
 	}
 	stat, known := info.Sys().(*syscall.Stat_t)
-	// 0o022 are the write permissions of the group and of others.
-	if !known || info.Mode()&0o022 != 0 || !slices.Contains([]int{0, os.Geteuid()}, int(stat.Uid)) {
+	hasTrustedOwner := known && slices.Contains([]int{0, os.Geteuid()}, int(stat.Uid))
+	const writableByGroupOrOthers = 0o022
+	if !hasTrustedOwner || info.Mode()&writableByGroupOrOthers != 0 {
 		return errors.New("users other than root may change it; run chown root and chmod go-w on it")
 	}
 	return nil

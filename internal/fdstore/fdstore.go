@@ -111,7 +111,8 @@ func drainCarrier(socket int, into map[int]int) error {
 			return fmt.Errorf("receive descriptors: %w", unix.EMFILE)
 		}
 		for i, fd := range descriptors {
-			into[int(int32(binary.NativeEndian.Uint32(payload[i*keyBytes:])))] = fd // int32 restores the sign of a negative key
+			key := int32(binary.NativeEndian.Uint32(payload[i*keyBytes:])) // int32 restores the sign of a negative key
+			into[int(key)] = fd
 		}
 	}
 }
@@ -120,8 +121,10 @@ func drainCarrier(socket int, into map[int]int) error {
 func notify(state string, rights []byte) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {
-		err = errors.Join(unix.Sendmsg(fd, []byte(state+"\nFDNAME="+carrierFDName), rights, &unix.SockaddrUnix{Name: os.Getenv(socketVariable)},
-			0), unix.Close(fd))
+		message := []byte(state + "\nFDNAME=" + carrierFDName)
+		systemd := &unix.SockaddrUnix{Name: os.Getenv(socketVariable)}
+		err = unix.Sendmsg(fd, message, rights, systemd, 0)
+		err = errors.Join(err, unix.Close(fd))
 	}
 	if err != nil {
 		return fmt.Errorf("notify systemd: %w", err)

@@ -41,8 +41,14 @@ func TestAStalledLogDropsLinesAndCountsThem(t *testing.T) {
 			queue.Flush()
 			lines := strings.Split(strings.TrimSpace(destination.written.String()), "\n")
 			last := lines[len(lines)-1]
-			if len(lines) != maxQueuedLines+2 || !strings.HasSuffix(lines[5], "value=[5]") || !strings.HasSuffix(last, "lines=7") {
-				t.Errorf("%s: %d lines, with %q and %q", name, len(lines), lines[5], last)
+			if want := 1 + maxQueuedLines + 1; len(lines) != want {
+				t.Errorf("%s: got %d lines, want %d: the stuck line, the queued lines and the report", name, len(lines), want)
+			}
+			if !strings.HasSuffix(lines[5], "value=[5]") {
+				t.Errorf("%s: got the line %q, want the value [5] with which it was logged", name, lines[5])
+			}
+			if !strings.HasSuffix(last, "lines=7") {
+				t.Errorf("%s: the last line is %q, want it to report 7 dropped lines", name, last)
 			}
 		})
 	}

@@ -51,6 +51,7 @@ func TestDatagramsCarryTheirAddresses(t *testing.T) {
 	}
 }
 
+// An IPv6 zone may be the name or the index of an interface. Both yield the index, which is 1 for lo.
 func TestZones(t *testing.T) {
 	for _, zone := range []string{"lo", "1"} {
 		s, err := sockaddrOf(netip.MustParseAddrPort("[fe80::1%" + zone + "]:7"))
@@ -80,18 +81,21 @@ func TestStreamSocket(t *testing.T) {
 	_ = right.SetReadDeadline(time.Time{})
 
 	sent := 0
-	for message := make([]byte, 1000); err == nil; sent += len(message) {
+	message := make([]byte, 1000)
+	for err == nil {
 		err = sender.Send(message)
+		sent += len(message)
 	}
 	if !errors.Is(err, ErrFull) {
-		t.Errorf("sending to a peer that does not read ends with %v", err)
+		t.Errorf("sending to a peer that does not read ends with %v, want ErrFull", err)
 	}
 	_ = left.Close()
 	// Everything must arrive, except for the last message, which got ErrFull.
-	if all, err := io.ReadAll(receiver); err != nil || len(all) < sent-1000 {
-		t.Errorf("read %d of %d bytes: %v", len(all), sent-1000, err)
+	wantBytes := sent - len(message)
+	if all, err := io.ReadAll(receiver); err != nil || len(all) < wantBytes {
+		t.Errorf("read %d of %d bytes: %v", len(all), wantBytes, err)
 	}
 	if err := receiver.Send([]byte{1}); !errors.Is(err, unix.EPIPE) {
-		t.Errorf("sending to a closed peer gives %v", err)
+		t.Errorf("sending to a closed peer gives %v, want EPIPE", err)
 	}
 }

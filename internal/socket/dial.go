@@ -30,7 +30,8 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 		// The thread is never unlocked, so Go does not reuse it with its changed groups.
 		runtime.LockOSThread()
 		var result dialResult
-		if result.err = switchThreadTo(owner); result.err == nil {
+		result.err = switchThreadTo(owner)
+		if result.err == nil {
 			result.conn, result.err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
 		// Switch back to root, because the thread lives on for a moment, or forever if it is the main thread.
@@ -58,16 +59,16 @@ const unchanged = ^uintptr(0)
 // switchThreadTo sets this thread's effective user and group to the owner of a file, and clears its supplementary groups.
 // It uses raw system calls, because the standard library would change all threads.
 func switchThreadTo(owner unix.Stat_t) error {
-	// The calls are setgroups(0, NULL), setresgid(-1, gid, -1) and setresuid(-1, uid, -1).
 	for _, call := range []struct {
-		name                         string
-		number, outerArgs, middleArg uintptr // outerArgs is both the first and the third argument
+		name   string
+		number uintptr
+		args   [3]uintptr
 	}{
-		{"setgroups", unix.SYS_SETGROUPS, 0, 0},
-		{"setresgid", unix.SYS_SETRESGID, unchanged, uintptr(owner.Gid)},
-		{"setresuid", unix.SYS_SETRESUID, unchanged, uintptr(owner.Uid)},
+		{"setgroups", unix.SYS_SETGROUPS, [3]uintptr{}}, // an empty list
+		{"setresgid", unix.SYS_SETRESGID, [3]uintptr{unchanged, uintptr(owner.Gid), unchanged}},
+		{"setresuid", unix.SYS_SETRESUID, [3]uintptr{unchanged, uintptr(owner.Uid), unchanged}},
 	} {
-		if _, _, errno := unix.RawSyscall(call.number, call.outerArgs, call.middleArg, call.outerArgs); errno != 0 {
+		if _, _, errno := unix.RawSyscall(call.number, call.args[0], call.args[1], call.args[2]); errno != 0 {
 			return fmt.Errorf("connect as user %d: %s: %w", owner.Uid, call.name, errno)
 		}
 	}

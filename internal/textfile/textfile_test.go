@@ -50,7 +50,7 @@ func TestDecodeReportsTheLineOfInvalidData(t *testing.T) {
 		"\x00\x00\x00\x00":              "line 1: ",
 	} {
 		if _, err := Decode([]byte(data)); err == nil || !strings.HasPrefix(err.Error(), line) || !strings.Contains(err.Error(), "UTF-16") {
-			t.Errorf("%q: %v", data, err)
+			t.Errorf("%q: got %v, want an error about UTF-16 that starts with %q", data, err, line)
 		}
 	}
 }
@@ -85,20 +85,20 @@ func TestPEMKeepsEveryBlock(t *testing.T) {
 func TestADamagedBlockIsAnError(t *testing.T) {
 	good := pemBlock("x")
 	for _, damaged := range []string{
-		strings.Replace(good, "eHh4", "hunter2!", 1),
-		strings.Replace(good, "-----BEGIN", "----BEGIN", 1),
-		strings.Replace(good, "END CERTIFICATE", "END HUNTER2", 1),
-		strings.ReplaceAll(good, "\n", " ") + "\n",
-		good[:50] + "\n",
-		good[strings.Index(good, "-----END"):],
+		strings.Replace(good, "eHh4", "hunter2!", 1),               // invalid base64; "eHh4" encodes "xxx"
+		strings.Replace(good, "-----BEGIN", "----BEGIN", 1),        // a missing dash
+		strings.Replace(good, "END CERTIFICATE", "END HUNTER2", 1), // mismatched labels
+		strings.ReplaceAll(good, "\n", " ") + "\n",                 // all on one line
+		good[:50] + "\n",                       // no end
+		good[strings.Index(good, "-----END"):], // no beginning
 	} {
 		for _, text := range []string{good + damaged, good + damaged + good} {
 			if _, err := Blocks([]byte(text)); err == nil || err.Error() != damagedBlock(5).Error() {
-				t.Errorf("%q: %v", text, err)
+				t.Errorf("%q: got %v, want a damaged block on line 5", text, err)
 			}
 		}
 	}
 	if got := Label(&pem.Block{Type: "HUNTER2"}); strings.Contains(got, "HUNTER2") {
-		t.Errorf("the label is %s", got)
+		t.Errorf("the label %s reveals the unknown block type", got)
 	}
 }

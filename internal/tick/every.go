@@ -62,8 +62,10 @@ func Every(ctx context.Context, period time.Duration, f func()) error {
 func subscribe(period time.Duration, call *func()) (t *timer, err error) {
 	mu.Lock()
 	defer mu.Unlock()
-	if t = timers[period]; t == nil {
-		if t, err = newTimer(period); err != nil {
+	t = timers[period]
+	if t == nil {
+		t, err = newTimer(period)
+		if err != nil {
 			return nil, fmt.Errorf("create a timer: %w", err)
 		}
 		timers[period] = t
@@ -93,7 +95,9 @@ func newTimer(period time.Duration) (*timer, error) {
 // run calls the callbacks at each tick. It returns when the timerfd is closed, which is the only reason why a read can fail.
 func (t *timer) run(expirations rawio.Conn) {
 	defer close(t.ended)
-	for count := make([]byte, 8); ; { // a read blocks until the next tick, and returns the number of ticks
+	count := make([]byte, 8)
+	for {
+		// A read blocks until the next tick, and returns the number of ticks.
 		if _, err := expirations.Read(count); err != nil {
 			return
 		}

@@ -31,7 +31,7 @@ func ParseSize(text string) (int64, error) {
 			continue
 		}
 		n, err := strconv.ParseUint(digits, 10, 63)
-		if err != nil || int64(n) > math.MaxInt64/u.bytes {
+		if err != nil || int64(n) > math.MaxInt64/u.bytes { // not a number, or too large
 			break
 		}
 		return int64(n) * u.bytes, nil

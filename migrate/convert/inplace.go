@@ -93,12 +93,14 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 		return name
 	}
 	for _, o := range m.Adoption.Kept {
-		adoptedByFile[add(o.Copy())] = o
+		fileName := add(o.Copy())
+		adoptedByFile[fileName] = o
 	}
 	policies := map[string]*framework.Manifest{}
 	for _, o := range m.Manifests {
 		if o.Kind == "EdgePolicy" {
-			policies[add(o.Map())] = o
+			fileName := add(o.Map())
+			policies[fileName] = o
 		}
 	}
 	lintConfig := m.configFile.Config
@@ -111,7 +113,8 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	for i := range lintConfig.Gateways {
 		lintConfig.Gateways[i].Shadow = false
 	}
-	for _, f := range lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now).Findings {
+	result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
+	for _, f := range result.Findings {
 		if o := adoptedByFile[f.File]; o != nil {
 			m.addAdoptedFinding(o, f)
 		} else if policy := policies[f.File]; policy != nil {
@@ -124,8 +127,9 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
 	verdict := m.Verdicts[o]
+	hasClosedVerdict := verdict != nil && verdict.Verdict == report.Closed
 	switch reason := problem.Reason(f.Reason); {
-	case f.Missing.Key.Name == framework.ClosedPolicy, verdict != nil && verdict.Verdict == report.Closed:
+	case hasClosedVerdict || f.Missing.Key.Name == framework.ClosedPolicy:
 		return // the converter has made it fail closed, and has already reported why
 	// access control that headgate cannot enforce
 	case reason == problem.ForeignAccessControl, reason == problem.MappingNotConfirmed:

@@ -19,7 +19,9 @@ func route(name, annotation, filters string) string {
 // policy "own". In "the take-over", the new run only changes an annotation, so both changes must survive.
 func TestKeep(t *testing.T) {
 	const policy = "---\n# mine\nkind: EdgePolicy\nmetadata: {name: own}\n"
-	closed, open, other := route("a", "held", "not-converted"), route("a", "held", "own"), route("b", "held", "none")
+	closed := route("a", "held", "not-converted")
+	open := route("a", "held", "own")
+	other := route("b", "held", "none")
 	for name, c := range map[string]struct{ last, edited, generated, want, kept, lost string }{
 		"no edit":        {closed, closed, other, other, "", ""},
 		"the same input": {closed, open + "# why\n", closed, open + "# why\n", "HTTPRoute a", ""},
@@ -35,14 +37,21 @@ func TestKeep(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if string(got.Text) != c.want || strings.Join(got.Kept, ", ") != c.kept || strings.Join(got.Lost, ", ") != c.lost {
-			t.Errorf("%s: kept %q, lost %q:\n%s\nwant:\n%s", name, got.Kept, got.Lost, got.Text, c.want)
+		if string(got.Text) != c.want {
+			t.Errorf("%s: got:\n%s\nwant:\n%s", name, got.Text, c.want)
+		}
+		if kept := strings.Join(got.Kept, ", "); kept != c.kept {
+			t.Errorf("%s: kept the edits of %q, want %q", name, kept, c.kept)
+		}
+		if lost := strings.Join(got.Lost, ", "); lost != c.lost {
+			t.Errorf("%s: lost the edits of %q, want %q", name, lost, c.lost)
 		}
 	}
 }
 
 func TestKeepRefusesAFileThatItCannotRead(t *testing.T) {
 	generated := route("a", "held", "none")
+	// The edited files have invalid YAML, an object without a name, and the same object twice.
 	for _, edited := range []string{"kind: [", "kind: HTTPRoute\n", generated + generated} {
 		if _, err := edits.Merge([]byte(generated), []byte(edited), []byte(generated), nil); err == nil {
 			t.Errorf("%q is accepted", edited)

@@ -7,12 +7,15 @@ local PARSE_SECONDS = 0.01
 
 -- Workers parse certificates in the background and use each key once ("warm" it), so that the first handshakes are fast.
 describe("the preloading of certificates", function()
+    -- `meta` is the shared dict with the list of certificates to preload. `keys` maps each certificate's ID to its private key.
+    -- `warmed` and `freed` record the keys that were used and that left the cache.
     local meta, cache, preloader, keys, warmed, freed, clock, slept_seconds, exiting
 
     -- A fake parser. It takes PARSE_SECONDS for a new or changed certificate, and fails for an ID that is not in `keys`.
     local function parsed(id)
         local known = cache:get(id)
-        if keys[id] and not (known and known.key == keys[id]) then
+        local is_current = known and known.key == keys[id]
+        if keys[id] and not is_current then
             clock = clock + PARSE_SECONDS
             cache:set(id, { key = keys[id] })
         end
@@ -22,7 +25,9 @@ describe("the preloading of certificates", function()
     before_each(function()
         meta = fixture.dict()
         keys, warmed, freed = {}, {}, {}
-        clock, slept_seconds, exiting = 0, 0, false
+        clock = 0
+        slept_seconds = 0
+        exiting = false
         cache = lru_cache.new(1024, function(value) freed[#freed + 1] = value.key end)
         preloader = preload.new({
             meta = meta, cache = cache, parsed = parsed,
@@ -108,7 +113,7 @@ describe("the preloading of certificates", function()
     it("builds its list once from the existing certificates after an upgrade from release 0.4", function()
         keys["shop/a"] = "old"
         preload_list.ensure(meta, { get_keys = function() return { "host/a", "cert/shop/a" } end })
-        preload_list.ensure(meta, { get_keys = error })
+        preload_list.ensure(meta, { get_keys = error }) -- a second scan would raise an error
         preloader.tick()
         assert.same({ "old" }, warmed)
     end)

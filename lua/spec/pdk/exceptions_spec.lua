@@ -7,7 +7,8 @@ local fixture = require "spec.support.fixture"
 -- variables
 local function is_exempt(exception, target, options)
     options = options or {}
-    options.request_uri, options.host = target, options.host or "a.test"
+    options.request_uri = target
+    options.host = options.host or "a.test"
     options.request_method = options.request_method or "GET"
     local r = {
         path = fixture.text(options.path or target:match("^[^?]*")), route = options.route or { steps = {} },
@@ -50,6 +51,7 @@ describe("an entry in a policy's except list", function()
         assert.is_false(is_exempt(public, "/admin", { path = "/public" }))
         local route = { steps = {}, rewrite = {} }
         assert.is_true(is_exempt(public, "/public/a.b", { route = route }))
+        -- A rewrite that removes the prefix "/public/a" would leave "../admin".
         assert.is_false(is_exempt(public, "/public/a../admin", { route = route }))
     end)
 

@@ -33,6 +33,7 @@ describe("sticky cookie", function()
         end
         assert.equal("INGRESSCOOKIE=v; Path=/r; HttpOnly", with_route_path({}, "/r"))
         assert.equal("INGRESSCOOKIE=v; Path=/p; HttpOnly", with_route_path({ path = "/p" }, "/r"))
+        -- An empty, relative or unsafe route path falls back to "/".
         for _, path in ipairs({ "", "x", "/a;b", "/a\r\nX: y", "/\0", "/\127", "/ä" }) do
             assert.equal("INGRESSCOOKIE=v; Path=/; HttpOnly", with_route_path({}, path))
         end
@@ -45,8 +46,9 @@ describe("sticky cookie", function()
             { {}, "http", "https", true }, { {}, "https", "http", false },
             { { secure = true }, "http", nil, true }, { { secure = false }, "https", nil, false },
         }) do
-            local text = set_cookie_header(case[1], { scheme = case[2], headgate_scheme = case[3] })
-            assert.equal(case[4], text:find("; Secure", 1, true) ~= nil)
+            local settings, scheme, reported_scheme, want_secure = unpack(case, 1, 4)
+            local text = set_cookie_header(settings, { scheme = scheme, headgate_scheme = reported_scheme })
+            assert.equal(want_secure, text:find("; Secure", 1, true) ~= nil)
         end
     end)
 
@@ -72,7 +74,11 @@ describe("sticky cookie", function()
                 local cookie = { sameSite = same_site, conditionalNone = conditional }
                 return set_cookie_header(cookie, { http_user_agent = agent }):match("SameSite=(%a+)")
             end
-            assert.equal(not misreads and "None" or nil, attribute("None", true), agent)
+            if misreads then
+                assert.is_nil(attribute("None", true), agent)
+            else
+                assert.equal("None", attribute("None", true), agent)
+            end
             assert.equal("None", attribute("None", nil))
             assert.equal("Lax", attribute("Lax", true))
         end

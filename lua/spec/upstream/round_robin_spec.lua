@@ -57,7 +57,8 @@ describe("round robin", function()
 
     it("keeps the weighted sequence across rebuilds", function()
         local list = { { "a", 3 }, { "b", 1 } }
-        local balancer, count = round_robin.new(peers(list), nil, START_AT_FIRST), { a = 0, b = 0 }
+        local balancer = round_robin.new(peers(list), nil, START_AT_FIRST)
+        local count = { a = 0, b = 0 }
         for _ = 1, 40 do -- a change after each pick must not favour anybody
             balancer = round_robin.new(peers(list), balancer, START_AT_FIRST)
             local address = balancer:pick({}).address
@@ -66,6 +67,7 @@ describe("round robin", function()
         assert.same({ a = 30, b = 10 }, count)
     end)
 
+    -- A peer's balance grows by its weight at each pick, and the peer with the highest balance is picked.
     it("scales the accumulated balances when the weights change", function()
         local balancer = round_robin.new(peers({ { "a", 1000 }, { "b", 1 } }), nil, START_AT_FIRST)
         picks(balancer, 400) -- b is owed 400
@@ -83,9 +85,13 @@ describe("round robin", function()
         local list = crowd.pods(1000)
         list[1].weight, list[2].weight = 100, 50
         local balancer = round_robin.new(list, nil, { random = crowd.random() })
-        local count = crowd.counts(balancer, 57400)
-        assert.is_true(math.abs(count[list[1].address] / 5000 - 1) < 0.1)
-        assert.is_true(math.abs(count[list[2].address] / 2500 - 1) < 0.1)
+        local rounds = 50
+        local total_weight = 100 + 50 + 998 -- the other peers have the weight 1
+        local count = crowd.counts(balancer, rounds * total_weight)
+        for i = 1, 2 do
+            local expected = rounds * list[i].weight
+            assert.is_true(math.abs(count[list[i].address] / expected - 1) < 0.1, "want a deviation below 10%")
+        end
         balancer = round_robin.new(list, balancer, { random = crowd.random() })
         assert.is_table(balancer:pick({}))
     end)
@@ -99,14 +105,15 @@ describe("round robin", function()
             assert.is_true(math.abs(count.a / count.b - 0.25) < 0.05, count.a / count.b)
         end
         local list = peers({ "a", "b" })
-        list[1].share, list[2].share = 0, 0
+        list[1].share, list[2].share = 0, 0 -- if no peer has a share yet, all are used
         assert.equal("a b", picks(round_robin.new(list, nil, START_AT_FIRST), 2))
     end)
 
     it("treats permanent peers equally while others come and go", function()
         local random = crowd.random()
         for _ = 1, 20 do
-            local balancer, count = nil, { ["10"] = 0, ["30"] = 0 }
+            local balancer
+            local count = { ["10"] = 0, ["30"] = 0 } -- the permanent peers
             for _ = 1, 50 do
                 local list = { "10" }
                 if random(2) == 1 then list[#list + 1] = "20" end
