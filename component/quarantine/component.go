@@ -8,7 +8,6 @@
 package quarantine
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"

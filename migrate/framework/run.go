@@ -79,7 +79,7 @@ type run struct {
 	names    map[objectID]string
 	renamed  map[*Object]string
 	settings map[string]*settingRequest // the requested settings of headgate.yaml, by key
-	grants   map[grant][][2]string      // the references that need a ReferenceGrant
+	grants   map[grant][]grantedReference      // the references that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
