@@ -75,8 +75,10 @@ func (s *services) checkObstacles(ctx context.Context, state *serviceState, appl
 		next.vips = append(next.vips, config.ControlPlaneVIP)
 	}
 	if !slices.Equal(old.vips, next.vips) {
-		if s.p.speaker != nil && s.p.speaker.SetImpeded(ctx, next.vips) != nil {
-			return // the next check tries again
+		if s.p.speaker != nil {
+			if err := s.p.speaker.SetImpeded(ctx, next.vips); err != nil {
+				return // the next check tries again
+			}
 		}
 		s.log.Info("the VIPs that this host leaves to other hosts have changed", "vips", next.vips)
 	}

@@ -125,6 +125,7 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	for i := range s.Recent {
 		adjust(&s.Recent[i].At)
 	}
+	// s.Detectors has one entry for each other host, which in turn lists that host's heartbeat channels, such as UDP and TCP.
 	for i := range s.Detectors {
 		adjust(&s.Detectors[i].Since)
 		for j := range s.Detectors[i].Detectors {

@@ -20,7 +20,11 @@ func (p *Process) notifySystemd(ctx context.Context) error {
 	return p.runNotifyLoop(ctx, func() unitState {
 		s := p.speaker.Status()
 		initializing := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
-		return unitState{alive: time.Since(s.Time) < time.Second, ready: !s.Time.IsZero() && !initializing, text: unitStatusText(s)}
+		return unitState{
+			alive: time.Since(s.Time) < time.Second,
+			ready: !s.Time.IsZero() && !initializing,
+			text:  unitStatusText(s),
+		}
 	})
 }
 

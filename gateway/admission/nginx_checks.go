@@ -24,7 +24,7 @@ func (j *Validator) checkNewRegexes(ctx context.Context, build *compose.Result, 
 	if len(build.UnknownRegexes) == 0 {
 		return false
 	}
-	errorByPattern := map[string]string(nil)
+	var errorByPattern map[string]string
 	err := errNoProxy
 	if j.config.Proxy != nil {
 		errorByPattern, err = j.config.Proxy.CheckRegexes(ctx, build.UnknownRegexes)
@@ -56,9 +56,9 @@ func GuessRegexes(patterns []string) map[string]string {
 	for _, pattern := range patterns {
 		errorByPattern[pattern] = ""
 		_, err := syntax.Parse(pattern, syntax.Perl)
-		syntaxErr, _ := errors.AsType[*syntax.Error](err)
-		if syntaxErr != nil &&
-			slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}, syntaxErr.Code) {
+		syntaxErr, isSyntaxError := errors.AsType[*syntax.Error](err)
+		unbalanced := []syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}
+		if isSyntaxError && slices.Contains(unbalanced, syntaxErr.Code) {
 			errorByPattern[pattern] = string(syntaxErr.Code)
 		}
 	}
@@ -85,7 +85,7 @@ func (j *Validator) testSettings(ctx context.Context, m *model.Model, verdict *V
 	if len(untested.Profiles)+len(untested.HostTLS.Servers) == 0 {
 		return nil
 	}
-	refused := map[string]string(nil)
+	var refused map[string]string
 	err := errNoProxy
 	if j.config.Proxy != nil {
 		refused, err = j.config.Proxy.Refused(ctx, untested)

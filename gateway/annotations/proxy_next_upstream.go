@@ -51,11 +51,12 @@ func proxyNextUpstream() Annotation {
 		Example: "error timeout http_502",
 		Risk:    Medium,
 		Scope:   Paths,
-		Lenient: true,
+		Lenient: true, // An invalid value only causes a warning, and the default applies.
 		Parse: func(value string, into *Values) error {
 			retryOn, retryNonIdempotent, err := ParseNextUpstream(value)
 			if err == nil {
-				into.proxying().RetryOn, into.proxying().NonIdempotent = retryOn, retryNonIdempotent
+				into.proxying().RetryOn = retryOn
+				into.proxying().NonIdempotent = retryNonIdempotent
 			}
 			return err
 		},

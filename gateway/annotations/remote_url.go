@@ -17,8 +17,10 @@ var (
 	hostVariable = regexp.MustCompile(`\$\{(?:host|http_host|best_http_host|server_name)\}`)
 	// remoteURL captures the scheme, host, port and request target. The only variables allowed in the host are the ones for the
 	// request's own hostname, so that a client cannot direct the proxy to another server.
-	remoteURL = regexp.MustCompile(`^((?i:https?))://(\[[0-9A-Fa-f:.]+\]|(?:[A-Za-z0-9.-]|` + hostVariable.String() + `)+)(?::([0-9]+))?` +
-		`((?:[/?]|\$\{(?:request_uri|uri)\})[^ #]*)?$`)
+	remoteURL = regexp.MustCompile(`^((?i:https?))://` + // the scheme
+		`(\[[0-9A-Fa-f:.]+\]|(?:[A-Za-z0-9.-]|` + hostVariable.String() + `)+)` + // an IPv6 address in brackets, or a name
+		`(?::([0-9]+))?` + // the optional port
+		`((?:[/?]|\$\{(?:request_uri|uri)\})[^ #]*)?$`) // the optional target, which begins with "/", "?" or a variable for the path
 )
 
 // ParseRemoteURL parses the URL of a server that the proxy itself calls, such as "https://auth.example.com/check?to=$request_uri".
@@ -49,9 +51,12 @@ func ParseRemoteURL(value string) (*claim.URL, error) {
 		return u, nil
 	}
 	// All variables for the request's hostname become the one placeholder HostOfRequest.
-	u.Host = strings.TrimSuffix(strings.ToLower(hostVariable.ReplaceAllLiteralString(host, model.HostOfRequest)), ".")
+	withPlaceholder := hostVariable.ReplaceAllLiteralString(host, model.HostOfRequest)
+	u.Host = strings.TrimSuffix(strings.ToLower(withPlaceholder), ".")
 	// Validate the name with a sample in place of the placeholder. AnyHost is the catch-all name, which identifies no server.
-	if name, err := model.ParseHostName(strings.ReplaceAll(u.Host, model.HostOfRequest, "host")); err != nil || name == model.AnyHost {
+	sample := strings.ReplaceAll(u.Host, model.HostOfRequest, "host")
+	name, err := model.ParseHostName(sample)
+	if err != nil || name == model.AnyHost {
 		return nil, fmt.Errorf("%s is not a valid host; write a DNS name or an address", problem.Quote(host))
 	}
 	return u, nil

@@ -129,7 +129,8 @@ func (c *Claim) Warning(field string, reason problem.Reason, message string) pro
 // CompareAge sorts the oldest claim first. Claims of the same age are ordered by kind, and then by name. Ingresses use descending order,
 // as in ingress-nginx. Derived claims use ascending "namespace/name", as Gateway API requires.
 func CompareAge(a, b *Claim) int {
-	switch order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind)); {
+	order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind))
+	switch {
 	case order != 0:
 		return order
 	case !a.Derived:

@@ -16,25 +16,28 @@ func TestRefuseAddresses(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	first := b.Build(s, composetest.Now())
 	if n := len(first.Model.Upstreams.Slice()[0].Peers); n != 5 || len(first.Problems) != 0 {
-		t.Fatalf("%d peers, problems %v", n, first.Problems)
+		t.Fatalf("got %d endpoints and the problems %v, want 5 and none", n, first.Problems)
 	}
 	hostAddress, apiServer := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.1.2")
 	b.RefuseAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
 	second := b.Build(s, composetest.Now())
 	for i, upstream := range second.Model.Upstreams.Slice() {
 		if len(upstream.Peers) != 4 {
-			t.Errorf("upstream %s has the peers %v", upstream.ID, upstream.Peers)
+			t.Errorf("upstream %s has the endpoints %v, want 4", upstream.ID, upstream.Peers)
 		}
 		if p := second.Problems[i]; p.Reason != problem.AddressRefused {
-			t.Errorf("problem %v", p)
+			t.Errorf("got the problem %v, want AddressRefused", p)
 		}
 	}
 	b.RefuseAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
-	if third := b.Build(s, composetest.Now()); third.Model.Upstreams.Slice()[0] != second.Model.Upstreams.Slice()[0] {
+	third := b.Build(s, composetest.Now())
+	if third.Model.Upstreams.Slice()[0] != second.Model.Upstreams.Slice()[0] { // compares pointers
 		t.Error("an upstream was rebuilt although the refused addresses did not change")
 	}
 	b.RefuseAddresses(nil, nil, nil)
-	if last := b.Build(s, composetest.Now()); len(last.Model.Upstreams.Slice()[0].Peers) != 5 || len(last.Problems) != 0 {
-		t.Errorf("allowed again: peers %v, problems %v", last.Model.Upstreams.Slice()[0].Peers, last.Problems)
+	last := b.Build(s, composetest.Now())
+	endpoints := last.Model.Upstreams.Slice()[0].Peers
+	if len(endpoints) != 5 || len(last.Problems) != 0 {
+		t.Errorf("allowed again: got the endpoints %v and the problems %v, want 5 and none", endpoints, last.Problems)
 	}
 }

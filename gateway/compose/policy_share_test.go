@@ -21,18 +21,31 @@ func TestPolicyMemoryIsLimitedPerNamespace(t *testing.T) {
 	}
 	b := New(Options{})
 	b.state.PolicyBytes = attach.RangeBytes
-	all := []*snapshot.EdgePolicy{policy("n", "a", 1, 1), policy("n", "b", 2, 2), policy("n", "c", 3, 2), policy("n-2", "a", 1, 3)}
+	all := []*snapshot.EdgePolicy{
+		policy("n", "a", 1, 1), // the youngest of its namespace
+		policy("n", "b", 2, 2),
+		policy("n", "c", 3, 2), // the same list as n/b
+		policy("n-2", "a", 1, 3),
+	}
 	for _, c := range []struct {
 		policies []*snapshot.EdgePolicy
-		served   []bool
-	}{{all, []bool{false, true, true, true}}, {all[:1], []bool{true}}} {
+		served   []bool // for each policy
+	}{
+		{policies: all, served: []bool{false, true, true, true}},
+		{policies: all[:1], served: []bool{true}},
+	} {
 		r := b.Build(&snapshot.Snapshot{EdgePolicies: c.policies}, testNow)
 		var served []bool
 		for _, status := range r.Policies {
 			served = append(served, status.Served != nil)
 		}
-		if !slices.Equal(served, c.served) || (len(r.Problems) > 0) != slices.Contains(served, false) {
-			t.Errorf("served: %v, want %v; problems: %v", served, c.served, r.Problems)
+		if !slices.Equal(served, c.served) {
+			t.Errorf("served: %v, want %v", served, c.served)
+		}
+		hasProblems := len(r.Problems) > 0
+		wantProblems := slices.Contains(c.served, false)
+		if hasProblems != wantProblems {
+			t.Errorf("got the problems %v, want some only if a policy is not served", r.Problems)
 		}
 	}
 }

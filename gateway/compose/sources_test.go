@@ -55,6 +55,7 @@ func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
 
 // An Ingress and a Route have the same name and hostname. Each must keep its own paths, problems and last good version.
 func TestObjectsOfTwoKindsShareAName(t *testing.T) {
+	// Both objects ask for /both on h.example, and the Ingress wins.
 	web := newIngress("a/web", 1, networkingv1.PathTypePrefix, "/both")
 	routes := routeSource{web.Key: routeClaim(web.Key, "/own", "/both")}
 	b := New(Options{Sources: append(ourIngresses(), routes)})

@@ -57,9 +57,9 @@ type settings struct {
 	AnnotationPrefix   string            `json:"annotationPrefix"`
 	DefaultCertificate string            `json:"defaultCertificate"`
 	ServiceUpstream    bool              `json:"serviceUpstream"`
-	Verdicts           map[string]string `json:"verdicts"` // becomes Case.RegexErrors
+	Verdicts           map[string]string `json:"verdicts"`
 	AllowedHeaders     []string          `json:"allowedHeaders"`
-	Hold               bool              `json:"hold"` // becomes Case.SkipRegexValidation
+	Hold               bool              `json:"hold"`
 	Listeners          []model.Listener  `json:"listeners"`
 	ACME               claim.ACME        `json:"acme"`
 }
@@ -189,10 +189,10 @@ func (c *Case) SetFile(name string, data []byte) {
 		}
 	}
 	// Insert the new file after the other files of the same step.
-	dir := name[:strings.LastIndex(name, "/")+1]
+	dir, _ := filepath.Split(name)
 	at := len(c.archive.Files)
 	for i, f := range slices.Backward(c.archive.Files) {
-		if f.Name[:strings.LastIndex(f.Name, "/")+1] == dir {
+		if otherDir, _ := filepath.Split(f.Name); otherDir == dir {
 			at = i + 1
 			break
 		}

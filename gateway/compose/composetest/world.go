@@ -48,8 +48,11 @@ func NewWorld() *World {
 func (w *World) UseACME(a claim.ACME) {
 	ingresses := w.Options.Sources[0].(ingress.Source)
 	gateways := w.Options.Sources[1].(gatewayapi.Source)
-	w.Options.ACME, ingresses.ACME, gateways.ACME = a, a, a
-	w.Options.Sources[0], w.Options.Sources[1] = ingresses, gateways
+	w.Options.ACME = a
+	ingresses.ACME = a
+	gateways.ACME = a
+	w.Options.Sources[0] = ingresses
+	w.Options.Sources[1] = gateways
 }
 
 // splitName parses "Kind namespace/name" or "Kind name". It returns the accessor for the snapshot's list of that kind, and the key.

@@ -27,7 +27,7 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 		}
 	}
 	// The fingerprint covers the checks, any reason why they cannot be enforced, and the IP list.
-	return commonAccess{r, fingerprintChecks(r.Guards, r.Withheld, r.Clients)}
+	return commonAccess{restrictions: r, checks: fingerprintChecks(r.Guards, r.Withheld, r.Clients)}
 }
 
 // commonAccessIn returns the global access control of an Ingress class. "" stands for the classes without dedicated addresses.
