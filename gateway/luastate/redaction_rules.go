@@ -103,9 +103,11 @@ func ruleForType(t reflect.Type) redactionRule {
 	byName := redactionRules{}
 	for _, f := range filter.Fields(t) {
 		// A field without a known tag gets the rule for its own type.
-		if byName[f.Name] = byTag[f.Show]; byName[f.Name] == nil {
-			byName[f.Name] = ruleForType(f.Type)
+		rule := byTag[f.Show]
+		if rule == nil {
+			rule = ruleForType(f.Type)
 		}
+		byName[f.Name] = rule
 	}
 	return objectRule("", byName)
 }

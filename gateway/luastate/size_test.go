@@ -14,7 +14,8 @@ func TestRouteSizesAreUpperBounds(t *testing.T) {
 		h := &model.Host{Name: model.HostName(strings.Repeat("h", 253)), Regex: kind == model.PathRegex}
 		for i := range 2_000 {
 			r := newTestRoute(kind, "/"+strings.Repeat(`"`, i%500)+strings.Repeat("a", i/500))
-			r.CookiePath, r.Profile = r.Match.Path.Value, model.Profile{Buffering: i%2 == 0}
+			r.CookiePath = r.Match.Path.Value
+			r.Profile = model.Profile{Buffering: i%2 == 0}
 			h.Routes = append(h.Routes, r)
 		}
 		var sum int64
@@ -22,8 +23,10 @@ func TestRouteSizesAreUpperBounds(t *testing.T) {
 		for i := range pathSizes {
 			sum += pathSizes[i] + routeSizes[i]
 		}
-		if body := int64(len(encodeIngressHost(h, newProfileNames(model.Profile{})))); body > sum+MaxValueBytes-MaxHostRouteBytes {
-			t.Errorf("%s: the JSON has %d bytes, but the estimate is only %d", name, body, sum)
+		const reserve = MaxValueBytes - MaxHostRouteBytes
+		encoded := encodeIngressHost(h, newProfileNames(model.Profile{}))
+		if int64(len(encoded)) > sum+reserve {
+			t.Errorf("%s: the JSON has %d bytes, but the estimate is only %d", name, len(encoded), sum)
 		}
 	}
 }

@@ -24,15 +24,20 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 	for turn := range 40 {
 		before := last.Objects()
 		id := m.Upstreams.Slice()[random.IntN(m.Upstreams.Len())].ID
-		pointer, maxNewChunks := "upstream/"+string(id), 1
+		pointer := "upstream/" + string(id)
+		maxNewChunks := 1
 		if turn%5 == 0 {
-			m.Upstreams, maxNewChunks = m.Upstreams.Without(id.SortKey()), len(last.chunks)
+			m.Upstreams = m.Upstreams.Without(id.SortKey())
+			maxNewChunks = len(last.chunks)
 		} else {
 			m.Upstreams = m.Upstreams.With(&model.Upstream{ID: id, Peers: []model.Peer{newTestPeer(fmt.Sprintf("10.0.0.%d:80", turn), 1)}})
 		}
 		next := e.Encode(m)
-		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) || !slices.Equal(before, last.Objects()) {
-			t.Fatalf("turn %d: the state differs from a fresh one, or the last one has changed", turn)
+		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) {
+			t.Fatalf("turn %d: the state differs from the result of a new encoder", turn)
+		}
+		if !slices.Equal(before, last.Objects()) {
+			t.Fatalf("turn %d: the previous state was modified", turn)
 		}
 		newChunks := slices.DeleteFunc(slices.Clone(next.chunks), func(r *chunk) bool { return slices.Contains(last.chunks, r) })
 		if len(newChunks) > maxNewChunks {
@@ -53,7 +58,8 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 		for _, o := range next.Objects() {
 			delete(want, o.Hash)
 		}
-		if next.RemoveUsedHashes(got); !maps.Equal(got, want) {
+		next.RemoveUsedHashes(got)
+		if !maps.Equal(got, want) {
 			t.Errorf("turn %d: the unused hashes are %v, want %v", turn, got, want)
 		}
 		last = next

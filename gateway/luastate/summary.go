@@ -46,7 +46,8 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 			host := load(pointer)
 			for _, hash := range read[[]string](host, fieldPages) {
 				if _, counted := pageRoutes[hash]; !counted {
-					pageRoutes[hash] = len(read[[]fields](load(pagePointer+hash), fieldRoutes))
+					page := load(pagePointer + hash)
+					pageRoutes[hash] = len(read[[]fields](page, fieldRoutes))
 				}
 				summary.Routes += pageRoutes[hash]
 			}

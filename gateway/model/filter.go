@@ -20,19 +20,22 @@ type Filter interface {
 // FilterOf returns the filter of type F in a list.
 func FilterOf[F Filter](filters []Filter) (f F, found bool) {
 	for _, other := range filters {
-		if f, found = other.(F); found {
-			break
+		if match, ok := other.(F); ok {
+			return match, true
 		}
 	}
-	return f, found
+	return f, false
 }
 
 // AllOptional reports whether each of the filters is optional.
 func AllOptional(filters []Filter) bool {
-	return !slices.ContainsFunc(filters, func(f Filter) bool {
+	for _, f := range filters {
 		o, implements := f.(interface{ Optional() bool })
-		return !implements || !o.Optional()
-	})
+		if !implements || !o.Optional() {
+			return false
+		}
+	}
+	return true
 }
 
 func answersAll(f Filter) bool {

@@ -50,7 +50,8 @@ func TestLiteralStart(t *testing.T) {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
 		}
 		// The first length bytes of the pattern, without their backslashes, must spell the same prefix.
-		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(strings.TrimPrefix(pattern[:length], caseSensitivePrefix), "$1")
+		start := strings.TrimPrefix(pattern[:length], caseSensitivePrefix)
+		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(start, "$1")
 		if strings.ToLower(written) != got {
 			t.Errorf("%s: its first %d bytes write %q", pattern, length, written)
 		}

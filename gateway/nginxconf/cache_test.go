@@ -12,7 +12,8 @@ import (
 func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
 	var cache Cache
 	var last Config
-	m, layout := model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("127.0.0.1:80")}}, testLayout()
+	m := model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("127.0.0.1:80")}}
+	layout := testLayout()
 	host := func(name model.HostName) []*model.Host {
 		return []*model.Host{{Name: name, Routes: []*model.Route{routeWithProfile(model.Profile{Buffering: true})}}}
 	}
@@ -29,8 +30,11 @@ func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
 	} {
 		step.change()
 		got, err := cache.Render(&m, layout)
-		if want, _ := Render(&m, layout); err != nil || !bytes.Equal(got.Text, want.Text) {
-			t.Fatalf("after %s the cache differs from Render: %v", step.what, err)
+		if err != nil {
+			t.Fatalf("after %s: %v", step.what, err)
+		}
+		if want, _ := Render(&m, layout); !bytes.Equal(got.Text, want.Text) {
+			t.Fatalf("after %s the cache differs from Render", step.what)
 		}
 		// A reused result shares its memory with the previous result.
 		if reused := last.Text != nil && &last.Text[0] == &got.Text[0]; reused != step.wantReused {

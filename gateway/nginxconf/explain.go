@@ -56,8 +56,8 @@ func (c conf) writeExplainServers(w *writer) {
 // listeners take client IPs from X-Forwarded-For, `headgate explain` appends the IP to that header instead, and nginx evaluates it as
 // usual.
 func (c conf) writeExplainClientIP(w *writer) {
-	for _, p := range c.settings.TrustedProxies {
-		if c.addressFromForwardedFor() {
+	if c.addressFromForwardedFor() {
+		for _, p := range c.settings.TrustedProxies {
 			w.directive("set_real_ip_from", prefix(p))
 		}
 	}

@@ -51,7 +51,8 @@ func newIdentity(settings *model.Identity, dir path) (*identity, error) {
 	}
 	if len(settings.Certificate) > 0 {
 		certificate := addFile(".pem", settings.Certificate)
-		out.certificate, out.key = &certificate, addFile(".key", settings.Key)
+		out.certificate = &certificate
+		out.key = addFile(".key", settings.Key)
 	}
 	if settings.Verify {
 		ca := addFile(".ca", settings.CA)

@@ -11,7 +11,7 @@ func (a Applied) changes(next luastate.State) Delta {
 	}
 	builder := deltaBuilder{applied: a, maybeUnused: map[string]struct{}{}, added: map[string]struct{}{}}
 	a.State.EachChange(next, builder.change)
-	// Skipped objects are not pushed, so nginx keeps their old bodies. Report the objects that were skipped because of their size.
+	// "Kept" objects are skipped: they are not pushed, so nginx keeps their old bodies. Report those that were skipped for their size.
 	for _, o := range next.Kept() {
 		if o.TooLarge() {
 			builder.delta.TooLarge = append(builder.delta.TooLarge, o.Pointer)
@@ -26,7 +26,7 @@ func (a Applied) changes(next luastate.State) Delta {
 type deltaBuilder struct {
 	applied     Applied
 	delta       Delta
-	added       map[string]struct{} // hashes of delta.Add
+	added       map[string]struct{} // hashes of delta.AddBodies
 	maybeUnused map[string]struct{} // hashes that have lost a pointer
 }
 

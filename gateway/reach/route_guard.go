@@ -78,9 +78,15 @@ func (g *routeGuard) refuse(to netip.Prefix) string {
 }
 
 // minPrefixLen returns the prefix length of the largest plausible pod CIDR of a node: /12 for IPv4, and /40 for IPv6.
-func minPrefixLen(prefix netip.Prefix) int { return [...]int{12, 40}[familyOf(prefix.Addr())] }
+func minPrefixLen(prefix netip.Prefix) int {
+	if familyOf(prefix.Addr()) == ipv4 {
+		return 12
+	}
+	return 40
+}
 
 // isPrivate reports whether an address is private. This includes 100.64.0.0/10 (RFC 6598), which many clusters use for pods.
 func isPrivate(a netip.Addr) bool {
-	return a.IsPrivate() || netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64}), 10).Contains(a)
+	sharedAddressSpace := netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64, 0, 0}), 10)
+	return a.IsPrivate() || sharedAddressSpace.Contains(a)
 }

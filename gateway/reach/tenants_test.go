@@ -42,12 +42,14 @@ func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 			for _, routes := range []string{"", allRoutes} {
 				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, closed, routes), func(t *testing.T) {
 					w := world(t)
-					w.routerKnowsPods = routes == ""
+					w.routerKnowsPods = routes == "" // the default route works, so no routes are needed
 					w.addBlockedNamespaces(closed)
 					w.expect(routes, peers)
+					// After a restart of the planner, the routes must never change. The endpoints may differ only while probes are pending.
 					w.restart()
 					for range 10 {
-						if w.step(); !w.plan.Waiting || w.routes() != routes {
+						w.step()
+						if !w.plan.Waiting || w.routes() != routes {
 							w.expectNow(routes, peers)
 						}
 					}
@@ -76,17 +78,22 @@ func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
 func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
-	next, route := ip("172.16.0.0"), w.plan.Desired.Routes[0]
-	for range 1 << 16 { // routes to earlier endpoints, which are still draining
-		route.To, next = netip.PrefixFrom(next, 32), next.Next()
+	next := ip("172.16.0.0")
+	route := w.plan.Desired.Routes[0]
+	for range 1 << 16 { // reach the limit with routes to earlier endpoints, which are still draining
+		route.To = netip.PrefixFrom(next, 32)
+		next = next.Next()
 		w.Observed.Routes[route.To] = reach.RouteState{Route: route}
 	}
 	w.restart()
 	w.addService("other", "n1", next)
 	w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(4))
-	w.Host.Defaults = nil
+	w.Host.Defaults = nil // without a default route, new routes are added without a probe
 	w.replan()
-	if added := len(w.plan.Desired.Routes) - len(w.Observed.Routes); added != 1 || w.plan.Desired.Routes[3].To != cidr("10.244.4.0/24") {
-		t.Errorf("%d new routes, want only that to the block of the new node", added)
+	if added := len(w.plan.Desired.Routes) - len(w.Observed.Routes); added != 1 {
+		t.Errorf("%d new routes, want one for the new node and none for the new endpoint", added)
+	}
+	if fourth := w.plan.Desired.Routes[3].To; fourth != cidr("10.244.4.0/24") {
+		t.Errorf("the fourth route leads to %v, want the pod CIDR of the new node", fourth)
 	}
 }
