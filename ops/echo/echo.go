@@ -48,8 +48,11 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		status = n
 	}
-	if r.URL.Path == "/delay" && !waitForDelay(w, r) {
-		return
+	if r.URL.Path == "/delay" {
+		shouldRespond := waitForDelay(w, r)
+		if !shouldRespond {
+			return
+		}
 	}
 	h.writeResponse(w, r, status)
 }

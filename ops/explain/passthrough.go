@@ -27,16 +27,18 @@ func (e *explainer) explainPassthrough(listener model.Listener) bool {
 	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
 	stream := &model.Stream{} // stays empty if the host has no stream on this listener
 	// Streams with a Listener belong to Gateways, not to Ingresses.
-	if at := slices.IndexFunc(routingModel.Streams, func(s *model.Stream) bool {
+	index := slices.IndexFunc(routingModel.Streams, func(s *model.Stream) bool {
 		return s.ServerName == host.Name && s.Address == listener.Address && s.Listener == ""
-	}); at >= 0 {
-		stream = routingModel.Streams[at]
+	})
+	if index >= 0 {
+		stream = routingModel.Streams[index]
 		e.addPassthroughBackend(stream)
 	}
 	client := e.input.client
+	clientAllowed := stream.Sources == nil || slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) })
 	e.Outcome = Failure
 	switch {
-	case stream.Sources != nil && !slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) }):
+	case !clientAllowed:
 		e.Reason = ClientRefused
 		e.Why = fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
 	case e.Upstream == nil:

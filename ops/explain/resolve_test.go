@@ -10,15 +10,21 @@ import (
 // address that DNS returns first must be skipped, because the client uses IPv4.
 func TestDNSLookupSelectsTCPService(t *testing.T) {
 	explanationByAddress := map[string]Explanation{
-		"": {Listener: "a guess", Unresolved: "db.test"}, "192.0.2.1": {Reason: NoListener}, "192.0.2.2": {Listener: "db"},
+		"":          {Listener: "a guess", Unresolved: "db.test"},
+		"192.0.2.1": {Reason: NoListener},
+		"192.0.2.2": {Listener: "db"},
 	}
 	fakeExplain := func(q Query) (Explanation, error) { return explanationByAddress[q.Address], nil }
 	for wantListener, resolvedAddress := range map[string]string{"db": "::ffff:192.0.2.2", "a guess": "192.0.2.1"} {
-		got, err := WithDNSLookup(Query{URL: "tcp://db.test:5432", Client: "10.0.0.1"}, fakeExplain, func(string) ([]netip.Addr, error) {
+		fakeLookup := func(string) ([]netip.Addr, error) {
 			return []netip.Addr{netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr(resolvedAddress)}, nil
-		})
-		if err != nil || got.Listener != wantListener || len(got.Hints) != 1 {
-			t.Errorf("%s: got %+v and %v, want %s", resolvedAddress, got, err, wantListener)
+		}
+		got, err := WithDNSLookup(Query{URL: "tcp://db.test:5432", Client: "10.0.0.1"}, fakeExplain, fakeLookup)
+		if err != nil {
+			t.Fatalf("%s: %v", resolvedAddress, err)
+		}
+		if got.Listener != wantListener || len(got.Hints) != 1 {
+			t.Errorf("%s: got %+v, want the listener %q and one hint", resolvedAddress, got, wantListener)
 		}
 	}
 }

@@ -46,7 +46,8 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 		refused := slices.ContainsFunc(report.Findings, func(f Finding) bool {
 			return f.Severity == Error && strings.HasPrefix(f.Field, wantField)
 		})
-		if refused != (wantField != "") || report.Errors > 1 {
+		wantRefused := wantField != ""
+		if refused != wantRefused || report.Errors > 1 {
 			t.Errorf("%s\nwant one error at %q, got %+v", manifest, wantField, report.Findings)
 		}
 	}
@@ -90,7 +91,13 @@ func TestRulesHaveTheBoundsOfTheCRDs(t *testing.T) {
 // are keyed by "parent.name", the last two elements of the field's path.
 func compareBounds(t *testing.T, rules map[string]valueRule, parent, name string, s *crdSchema) {
 	expectLimit := func(bound string, valid, invalid any) {
-		if rule := rules[parent+"."+name]; rule == nil || rule(valid) != "" || rule(invalid) == "" {
+		rule := rules[parent+"."+name]
+		if rule == nil {
+			t.Errorf("%s.%s has no rule, but the CRD has a %s", parent, name, bound)
+			return
+		}
+		// A rule returns an error message, or "" for a valid value.
+		if rule(valid) != "" || rule(invalid) == "" {
 			t.Errorf("the rule for %s.%s lacks the %s of the CRD", parent, name, bound)
 		}
 	}

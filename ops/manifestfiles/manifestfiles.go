@@ -33,12 +33,17 @@ func List(root string) (files []string, skipped []SkippedFolder, err error) {
 			return fs.SkipDir
 		case entry.Type() == fs.ModeSymlink && isFolder(path):
 			skipped = append(skipped, SkippedFolder{Path: path, IsLink: true})
-		case !hidden && !entry.IsDir() && slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))):
+		case !hidden && !entry.IsDir() && hasManifestExtension(name):
 			files = append(files, path)
 		}
 		return nil
 	})
 	return files, skipped, err
+}
+
+func hasManifestExtension(name string) bool {
+	extension := strings.ToLower(filepath.Ext(name))
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, extension)
 }
 
 // isFolder follows symbolic links.

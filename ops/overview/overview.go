@@ -49,11 +49,21 @@ type Group struct {
 func Of(f Facts) Overview {
 	status := f.Status
 	allVIPs := f.Group.VIPs
+	shownVIPs := allVIPs[:min(len(allVIPs), maxVIPs)]
 	result := Overview{
-		Time: status.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: status.Version, Started: status.Started, Source: status.Source,
-		Clusters: status.Clusters,
-		Revision: status.Revision.Applied, Counts: status.Counts, Resources: status.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
-		VIPs: f.Group.describeVIPs(allVIPs[:min(len(allVIPs), maxVIPs)]), MoreVIPs: max(0, len(allVIPs)-maxVIPs),
+		Time:         status.Time,
+		Host:         cmp.Or(string(f.Group.Host), f.Host),
+		Version:      status.Version,
+		Started:      status.Started,
+		Source:       status.Source,
+		Clusters:     status.Clusters,
+		Revision:     status.Revision.Applied,
+		Counts:       status.Counts,
+		Resources:    status.Resources,
+		Traffic:      f.Traffic,
+		GroupTraffic: f.GroupTraffic,
+		VIPs:         f.Group.describeVIPs(shownVIPs),
+		MoreVIPs:     len(allVIPs) - len(shownVIPs),
 	}
 	fillUsedBy(result.VIPs, f.Leases)
 	result.Services, result.Pods = f.countBackends()

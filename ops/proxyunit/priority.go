@@ -57,9 +57,12 @@ func setSessionNiceness(ctx context.Context, pid int) error {
 	defer cancel()
 	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
+	autogroupFile := fmt.Sprintf("/proc/%d/autogroup", pid)
+	niceness := []byte(strconv.Itoa(int(attr.Nice)))
 	for {
-		err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(strconv.Itoa(int(attr.Nice))), 0)
-		if err == nil || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) {
+		err := os.WriteFile(autogroupFile, niceness, 0)
+		nothingToSet := errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) // no autogroup, or the process has exited
+		if err == nil || nothingToSet {
 			return nil
 		}
 		if !errors.Is(err, unix.EAGAIN) {
@@ -76,7 +79,8 @@ func setSessionNiceness(ctx context.Context, pid int) error {
 // launch starts nginx with a raised scheduling priority. If the kernel does not allow that, nginx runs with the normal priority.
 func (u *Proxy) launch(ctx context.Context) error {
 	logFailure := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
-	if err := startWithTimeSlice(proxyTimeSlice, func() error { return u.nginx.Launch(ctx) }, logFailure); err != nil {
+	startNginx := func() error { return u.nginx.Launch(ctx) }
+	if err := startWithTimeSlice(proxyTimeSlice, startNginx, logFailure); err != nil {
 		return err
 	}
 	if err := setSessionNiceness(ctx, u.nginx.Condition().MasterPID); err != nil {

@@ -51,8 +51,8 @@ func shopTable() Table {
 			{Object: problem.Object{Kind: "Service", Namespace: "shop", Name: "cart", UID: "1"}},
 		},
 		Traffic: func(_ model.HostName, sources ...model.Source) traffic.Figures {
-			s := sources[0]
-			return map[string]traffic.Figures{"web": {Rate: 9}, "empty": {Rate: 1, ErrorShare: 1}}[s.Name]
+			byIngress := map[string]traffic.Figures{"web": {Rate: 9}, "empty": {Rate: 1, ErrorShare: 1}}
+			return byIngress[sources[0].Name]
 		},
 	}
 }
@@ -106,7 +106,8 @@ func TestSearch(t *testing.T) {
 func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
 	table := shopTable()
 	hit, _ := table.Find(Route{Host: "a.test", Type: model.PathExact, Path: "/Cart"})
-	hit.route.Timeouts.Read, hit.route.Profile.Buffering = 7*time.Second, true
+	hit.route.Timeouts.Read = 7 * time.Second
+	hit.route.Profile.Buffering = true
 	got := table.Settings(hit, 0)
 	for _, want := range []Setting{{"proxy-read-timeout", "7s"}, {"enable-cors", "true"}, {"proxy-buffering", "on"}} {
 		if !slices.Contains(got, want) {
@@ -124,9 +125,12 @@ func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 		}
 		return all
 	}
-	table, pointers, bodies := shopTable(), map[string]string{}, map[string][]byte{}
+	table := shopTable()
+	pointers := map[string]string{} // the content hash of each pushed object
+	bodies := map[string][]byte{}   // the contents, by hash
 	for _, o := range luastate.NewEncoder().Encode(table.Model).Objects() {
-		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+		pointers[o.Pointer] = o.Hash
+		bodies[o.Hash] = o.Body
 	}
 	table.Model = luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
 	if d := cmp.Diff(list(shopTable()), list(table)); d != "" {
@@ -148,8 +152,9 @@ func largeTable() Table {
 
 func TestASearchAllocatesNothingPerRoute(t *testing.T) {
 	table := largeTable()
-	if n := testing.AllocsPerRun(1, func() { _, _, _ = table.Search(Query{Words: "site api"}, 50) }); n > 500 {
-		t.Errorf("%.0f allocations", n)
+	allocations := testing.AllocsPerRun(1, func() { _, _, _ = table.Search(Query{Words: "site api"}, 50) })
+	if allocations > 500 {
+		t.Errorf("%.0f allocations for 50,000 routes, want at most 500", allocations)
 	}
 }
 

@@ -31,7 +31,8 @@ func newTarget(t *testing.T, listen string, dnsNames ...string) remotemetrics.Ta
 // run, so it is replaced by the word PEM.
 func renderOperatorManifests(t *testing.T, endpoint remotemetrics.Target, options Options) string {
 	t.Helper()
-	options.Namespace, options.Credentials = "monitoring", "scraper"
+	options.Namespace = "monitoring"
+	options.Credentials = "scraper"
 	scrape, err := New(endpoint, options)
 	if err != nil {
 		t.Fatal(err)
@@ -85,7 +86,8 @@ spec:
 	// By default, Prometheus authenticates with a token. It connects to an IP address, so it needs a serverName that matches the wildcard
 	// certificate.
 	endpoint := newTarget(t, "[2001:db8::11]:9789", "*.example.com")
-	if diff := cmp.Diff(want, renderOperatorManifests(t, endpoint, Options{Labels: map[string]string{"release": "stack"}})); diff != "" {
+	got := renderOperatorManifests(t, endpoint, Options{Labels: map[string]string{"release": "stack"}})
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
 
@@ -94,13 +96,20 @@ spec:
 	endpoint.ClientCertificates, endpoint.IngressNginx = true, true
 	caFileWithKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Chain[0]}),
 		pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
-	got := renderOperatorManifests(t, endpoint, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: caFileWithKey})
-	for part, wantInOutput := range map[string]bool{
-		"- edge1.example.com:9789": true, "    cert:\n      secret:\n        key: tls.crt": true, "    keySecret:\n      key: tls.key": true,
-		"targetLabel: exported_namespace": true, "authorization": false, "serverName": false, "KEY": false,
+	got = renderOperatorManifests(t, endpoint, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: caFileWithKey})
+	for _, part := range []string{
+		"- edge1.example.com:9789",
+		"    cert:\n      secret:\n        key: tls.crt",
+		"    keySecret:\n      key: tls.key",
+		"targetLabel: exported_namespace",
 	} {
-		if strings.Contains(got, part) != wantInOutput {
-			t.Errorf("%q is in the output: %t, want %t\n%s", part, !wantInOutput, wantInOutput, got)
+		if !strings.Contains(got, part) {
+			t.Errorf("the output lacks %q:\n%s", part, got)
+		}
+	}
+	for _, part := range []string{"authorization", "serverName", "KEY"} {
+		if strings.Contains(got, part) {
+			t.Errorf("the output must not contain %q:\n%s", part, got)
 		}
 	}
 	if got := renderOperatorManifests(t, endpoint, Options{KeepNamespace: true}); strings.Contains(got, "metricRelabelings") {

@@ -74,7 +74,8 @@ func metricTable() metric.Table[List] {
 			[]string{"pool", "state"}, sumDuplicates(func(l List, emit metric.Emit) {
 				for _, p := range l.Pools {
 					emit(float64(p.Used), p.Name, "used")
-					emit(float64(p.Size-min(p.Size, uint64(p.Used))), p.Name, "free")
+					free := p.Size - min(p.Size, uint64(p.Used)) // never below zero
+					emit(float64(free), p.Name, "free")
 				}
 			})),
 	}

@@ -44,13 +44,13 @@ const unixGroup = "headgate"
 // that the package installs, may always be replaced.
 func CheckOverwrite(path string, policy OverwritePolicy) error {
 	text, err := os.ReadFile(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist), err == nil && policy == Replace:
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	case err != nil:
+	}
+	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
-	if HasNoSettings(text) {
+	if policy == Replace || HasNoSettings(text) {
 		return nil
 	}
 	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it)", path, ErrExists)
@@ -79,17 +79,21 @@ func writeFile(path string, text []byte, mode fs.FileMode, policy OverwritePolic
 		return "", fmt.Errorf("make the folder: %w", err)
 	}
 	old, err := os.ReadFile(path)
-	switch {
-	case err == nil && bytes.Equal(old, text):
-		return "", nil
-	case err == nil && policy != Replace:
-		return "", fmt.Errorf("%s %w", path, ErrExists)
-	case err == nil:
-		if backup, err = writeBackup(path, old); err != nil {
+	exists := err == nil
+	if !exists && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("read the old file: %w", err)
+	}
+	if exists {
+		if bytes.Equal(old, text) {
+			return "", nil
+		}
+		if policy != Replace {
+			return "", fmt.Errorf("%s %w", path, ErrExists)
+		}
+		backup, err = writeBackup(path, old)
+		if err != nil {
 			return "", err
 		}
-	case !errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("read the old file: %w", err)
 	}
 	if err := statefile.WriteExact(path, text, mode); err != nil {
 		return backup, fmt.Errorf("write %s: %w", path, err)

@@ -127,16 +127,18 @@ func parseJoin(text string) (Join, error) {
 			errors.New("it does not begin with " + joinPrefix + ": copy what 'headgate init' or 'headgate join --show' printed on another host")
 	}
 	parts := joinPattern.FindStringSubmatch(text)
-	switch {
-	case parts == nil:
+	if parts == nil {
 		return Join{}, errors.New("it is damaged: copy it whole, from " + joinPrefix + " to its last digit")
-	case parts[1] != joinVersion:
+	}
+	version, payload, sum := parts[1], parts[2], parts[3]
+	if version != joinVersion {
 		return Join{}, fmt.Errorf("it is of version %s, and this headgate reads version %s: install the same version on all hosts",
-			parts[1], joinVersion)
-	case checksum(joinPrefix+joinVersion+"."+parts[2]) != parts[3]:
+			version, joinVersion)
+	}
+	if checksum(joinPrefix+joinVersion+"."+payload) != sum {
 		return Join{}, errors.New("its checksum does not match: a part is missing or changed; copy it again, whole")
 	}
-	raw, err := base64.RawURLEncoding.Strict().DecodeString(parts[2])
+	raw, err := base64.RawURLEncoding.Strict().DecodeString(payload)
 	if err != nil {
 		return Join{}, errors.New("it is not valid base64: copy it again, whole")
 	}

@@ -36,10 +36,11 @@ func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
 	owners := map[netip.Addr][]snapshot.Key{}
 	for _, g := range c.Gateways {
-		for _, a := range g.Addresses {
-			if g.Exclusive {
-				owners[a] = append(owners[a], objectKeys(g.Name)...)
-			}
+		if !g.Exclusive {
+			continue
+		}
+		for _, address := range g.Addresses {
+			owners[address] = append(owners[address], objectKeys(g.Name)...)
 		}
 	}
 	if len(owners) == 0 {

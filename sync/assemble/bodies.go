@@ -35,7 +35,9 @@ func PlaceBodies(p Paths, worker Account) error {
 // stores its bodies on disk, because otherwise nginx may lack write access to p.Bodies.
 func PlaceCache(p Paths) error {
 	// PlaceBodies links all temporary folders together, so it is enough to check the first.
-	if info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0])); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+	info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0]))
+	bodiesOnDisk := err == nil && info.Mode()&fs.ModeSymlink != 0
+	if bodiesOnDisk {
 		return linkFoldersToDisk(p, Account{}, nginxconf.CacheFolders()) // the zero Account leaves the owners unchanged
 	}
 	return nil
@@ -76,7 +78,7 @@ func canTraverse(a Account, path string) bool {
 	if a.User == "" {
 		return unix.Access(path, unix.X_OK) == nil
 	}
-	for ; ; path = filepath.Dir(path) {
+	for {
 		var stat unix.Stat_t
 		if err := unix.Stat(path, &stat); err != nil {
 			return false
@@ -90,8 +92,13 @@ func canTraverse(a Account, path string) bool {
 		case int(stat.Gid) == a.GID:
 			allowed = stat.Mode&unix.S_IXGRP != 0
 		}
-		if !allowed || path == filepath.Dir(path) {
-			return allowed
+		if !allowed {
+			return false
 		}
+		parent := filepath.Dir(path)
+		if parent == path { // The root is its own parent.
+			return true
+		}
+		path = parent
 	}
 }

@@ -69,7 +69,7 @@ func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	unset := load()
 	explicit := load(config.Override{Key: config.NextUpstreamKey, Value: "error timeout"})
 	if changed := unset.Changes(explicit); len(changed) != 1 || changed[0].Name != config.NextUpstreamKey {
-		t.Errorf("a reload reports these changes: %v", changed)
+		t.Errorf("a reload must report only the retry conditions as changed, got %v", changed)
 	}
 	if !retriesAfterTimeout(unset.Reloaded(explicit)) {
 		t.Error("adding the key has no effect")

@@ -102,19 +102,22 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 	}
 
 	failing.Store(true)
-	for {
-		select {
-		case releaseRequest <- struct{}{}:
-			continue
-		case line := <-lines:
-			if !strings.HasPrefix(line, "down: n/s/80 ") {
-				t.Errorf("the checker printed %q", line)
+	waitForDownReport := func() {
+		for {
+			select {
+			case releaseRequest <- struct{}{}:
+			case line := <-lines:
+				if !strings.HasPrefix(line, "down: n/s/80 ") {
+					t.Errorf("the checker printed %q, want the endpoint to be down", line)
+				}
+				return
+			case <-time.After(30 * time.Second):
+				t.Error("the failing endpoint was not detected")
+				return
 			}
-		case <-time.After(30 * time.Second):
-			t.Error("the failing endpoint was not detected")
 		}
-		break
 	}
+	waitForDownReport()
 	_ = child.Process.Kill()
 	for range lines { // drain the channel, so that its goroutine exits
 		continue
@@ -181,11 +184,13 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 		<-time.After(tickInterval)
 	}
 	b.ResetTimer()
-	cpuBefore, statsBefore := processTime(), c.Stats()
+	cpuBefore := processTime()
+	statsBefore := c.Stats()
 	for range b.N {
 		<-time.After(10 * time.Second)
 	}
-	spent, statsAfter := processTime()-cpuBefore, c.Stats()
+	spent := processTime() - cpuBefore
+	statsAfter := c.Stats()
 	b.StopTimer()
 	cancel()
 	if err := <-ended; err != nil {
