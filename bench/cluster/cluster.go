@@ -87,20 +87,23 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 		return nil, err
 	}
 	c := &Cluster{dir: dir, process: process}
-	if err := process.Await(ctx, apiTimeout, func(context.Context) error {
+	// When it is up, the process prints the line "READY <URL> <path of the kubeconfig>".
+	parseReadyLine := func(context.Context) error {
 		readyLine, _ := process.FindLogLine("READY ")
 		if _, err := fmt.Sscan(readyLine, &c.URL, &c.Kubeconfig); err != nil {
 			return fmt.Errorf("it has not said READY but %q", readyLine)
 		}
 		return nil
-	}); err != nil {
+	}
+	if err := process.Await(ctx, apiTimeout, parseReadyLine); err != nil {
 		return nil, err
 	}
 	restConfig, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	restConfig.QPS, restConfig.WarningHandler = -1, rest.NoWarnings{}
+	restConfig.QPS = -1 // turns off the client's rate limit
+	restConfig.WarningHandler = rest.NoWarnings{}
 	if c.Client, err = kubernetes.NewForConfig(restConfig); err != nil {
 		return nil, fmt.Errorf("make a client: %w", err)
 	}
@@ -136,8 +139,8 @@ func (c *Cluster) CreateService(ctx context.Context, name string, endpoints ...s
 	if _, err := c.Client.CoreV1().Services(Namespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create service %s: %w", name, err)
 	}
-	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Create(ctx, endpointSlice(name, endpoints...),
-		metav1.CreateOptions{}); err != nil {
+	slice := endpointSlice(name, endpoints...)
+	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Create(ctx, slice, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create the endpoints of %s: %w", name, err)
 	}
 	return nil
@@ -173,7 +176,9 @@ func unwatchedConfigMap(text string) *corev1.ConfigMap {
 }
 
 func endpointSlice(service string, endpoints ...string) *discoveryv1.EndpointSlice {
-	name, port, protocol := "http", int32(BackendPort), corev1.ProtocolTCP
+	name := "http"
+	port := int32(BackendPort)
+	protocol := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: service + "-1", Labels: map[string]string{discoveryv1.LabelServiceName: service}},
 		AddressType: discoveryv1.AddressTypeIPv4,
@@ -203,7 +208,8 @@ func (c *Cluster) DeleteIngress(ctx context.Context, name string) error {
 
 // Ingress returns an Ingress that routes the paths of the host NAME.test to one Service.
 func Ingress(name, service string, paths ...string) *networkingv1.Ingress {
-	class, prefix := "headgate", networkingv1.PathTypePrefix
+	class := "headgate"
+	prefix := networkingv1.PathTypePrefix
 	rule := &networkingv1.HTTPIngressRuleValue{}
 	for _, path := range paths {
 		rule.Paths = append(rule.Paths, networkingv1.HTTPIngressPath{

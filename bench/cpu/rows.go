@@ -47,7 +47,8 @@ const haproxy3Row = "site_haproxy3"
 
 // defaultRows returns the comparisons of `make bench-cpu`.
 func defaultRows(id *tlsIdentity) []row {
-	oneHost, oneHostTLS := siteWithOneUpstream(1), siteWithOneUpstream(1)
+	oneHost := siteWithOneUpstream(1)
+	oneHostTLS := siteWithOneUpstream(1)
 	oneHostTLS.tls = id
 	keepAlive := keepAliveLoad()
 	rows := []row{
@@ -143,13 +144,14 @@ func largeResponseRows() (rows []row) {
 	for _, kib := range []int{16, 128} {
 		s := siteWithOneUpstream(1)
 		s.requests = []request{{path: "/file", size: kib << 10}}
-		key, what := fmt.Sprintf("answer_%dk", kib), fmt.Sprintf("answers of %d KiB", kib)
+		key := fmt.Sprintf("answer_%dk", kib)
+		title := fmt.Sprintf("answers of %d KiB", kib)
 		rows = append(rows,
 			row{
-				key: key + "_haproxy", title: what + " / HAProxy", site: s, base: startHAProxy, candidate: startHeadgate, load: keepAliveLoad(),
+				key: key + "_haproxy", title: title + " / HAProxy", site: s, base: startHAProxy, candidate: startHeadgate, load: keepAliveLoad(),
 				budget: 0.95, quick: true,
 			},
-			row{key: key + "_nginx", title: what, site: s, base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), budget: 1.05},
+			row{key: key + "_nginx", title: title, site: s, base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), budget: 1.05},
 		)
 	}
 	return rows
@@ -168,12 +170,18 @@ func (p options) selectedRows() ([]row, error) {
 	case p.features:
 		all = featureRows(id)
 	}
-	all = slices.DeleteFunc(all, func(r row) bool { return r.program != "" && (p.instructions || !installed(r.program)) })
-	// callgrind can only watch a single process.
-	all = slices.DeleteFunc(all, func(r row) bool { return p.instructions && r.site.workers > 1 })
+	all = slices.DeleteFunc(all, func(r row) bool {
+		needsProgram := r.program != ""
+		if p.instructions {
+			// Instructions are not counted for the optional programs. They are counted by callgrind, which can only watch a single process.
+			return needsProgram || r.site.workers > 1
+		}
+		return needsProgram && !installed(r.program)
+	})
 	if p.only == "" {
 		return slices.DeleteFunc(all, func(r row) bool { return p.quick && !r.quick }), nil
 	}
+	// The flag -only lists keys, such as "metrics_1,caddy_1?". A key that ends in "?" is skipped if its row cannot run here.
 	wanted := map[string]bool{}
 	for key := range strings.SplitSeq(p.only, ",") {
 		key, optional := strings.CutSuffix(key, "?")
@@ -184,7 +192,8 @@ func (p options) selectedRows() ([]row, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("no row that can run here has the key %q; choose from %s", key, strings.Join(keysOf(all), ", "))
 		}
-		wanted[key], wanted[all[i].twin] = true, true
+		wanted[key] = true
+		wanted[all[i].twin] = true // The row's target depends on the result of that row.
 	}
 	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
 }

@@ -55,11 +55,17 @@ type host struct {
 func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *host {
 	t.Helper()
 	h := &host{Host: machine, paths: config.Default()}
-	h.paths.StateDir, h.paths.RuntimeDir = h.path("state"), h.path("run")
+	h.paths.StateDir = h.path("state")
+	h.paths.RuntimeDir = h.path("run")
 	product.Must(t, os.Mkdir(h.path("manifests"), 0o755))
-	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+product.Service{Name: "web"}.At(podAddress()))
-	product.Replace(t, h.path("headgate.yaml"), fmt.Sprintf(configTemplate, h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
-		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, viplab.Interface, viplab.Web4()))
+	serviceManifest := product.Service{Name: "web"}.At(podAddress())
+	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+serviceManifest)
+	settings := fmt.Sprintf(configTemplate,
+		h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
+		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, // gossip
+		viplab.Interface, viplab.Web4(), // vip
+	)
+	product.Replace(t, h.path("headgate.yaml"), settings)
 	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)
 	startUnit := func(name string, command ...string) *labhost.Process {
 		argv := slices.Concat([]string{"env", notify}, product.ProxyVariables(), []string{binary}, command)
@@ -68,7 +74,8 @@ func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *
 	h.daemon = startUnit("daemon", "run")
 	h.startProxy(t)
 	h.awaitStatus(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
-	h.stream, h.vip = startUnit("stream", "stream", "run"), startUnit("vip", "vip", "run")
+	h.stream = startUnit("stream", "stream", "run")
+	h.vip = startUnit("vip", "vip", "run")
 	return h
 }
 
@@ -77,7 +84,10 @@ func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *
 func (h *host) startProxy(t testing.TB) {
 	t.Helper()
 	conf := filepath.Join(h.paths.RuntimeDir, "nginx.conf")
-	product.Must(t, product.Poll(viplab.WaitTimeout, func() error { _, err := os.Stat(conf); return err }))
+	product.Must(t, product.Poll(viplab.WaitTimeout, func() error {
+		_, err := os.Stat(conf)
+		return err
+	}))
 	h.Run(t, "proxy", product.Proxy(), "-p", h.paths.RuntimeDir+"/", "-c", conf, "-g", "pid proxy/nginx.pid;")
 	product.Must(t, product.Poll(viplab.WaitTimeout, func() error {
 		text, err := os.ReadFile(filepath.Join(h.paths.RuntimeDir, "proxy", "nginx.pid"))
@@ -105,7 +115,8 @@ func (h *host) listenAsSystemd(t testing.TB) string {
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	go func() {
-		for message := make([]byte, 1024); ; {
+		message := make([]byte, 1024)
+		for {
 			if _, err := conn.Read(message); err != nil {
 				return
 			}
@@ -143,7 +154,8 @@ func (h *host) awaitVIPs(t testing.TB, count int) {
 				owned++
 			}
 		}
-		if !s.Ready || len(s.Members) != 1 || !s.Members[0].Alive || owned != count {
+		otherHostAlive := len(s.Members) == 1 && s.Members[0].Alive
+		if !s.Ready || !otherHostAlive || owned != count {
 			return fmt.Errorf("ready: %t, %d of %d VIPs have an owner, members: %+v", s.Ready, owned, count, s.Members)
 		}
 		return nil

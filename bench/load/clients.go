@@ -32,7 +32,9 @@ func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
 	if g.config.Wrap != nil {
 		client.Transport = g.config.Wrap(transport)
 	}
-	tick := time.NewTicker(time.Duration(float64(g.config.Workers) / g.config.Rate * float64(time.Second)))
+	// The clients share the rate. For example, with 4 clients and 200 requests per second, each client sends a request every 20 ms.
+	intervalSeconds := float64(g.config.Workers) / g.config.Rate
+	tick := time.NewTicker(time.Duration(intervalSeconds * float64(time.Second)))
 	defer tick.Stop()
 	for n := int64(0); ctx.Err() == nil; n++ {
 		select {
@@ -45,7 +47,7 @@ func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
 	}
 }
 
-// Await waits until n more requests have completed, or fails after the timeout. Do not call Cut meanwhile.
+// Await waits until n more requests have completed, or fails after the timeout. Do not call Cut meanwhile, because it resets the count.
 func (g *Generator) Await(n int, timeout time.Duration) error {
 	count := func() int {
 		g.mu.Lock()
@@ -53,7 +55,8 @@ func (g *Generator) Await(n int, timeout time.Duration) error {
 		return g.current.Requests
 	}
 	deadline := time.After(timeout)
-	for before := count(); count()-before < n; {
+	before := count()
+	for count()-before < n {
 		select {
 		case <-deadline:
 			return fmt.Errorf("%d requests in %s, want %d", count()-before, timeout, n)
@@ -109,6 +112,7 @@ func get(ctx context.Context, client *http.Client, url string) (int, string, err
 		return 0, "", err
 	}
 	defer func() { _ = res.Body.Close() }()
+	// Keep only the start of the body, but read all of it, so that the connection can be reused.
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxBody))
 	if err == nil {
 		_, err = io.Copy(io.Discard, res.Body)
@@ -118,8 +122,11 @@ func get(ctx context.Context, client *http.Client, url string) (int, string, err
 
 // Expect returns an error unless the response has status 200 and exactly this body.
 func (a Response) Expect(body string) error {
-	if a.Err == nil && (a.Status != http.StatusOK || a.Body != body) {
+	if a.Err != nil {
+		return a.Err
+	}
+	if a.Status != http.StatusOK || a.Body != body {
 		return fmt.Errorf("%s, want 200 %q", a, body)
 	}
-	return a.Err
+	return nil
 }

@@ -40,8 +40,11 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 		<-responses
 	}
 	segment := generator.Stop()
-	if segment.Requests < 100 || segment.Failed != 1 || segment.FirstFailure == "" {
-		t.Fatalf("%d requests, %d failed, first %q; want 100 or more and one", segment.Requests, segment.Failed, segment.FirstFailure)
+	if segment.Requests < 100 {
+		t.Fatalf("%d requests, want at least 100", segment.Requests)
+	}
+	if segment.Failed != 1 || segment.FirstFailure == "" {
+		t.Fatalf("%d failures, of which the first is %q; want one failure with a description", segment.Failed, segment.FirstFailure)
 	}
 	// The two workers could only send two requests during the stall, but about 60 were scheduled.
 	late := 0
@@ -53,8 +56,9 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	if late < 20 {
 		t.Errorf("%d of %d requests are late; want all that were due in the stall", late, len(segment.latencies))
 	}
-	if segment.Latency(1) < stall-20*time.Millisecond {
-		t.Errorf("the longest latency is %s; want about %s", segment.Latency(1), stall)
+	longest := segment.Latency(1) // the argument is a quantile
+	if longest < stall-20*time.Millisecond {
+		t.Errorf("the longest latency is %s; want about %s", longest, stall)
 	}
 }
 
@@ -63,8 +67,11 @@ func TestGapIsTheLongestTimeWithoutASuccess(t *testing.T) {
 	start := time.Unix(0, 0)
 	segment := &Segment{receivedAt: []time.Time{start.Add(9), start, start.Add(2)}}
 	segment.Add(&Segment{receivedAt: []time.Time{start.Add(20)}, Requests: 1, Failed: 1, FirstFailure: "x"})
-	if segment.Gap() != 11 || segment.Requests != 1 || segment.FirstFailure != "x" {
-		t.Errorf("gap %d, %d requests, first %q", segment.Gap(), segment.Requests, segment.FirstFailure)
+	if gap := segment.Gap(); gap != 11 {
+		t.Errorf("the gap is %d ns, want 11", gap)
+	}
+	if segment.Requests != 1 || segment.FirstFailure != "x" {
+		t.Errorf("%d requests and the first failure %q, want 1 and \"x\" from the added segment", segment.Requests, segment.FirstFailure)
 	}
 }
 
@@ -76,7 +83,7 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 		}
 	}))
 	t.Cleanup(server.Close)
-	var fresh, kept atomic.Int64
+	var fresh, kept atomic.Int64 // requests on new connections, and on keep-alive connections
 	generator := StartClients(t.Context(), Config{
 		TLSAddress: server.Listener.Addr().String(), Rate: 200, Workers: 2, Timeout: time.Minute,
 		URL: func(int64) string { return "https://a.test/" },
@@ -94,8 +101,11 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 		}
 	}
 	segment := generator.Stop()
-	if len(segment.Failures) != int(fresh.Load()) || segment.Requests-segment.Failed != int(kept.Load()) {
-		t.Errorf("%d fresh and %d kept, but the server saw %d of %d close", fresh.Load(), kept.Load(), len(segment.Failures), segment.Requests)
+	if failures := len(segment.Failures); failures != int(fresh.Load()) {
+		t.Errorf("%d failures, want one for each of the %d requests without keep-alive", failures, fresh.Load())
+	}
+	if successes := segment.Requests - segment.Failed; successes != int(kept.Load()) {
+		t.Errorf("%d successes, want one for each of the %d requests with keep-alive", successes, kept.Load())
 	}
 	if generator.Await(1, time.Millisecond) == nil {
 		t.Error("a request was sent after Stop")
@@ -115,7 +125,8 @@ func TestClientsCountRequestsInFlightAtTheEnd(t *testing.T) {
 		URL: func(int64) string { return "http://a.test/" },
 	})
 	<-ctx.Done()
-	if segment := generator.Stop(); len(segment.Failures) != 1 || segment.Failures[0].Status != http.StatusBadGateway {
-		t.Errorf("failures: %v", segment.Failures)
+	segment := generator.Stop()
+	if len(segment.Failures) != 1 || segment.Failures[0].Status != http.StatusBadGateway {
+		t.Errorf("failures: %v, want one with status 502", segment.Failures)
 	}
 }

@@ -39,17 +39,19 @@ func Measure(runs int) Results {
 	for range runs {
 		c := newCluster()
 		full = append(full, c.timeReplan(nil))
+		// The planner waits for its routes and probes. Let it settle before the changes are timed.
 		for c.plan.Waiting {
 			c.simulateHealthyNetwork()
 			c.timeReplan(nil)
 		}
 		routes := c.plan.Desired.Routes
 		for i := range changesPerRun {
-			if i%10 == 9 {
+			if i%10 == 9 { // Every tenth change concerns a node.
 				c.markNodeNotReady(i)
 				node = append(node, c.timeReplan(nil))
 			} else {
-				endpoint = append(endpoint, c.timeReplan(c.replacePod(i)))
+				changed := c.replacePod(i)
+				endpoint = append(endpoint, c.timeReplan(changed))
 			}
 			if !slices.Equal(routes, c.plan.Desired.Routes) {
 				results.Churn++
@@ -57,7 +59,9 @@ func Measure(runs int) Results {
 		}
 		results.Routes = len(routes)
 	}
-	results.FullMs, results.EndpointMs, results.NodeMs = figure.SpreadOf(full), figure.SpreadOf(endpoint), figure.SpreadOf(node)
+	results.FullMs = figure.SpreadOf(full)
+	results.EndpointMs = figure.SpreadOf(endpoint)
+	results.NodeMs = figure.SpreadOf(node)
 	return results
 }
 
@@ -69,6 +73,7 @@ type cluster struct {
 
 func nodeName(n int) string { return fmt.Sprintf("node-%04d", n) }
 
+// podAddress gives each node its own /24 network. For example, pod 2 of node 257 has the address 10.129.1.2.
 func podAddress(node, pod int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(128 + node>>8), byte(node), byte(pod)})
 }
@@ -90,6 +95,7 @@ func newCluster() *cluster {
 			PodCIDRs:    []netip.Prefix{netip.PrefixFrom(podAddress(n, 0), 24)},
 		})
 	}
+	// Spread the pods over the nodes round-robin. The pod numbers of each node start at 2.
 	for first := 0; first < Endpoints; first += podsPerService {
 		b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(fmt.Sprintf("shop/web-%05d/80", first))}}
 		for e := first; e < first+podsPerService; e++ {
@@ -102,12 +108,14 @@ func newCluster() *cluster {
 
 // timeReplan updates the plan as the daemon would, and returns the duration in milliseconds. changed is a modified backend, or nil.
 func (c *cluster) timeReplan(changed *reach.Backend) float64 {
-	start, old := time.Now(), c.plan.Table
+	start := time.Now()
+	oldTable := c.plan.Table
 	if changed != nil {
-		old.Choose(changed)
+		oldTable.Choose(changed) // selects the endpoints of the backend that this host can reach
 	}
-	if c.plan = c.planner.Plan(c.in); c.plan.Table != old {
-		affects := c.plan.Table.Affects(old)
+	c.plan = c.planner.Plan(c.in)
+	if c.plan.Table != oldTable {
+		affects := c.plan.Table.Affects(oldTable)
 		for b := range c.in.Backends.All() {
 			if affects(b) {
 				c.plan.Table.Choose(b)
@@ -121,7 +129,8 @@ func (c *cluster) timeReplan(changed *reach.Backend) float64 {
 func (c *cluster) simulateHealthyNetwork() {
 	c.in.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 	for _, r := range c.plan.Desired.Routes {
-		c.in.Observed.Routes[r.To], c.in.Observed.Neighbours[r.Via] = reach.RouteState{Route: r}, reach.NeighbourAlive
+		c.in.Observed.Routes[r.To] = reach.RouteState{Route: r}
+		c.in.Observed.Neighbours[r.Via] = reach.NeighbourAlive
 	}
 	c.in.Probes = map[reach.ProbeKey]reach.Probe{}
 	for key, targets := range c.plan.Targets {
@@ -132,14 +141,15 @@ func (c *cluster) simulateHealthyNetwork() {
 // replacePod moves a pod that is a probe target to another node. That is the most expensive change of a single endpoint.
 func (c *cluster) replacePod(i int) *reach.Backend {
 	b := *c.in.Backends.Slice()[i]
-	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(Nodes-1-i, 200)})
+	const unusedPodNumber = 200
+	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(Nodes-1-i, unusedPodNumber)})
 	c.in.Backends = c.in.Backends.With(&b)
 	return &b
 }
 
 func (c *cluster) markNodeNotReady(i int) {
 	nodes := slices.Clone(c.in.Snapshot.Nodes)
-	nodes[i] = new(*nodes[i])
+	nodes[i] = new(*nodes[i]) // Copy the Node, because the previous snapshot must not change.
 	nodes[i].Ready = false
 	c.in.Snapshot = &snapshot.Snapshot{Nodes: nodes}
 }

@@ -113,9 +113,9 @@ func startTestbed(
 	if err != nil {
 		return nil, err
 	}
-	// only picks the lengths of pauses
 	return &testbed{
-		opts: opts, cluster: c, gateway: g, probes: probes, currentEndpoint: c.endpointA, random: rand.New(rand.NewPCG(opts.seed, 0)),
+		opts: opts, cluster: c, gateway: g, probes: probes, currentEndpoint: c.endpointA,
+		random: rand.New(rand.NewPCG(opts.seed, 0)), // only picks the lengths of pauses
 	}, nil
 }
 
@@ -185,7 +185,8 @@ func (b *testbed) timeChanges(
 ) (series, error) {
 	timings := series{}
 	for range b.opts.events {
-		if err := stage.Wait(ctx, shortestGap+time.Duration(b.random.Int64N(int64(longestGap-shortestGap)))); err != nil {
+		jitter := time.Duration(b.random.Int64N(int64(longestGap - shortestGap)))
+		if err := stage.Wait(ctx, shortestGap+jitter); err != nil {
 			return timings, err
 		}
 		if err := renewProbes(ctx, address, b.probes); err != nil {
@@ -237,22 +238,22 @@ func (b *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
 		from, to = to, from
 	}
 	b.currentEndpoint = to
-	return b.timeChange(ctx, "h0.test",
-		func(ctx context.Context) error { return b.cluster.SetEndpoints(ctx, probedService, to) },
-		func(r response) bool { return r == response{http.StatusOK, from} },
-		func(r response) bool { return r == response{http.StatusOK, to} })
+	write := func(ctx context.Context) error { return b.cluster.SetEndpoints(ctx, probedService, to) }
+	isOld := func(r response) bool { return r == response{http.StatusOK, from} }
+	isNew := func(r response) bool { return r == response{http.StatusOK, to} }
+	return b.timeChange(ctx, "h0.test", write, isOld, isNew)
 }
 
 // addIngress creates an Ingress with a new hostname.
 func (b *testbed) addIngress(ctx context.Context) (changeTiming, error) {
 	name := fmt.Sprintf("new-%d", b.addedIngresses)
 	b.addedIngresses++
-	return b.timeChange(ctx, name+".test",
-		func(ctx context.Context) error {
-			return b.cluster.CreateIngress(ctx, cluster.Ingress(name, probedService, "/"))
-		},
-		func(r response) bool { return r.status == http.StatusNotFound },
-		func(r response) bool { return r == response{http.StatusOK, b.currentEndpoint} })
+	write := func(ctx context.Context) error {
+		return b.cluster.CreateIngress(ctx, cluster.Ingress(name, probedService, "/"))
+	}
+	isOld := func(r response) bool { return r.status == http.StatusNotFound }
+	isNew := func(r response) bool { return r == response{http.StatusOK, b.currentEndpoint} }
+	return b.timeChange(ctx, name+".test", write, isOld, isNew)
 }
 
 // timeChange calls write, and then polls each worker until its response satisfies isNew. Earlier responses must satisfy isOld.
@@ -261,7 +262,7 @@ func (b *testbed) timeChange(
 ) (changeTiming, error) {
 	timing := changeTiming{}
 	served := make([]time.Time, len(b.probes))
-	errs := make([]error, len(b.probes)+1)
+	errs := make([]error, len(b.probes))
 	start := time.Now()
 	timing.writeErr = write(ctx)
 	timing.api = time.Since(start)
@@ -315,7 +316,8 @@ func (b *testbed) startBackgroundTraffic(ctx context.Context, results *measureme
 		cancel()
 		<-done
 		client.CloseIdleConnections()
-		results.requests, results.failed = requests.Load(), failed.Load()
+		results.requests = requests.Load()
+		results.failed = failed.Load()
 		if err := first.Load(); err != nil && results.firstErr == nil {
 			results.firstErr = *err
 		}

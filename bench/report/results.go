@@ -100,8 +100,11 @@ func (all results) byName(name string) (result, error) {
 func (all results) value(path string) (float64, error) {
 	steps := strings.Split(path, ".")
 	r, err := all.byName(steps[0])
-	if err != nil || r.Skipped || r.lacksProgramIn(path) {
+	if err != nil {
 		return math.NaN(), err
+	}
+	if r.Skipped || r.lacksProgramIn(path) {
+		return math.NaN(), nil
 	}
 	var node any = r.Figures
 	for _, step := range steps[1:] {
@@ -136,10 +139,15 @@ func child(node any, step string) any {
 // version returns the version of a program that a benchmark used. If it used several versions, position is the index of one of them.
 func (all results) version(benchmark, program string, position int) (string, error) {
 	r, err := all.byName(benchmark)
-	if err != nil || r.Skipped || r.lacksProgramIn(program) {
+	if err != nil {
 		return "", err
 	}
-	found := regexp.MustCompile("(?i)"+regexp.QuoteMeta(program)+`[ /a-z]+(\d+\.\d+\.\d+)`).FindAllStringSubmatch(r.Versions, -1)
+	if r.Skipped || r.lacksProgramIn(program) {
+		return "", nil
+	}
+	// The pattern captures the number in a text such as "nginx/1.26.3" or "HAProxy version 3.0.11".
+	pattern := regexp.MustCompile("(?i)" + regexp.QuoteMeta(program) + `[ /a-z]+(\d+\.\d+\.\d+)`)
+	found := pattern.FindAllStringSubmatch(r.Versions, -1)
 	if position >= len(found) {
 		return "", fmt.Errorf("the benchmark %s names too few versions of %s: %q", benchmark, program, r.Versions)
 	}

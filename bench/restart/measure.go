@@ -163,7 +163,9 @@ func (b *testbed) killProxy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(kill(append([]int{master}, workers...)...), b.awaitNewMaster(ctx, master))
+	pids := append([]int{master}, workers...)
+	killErr := kill(pids...)
+	return errors.Join(killErr, b.awaitNewMaster(ctx, master))
 }
 
 func (b *testbed) killMaster(ctx context.Context) error {
@@ -193,13 +195,12 @@ func kill(pids ...int) error {
 
 // awaitNewMaster waits until the daemon reports a new nginx master. Until then, its status still describes the killed nginx.
 func (b *testbed) awaitNewMaster(ctx context.Context, oldMaster int) error {
-	err := b.gateway.Await(ctx, func(status admin.Status) error {
-		if now := status.Proxy.MasterPID; now == 0 || now == oldMaster {
-			return fmt.Errorf("the master is %d", now)
+	return b.gateway.Await(ctx, func(status admin.Status) error {
+		if master := status.Proxy.MasterPID; master == 0 || master == oldMaster {
+			return fmt.Errorf("the master is %d", master)
 		}
 		return nil
 	})
-	return err
 }
 
 func (b *testbed) restartDaemon(ctx context.Context, sig syscall.Signal) error {

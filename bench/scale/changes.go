@@ -38,14 +38,15 @@ func measureIngressChanges(
 func measureEndpointChanges(
 	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
 ) (err error) {
-	results.endpointChangeCPU, err = cpuPerChange(ctx, gateway, results, endpointChangesFactor*opts.changes,
-		30*time.Millisecond, func(i int) error {
-			backend := i % site.serviceCount()
-			if backend == 0 {
-				site.generation++
-			}
-			return site.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, site.generation)...)
-		})
+	replaceEndpoint := func(i int) error {
+		service := i % site.serviceCount()
+		if service == 0 { // Each round over the Services needs new addresses, which endpointsOf derives from the generation.
+			site.generation++
+		}
+		return site.SetEndpoints(ctx, serviceName(service), endpointsOf(service, site.generation)...)
+	}
+	changes := endpointChangesFactor * opts.changes
+	results.endpointChangeCPU, err = cpuPerChange(ctx, gateway, results, changes, 30*time.Millisecond, replaceEndpoint)
 	return err
 }
 
@@ -78,17 +79,19 @@ func cpuPerChange(
 		return 0, err
 	}
 	var pushes uint64
-	if err := gateway.Await(ctx, func(now admin.Status) error {
+	// checkSettled passes once all routes are served, and there was at least one push for every two changes.
+	checkSettled := func(now admin.Status) error {
 		pushes = now.Pushes - status.Pushes
 		pending := servesRoutes(results.routes)(now)
 		if pushes < uint64(max(1, changes/2)) {
 			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
-		if pending != nil {
+		if pending != nil { // The daemon is still working, so read its CPU time again.
 			after, err = stage.ProcessCPU(gateway.PID())
 		}
 		return pending
-	}); err != nil {
+	}
+	if err := gateway.Await(ctx, checkSettled); err != nil {
 		return 0, err
 	}
 	return (after - before) / time.Duration(pushes), err
@@ -119,10 +122,13 @@ func (s *growingCluster) churn(ctx context.Context) error {
 	g.SetLimit(writers)
 	tick := time.NewTicker(time.Second / changesPerSecond)
 	defer tick.Stop()
-	for end := time.Now().Add(churnTime); time.Now().Before(end) && ctx.Err() == nil; <-tick.C {
+	end := time.Now().Add(churnTime)
+	for time.Now().Before(end) && ctx.Err() == nil {
 		s.generation++
-		backend, turn := s.generation%s.serviceCount(), s.generation
-		g.Go(func() error { return s.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, turn)...) })
+		service := s.generation % s.serviceCount()
+		generation := s.generation // a copy for the goroutine
+		g.Go(func() error { return s.SetEndpoints(ctx, serviceName(service), endpointsOf(service, generation)...) })
+		<-tick.C
 	}
 	return g.Wait()
 }

@@ -19,6 +19,7 @@ const (
 	sweepTime = 65 * time.Second
 )
 
+// awaitSweep waits for one sweep. It has unused parameters because all steps of the benchmark have the same signature.
 func awaitSweep(ctx context.Context, _ *edge.Gateway, _ *growingCluster, _ options, _ *measurements) error {
 	return stage.Wait(ctx, sweepTime)
 }
@@ -46,7 +47,12 @@ func measureMemoryWithFewHosts(
 		results.workerWithFewHosts = results.worker
 		return nil
 	}
-	if err := errors.Join(replaceWorker(ctx, gateway), warmUpHosts(ctx, site, fewHosts), stage.Wait(ctx, sweepTime)); err != nil {
+	err = errors.Join(
+		replaceWorker(ctx, gateway),
+		warmUpHosts(ctx, site, fewHosts),
+		stage.Wait(ctx, sweepTime),
+	)
+	if err != nil {
 		return err
 	}
 	results.workerWithFewHosts, err = workerMemoryAfterScrapes(ctx, gateway, site)

@@ -43,8 +43,9 @@ type pair struct {
 // host runs headgate's four processes with default settings. There is no systemd, so the daemon starts nginx and the stream process.
 type host struct {
 	*viplab.Host
-	binary, settings string // path of headgate; initial content of headgate.yaml
-	vip              *labhost.Process
+	binary   string // the path of headgate
+	settings string // the initial content of headgate.yaml
+	vip      *labhost.Process
 }
 
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
@@ -65,7 +66,9 @@ func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 func (h *host) start(t testing.TB, api *cluster.Cluster, other netip.Addr) {
 	h.Namespace.AddRoute(t, viplab.Interface, netip.MustParsePrefix(podNetwork), viplab.Address4(podMachine))
 	// The kubeconfig has a loopback address, so relay that address from the host's network namespace to the API server.
-	(&apiserver.Cluster{URL: api.URL}).Relay(t, listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://")))
+	listener := listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://"))
+	apiServer := &apiserver.Cluster{URL: api.URL}
+	apiServer.Relay(t, listener)
 	h.settings = fmt.Sprintf(`kubeconfig: %q
 stateDir: %q
 runtimeDir: %q
@@ -138,7 +141,9 @@ func (h *host) processes(t testing.TB) map[string]int {
 		title, _ := process.ByPID(pid).CommandLine() // This is empty if the process has exited.
 		return title != "nginx: worker process"
 	})
-	for i, pid := range serving[max(0, len(serving)-workers):] {
+	// During a reload, an old worker can briefly keep its title. The new workers are at the end of the list.
+	newest := serving[max(0, len(serving)-workers):]
+	for i, pid := range newest {
 		all[fmt.Sprint("nginx worker ", i+1)] = pid
 	}
 	return all
@@ -163,9 +168,10 @@ func (p *pair) moveVIP(t testing.TB, _ int) {
 // scrape reads the metrics of both hosts, as Prometheus does.
 func (p *pair) scrape(t testing.TB, _ int) {
 	for _, h := range p.hosts {
-		for _, address := range []string{"127.0.0.1:9790", "127.0.0.1:9791"} {
+		for _, address := range []string{"127.0.0.1:9790", "127.0.0.1:9791"} { // the daemon and the VIP process
 			client := load.Config{Address: address, Dial: dialFrom(h.Namespace)}.Client()
-			if response := load.Get(t.Context(), client, "http://localhost/metrics"); response.Err != nil || response.Status != http.StatusOK {
+			response := load.Get(t.Context(), client, "http://localhost/metrics")
+			if response.Err != nil || response.Status != http.StatusOK {
 				t.Fatalf("the metrics of %s at %s: %s", h.Name, address, response)
 			}
 			client.CloseIdleConnections()

@@ -44,8 +44,8 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 	memory := newSamples()
 	steady, reloaded := pair.hosts[0], pair.hosts[1]
 
-	// new_profiles reloads nginx on both hosts, so it stops early. After that, only the second host is reloaded, because the workers of
-	// the first host must live long enough to show a leak.
+	// new_profiles adds routes with new combinations of proxy settings. That reloads nginx on both hosts, so it stops early. After that,
+	// only the second host is reloaded, because the workers of the first host must live long enough to show a leak.
 	runEvents(t, opts.duration, results.events, []*event{
 		{name: "endpoint_changes", interval: time.Second, run: site.replacePod},
 		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},
@@ -57,14 +57,20 @@ func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 		{interval: max(opts.window()/50, time.Second/2), run: func(t testing.TB, _ int) { memory.take(t, pair.hosts) }},
 	})
 	results.clients = clients.stop()
-	results.memory = memory.growth(opts.duration/3, opts.duration, opts.window())
+	warmUp := opts.duration / 3
+	results.memory = memory.growth(warmUp, opts.duration, opts.window())
 	results.events["reloads"] = steady.reloads(t) + reloaded.reloads(t)
 }
 
 // runEvents runs the events sequentially, each at its scheduled time, and counts them by name.
 func runEvents(t testing.TB, duration time.Duration, counts map[string]int, events []*event) {
-	for began := time.Now(); ; {
-		events = slices.DeleteFunc(events, func(e *event) bool { return e.due() > duration || e.until > 0 && e.due() > e.until })
+	isFinished := func(e *event) bool {
+		pastOwnEnd := e.until > 0 && e.due() > e.until
+		return pastOwnEnd || e.due() > duration
+	}
+	began := time.Now()
+	for {
+		events = slices.DeleteFunc(events, isFinished)
 		if len(events) == 0 {
 			return
 		}
