@@ -68,13 +68,14 @@ var (
 )
 
 // filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
+// office, guest and outsider are client IPs. right, wrong and revoked are the credentials that a client can present.
 var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
 	{
 		name: "password", on: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", login: true,
 		sufficient: true, often: true, focus: true,
-		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked },
+		admits: func(v checkInput) bool { return v.acceptsCredential(v.password) },
 	},
 	{name: "auth-url", on: ingresses, login: true, sufficient: true, focus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
@@ -147,10 +148,19 @@ func hasDots(v checkInput) bool { return strings.Contains(decode(decode(v.target
 
 func isMetricsPath(v checkInput) bool { return strings.HasPrefix(strings.ToLower(v.path), "/metrics") }
 
-func hasCertificate(v checkInput) bool {
-	return v.port == httpsPort && (v.certificate == right || v.certificate == revoked && v.acceptsRevoked)
+// acceptsCredential reports whether the check's Secret lists the credential.
+func (v checkInput) acceptsCredential(c credential) bool {
+	if c == revoked {
+		return v.acceptsRevoked
+	}
+	return c == right
 }
 
+func hasCertificate(v checkInput) bool {
+	return v.port == httpsPort && v.acceptsCredential(v.certificate)
+}
+
+// hasSession returns a check for one realm of the fake authentication server. A session lists its realms, as in "one.global".
 func hasSession(realm string) func(checkInput) bool {
 	return func(v checkInput) bool { return slices.Contains(strings.Split(v.session, "."), realm) }
 }
@@ -175,8 +185,11 @@ func (f *filter) clashes(other *filter) bool {
 			return true
 		}
 	}
-	typeOf := func(f *filter) string { return strings.Split(f.inRule, ",")[0] }
-	return f == other || f.inRule != "" && typeOf(f) == typeOf(other)
+	if f == other {
+		return true
+	}
+	typeOf := func(f *filter) string { return strings.Split(f.inRule, ",")[0] } // such as "{type: URLRewrite"
+	return f.inRule != "" && typeOf(f) == typeOf(other)
 }
 
 // mistake is a text replacement that makes a valid manifest invalid. The oracle still sees the valid object, and thus knows which

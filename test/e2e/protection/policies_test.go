@@ -34,7 +34,7 @@ var blocks = []policyBlock{
 		admits: func(v checkInput) bool { return v.method == "GET" || inOffice(v) },
 	},
 	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
-		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked }},
+		admits: func(v checkInput) bool { return v.acceptsCredential(v.password) }},
 	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightPassword,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
 		header:  func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
@@ -91,7 +91,10 @@ func signatureOf(c credential, body string) string {
 
 // withinQuota counts a request that reached a backend with a wrong or revoked credential, and reports whether the quota still allows it.
 func (w *world) withinQuota(req request, got outcome) bool {
-	if w.block == nil || req.password == right || req.password == none || len(got.arrivalsAt(roleBackend, roleErrorPage)) == 0 {
+	if w.block == nil || req.password == right || req.password == none {
+		return false
+	}
+	if len(got.arrivalsAt(roleBackend, roleErrorPage)) == 0 {
 		return false
 	}
 	w.quotaUsed++
@@ -100,6 +103,7 @@ func (w *world) withinQuota(req request, got outcome) bool {
 
 const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
+// A request's field password also selects the credential for the other methods, such as the right or wrong API key.
 func hasRightPassword(v checkInput) bool { return v.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
@@ -112,9 +116,12 @@ func loginCookies(w *world, req request) string {
 		login := session.Login{
 			Policy: namespace + "/guard", Issuer: "http://id." + namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret,
 		}
-		login.ClientSecret += ifElse(req.password == revoked, "-former", "")
-		cookies = append(cookies, login.Cookie(ifElse(req.port == httpsPort, "https", "http"),
-			ifElse(req.password == wrong, publicHost, req.host), map[string]any{"sub": "ann"}))
+		if req.password == revoked {
+			login.ClientSecret += "-former"
+		}
+		scheme := ifElse(req.port == httpsPort, "https", "http")
+		host := ifElse(req.password == wrong, publicHost, req.host)
+		cookies = append(cookies, login.Cookie(scheme, host, map[string]any{"sub": "ann"}))
 	}
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
@@ -129,9 +136,12 @@ const exceptedPath = "/admin/pub"
 func (w *world) usePolicy(b *policyBlock) {
 	w.block = b
 	named := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, except: w.lengthen(exceptedPath), often: true}
-	onObject, onRule := named, named
-	onObject.on, onObject.annotations = []kind{ingress, httpRoute, gateway}, pairs("headgate.io/policies", "guard")
-	onRule.on, onRule.inRule = routes, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
+	onObject := named
+	onObject.on = []kind{ingress, httpRoute, gateway}
+	onObject.annotations = pairs("headgate.io/policies", "guard")
+	onRule := named
+	onRule.on = routes
+	onRule.inRule = "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
 	for range 3 { // repeated, so that they are chosen more often
 		w.policyFilters = append(w.policyFilters, &onObject, &onRule)
 	}
@@ -141,15 +151,22 @@ func (w *world) usePolicy(b *policyBlock) {
 }
 
 func (w *world) policySpec(o *object) string {
-	return "spec: {" + w.block.spec + ifElse(o.permissive, fmt.Sprintf(", except: [{path: %q}]", w.lengthen(exceptedPath)), "") + "}"
+	fields := w.block.spec
+	if o.permissive {
+		fields += fmt.Sprintf(", except: [{path: %q}]", w.lengthen(exceptedPath))
+	}
+	return "spec: {" + fields + "}"
 }
 
 func referencesPolicy(f *filter) bool { return f.except != "" }
 
 // excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
 func (s scene) excepts(c check, path string) bool {
-	return referencesPolicy(c.filter) && hasPathPrefix(path, c.except) &&
-		s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })[0].permissive
+	if !referencesPolicy(c.filter) || !hasPathPrefix(path, c.except) {
+		return false
+	}
+	policies := s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })
+	return policies[0].permissive // each namespace has one policy
 }
 
 // isPlain reports whether a request target has no characters that servers could interpret in different ways.

@@ -10,6 +10,7 @@ import (
 )
 
 // This file generates random requests for a world, which is one randomly generated set of routes with access control.
+// pick returns one of its arguments at random, so repeating an argument makes it more likely. oneIn(n) is true once in n calls on average.
 const (
 	edgeAddress                     = "127.0.0.1"
 	httpPort, httpsPort, streamPort = 80, 443, 8443
@@ -82,7 +83,10 @@ var pathDisguises = []func(w *world, path string) string{
 	func(w *world, p string) string { return w.replaceSlash(p, pick(w, "%2Fb/", "%0a/")) },
 	func(_ *world, p string) string { return strings.ToUpper(p) },
 	func(w *world, p string) string {
-		if i := w.IntN(len(p)); p[i] >= 'a' && !strings.Contains(p[max(0, i-2):i], "%") {
+		// Percent-encode a random letter once or twice, unless it is already part of an escape such as %2f.
+		i := w.IntN(len(p))
+		insideEscape := strings.Contains(p[max(0, i-2):i], "%")
+		if p[i] >= 'a' && !insideEscape {
 			return fmt.Sprintf("%s%s%x%s", p[:i], pick(w, "%", "%", "%25"), p[i], p[i+1:])
 		}
 		return p
@@ -100,7 +104,10 @@ func (w *world) replaceSlash(p, replacement string) string {
 	if i > 0 && w.oneIn(4) {
 		i = strings.LastIndex(p[:i], "/")
 	}
-	return ifElse(i == 0 && replacement[0] != '/', "/", p[:i]) + replacement + p[i+1:]
+	if i == 0 && replacement[0] != '/' {
+		return "/" + replacement + p[1:]
+	}
+	return p[:i] + replacement + p[i+1:]
 }
 
 // drawRequests returns random requests for the rules of the world's objects, including their previous versions. It prefers objects
@@ -113,7 +120,8 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 			targets = append(targets, o, o)
 		}
 	}
-	all, w.signedIn = w.signedIn, nil // repeat the previous step's logins, whose cached results may now be outdated
+	all = w.signedIn // repeat the previous step's logins, whose cached results may now be outdated
+	w.signedIn = nil
 	for range urlsPerStep {
 		targetObject := pick(w, targets...)
 		req := w.drawURL(targetObject)
@@ -123,7 +131,8 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 			// Send these requests three times in all, to the same nginx worker. The first fills the shared cache of authentication results, the
 			// second fills the worker's own cache, and the third is answered from there.
 			signedIn := where(people, func(p request) bool { return p.session == allRealms })
-			all, w.signedIn = slices.Concat(all, signedIn, signedIn), append(w.signedIn, signedIn...)
+			all = slices.Concat(all, signedIn, signedIn)
+			w.signedIn = append(w.signedIn, signedIn...)
 		}
 		all = append(all, people...)
 	}
@@ -142,18 +151,32 @@ func (w *world) drawURL(o *object) request {
 	req := request{
 		port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4),
 	}
-	if w.oneIn(6) || slices.ContainsFunc(w.objects, func(o *object) bool {
-		return o.has(hostCertificate) || o.kind == gateway && o.filters != nil
-	}) && w.oneIn(2) {
+	// Use HTTPS more often if an object may require client certificates.
+	mayNeedCertificate := slices.ContainsFunc(w.objects, func(candidate *object) bool {
+		isGuardedGateway := candidate.kind == gateway && candidate.filters != nil
+		return candidate.has(hostCertificate) || isGuardedGateway
+	})
+	useHTTPS := w.oneIn(6)
+	if !useHTTPS && mayNeedCertificate {
+		useHTTPS = w.oneIn(2)
+	}
+	if useHTTPS {
 		req.port = httpsPort
 	}
 
-	req.host = strings.Replace(cmp.Or(pick(w, o.hosts...), "*."+w.domain), "*", pick(w, "x", "x", "b", "x.y"), 1)
-	if w.oneIn(12) || o.has(alias) && w.oneIn(2) {
+	hostPattern := cmp.Or(pick(w, o.hosts...), "*."+w.domain)
+	req.host = strings.Replace(hostPattern, "*", pick(w, "x", "x", "b", "x.y"), 1)
+	useAlias := w.oneIn(12)
+	if !useAlias && o.has(alias) {
+		useAlias = w.oneIn(2)
+	}
+	if useAlias {
 		req.host = "c." + w.domain
 	}
+
 	other := pick(w, "a.", "b.", "x.") + w.domain
-	req.serverName, req.hostHeader = ifElse(w.oneIn(8), other, req.host), req.host
+	req.serverName = ifElse(w.oneIn(8), other, req.host)
+	req.hostHeader = req.host
 	if w.oneIn(4) {
 		req.hostHeader = pick(w, strings.ToUpper(req.host), req.host+".", req.host+":"+strconv.Itoa(req.port), other, publicHost)
 		req.absolute = req.hostHeader == other || req.hostHeader == publicHost
@@ -177,28 +200,37 @@ func (w *world) drawURL(o *object) request {
 // must not profit from a cached login), a stranger, a former member, and a user with a random mix of credentials.
 func (w *world) asEachUser(req request) []request {
 	member := req
-	member.client, member.password, member.certificate = office, right, right
-	member.cookie, member.session = pick(w, "sess", "sess_0"), allRealms // oauth2-proxy splits a large session into parts
+	member.client = office
+	member.password, member.certificate = right, right
+	member.cookie = pick(w, "sess", "sess_0") // oauth2-proxy splits a large session into parts
+	member.session = allRealms
 
 	signedOut := member
 	signedOut.session = pick(w, "", "", "expired")
 
 	stranger := req
-	stranger.client, stranger.forwardedHost = pick(w, guest, guest, outsider), pick(w, "", "", "", publicHost, publicHost, "a."+w.domain)
+	stranger.client = pick(w, guest, guest, outsider)
+	stranger.forwardedHost = pick(w, "", "", "", publicHost, publicHost, "a."+w.domain)
 
 	former := member
 	former.password, former.certificate = revoked, revoked
 
 	mixed := member
-	mixed.client, mixed.tunnel, mixed.forwardedHost = pick(w, office, office, guest, outsider), w.oneIn(2), pick(w, "", "", publicHost)
-	mixed.password, mixed.certificate = pick(w, right, right, wrong, none), pick(w, right, right, wrong, none)
+	mixed.client = pick(w, office, office, guest, outsider)
+	mixed.tunnel = w.oneIn(2)
+	mixed.forwardedHost = pick(w, "", "", publicHost)
+	mixed.password = pick(w, right, right, wrong, none)
+	mixed.certificate = pick(w, right, right, wrong, none)
 	mixed.session = pick(w, "one", "two", "global", "one.global", "two.global", "expired")
 	all := []request{member, signedOut, stranger, former, mixed}
 	for i, p := range all {
-		if w.block != nil && w.block.header != nil && p.password != none {
+		if w.block == nil || p.password == none {
+			continue
+		}
+		if w.block.header != nil {
 			all[i].policyHeader = w.block.header(p.password)
 		}
-		if w.block != nil && w.block.boundHeader != nil && p.password != none {
+		if w.block.boundHeader != nil {
 			all[i].policyHeader = w.block.boundHeader(w, p)
 		}
 	}

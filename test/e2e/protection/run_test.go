@@ -29,15 +29,30 @@ func drawSteps(seed uint64) []step {
 	edits := step{"edits", func(_ *testGateway, write func()) { write() }}
 	later := []step{
 		edits,
-		{
-			"edits, then the daemon is killed and started",
-			func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.stop(syscall.SIGKILL); gw.start() },
-		},
-		{"edits, then nginx is stopped and started", func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.restartProxy() }},
-		{"edits while daemon and nginx are stopped", func(gw *testGateway, write func()) { gw.stop(syscall.SIGTERM); write(); gw.start() }},
+		{"edits, then the daemon is killed and started", func(gw *testGateway, write func()) {
+			write()
+			gw.awaitSync()
+			gw.stop(syscall.SIGKILL)
+			gw.start()
+		}},
+		{"edits, then nginx is stopped and started", func(gw *testGateway, write func()) {
+			write()
+			gw.awaitSync()
+			gw.restartProxy()
+		}},
+		{"edits while daemon and nginx are stopped", func(gw *testGateway, write func()) {
+			gw.stop(syscall.SIGTERM)
+			write()
+			gw.start()
+		}},
 	}
-	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(later), func(i, j int) { later[i], later[j] = later[j], later[i] })
-	return append([]step{{"the first start", func(gw *testGateway, write func()) { write(); gw.start() }}, edits}, later...)
+	random := rand.New(rand.NewPCG(seed, 0))
+	random.Shuffle(len(later), func(i, j int) { later[i], later[j] = later[j], later[i] })
+	firstStart := step{"the first start", func(gw *testGateway, write func()) {
+		write()
+		gw.start()
+	}}
+	return append([]step{firstStart, edits}, later...)
 }
 
 // testRun is the state of a running plan.
@@ -147,7 +162,11 @@ func (w *world) verify(r *testRun, status status, deadline time.Time) {
 		return
 	}
 	r.failed[w] = true
-	r.report(w, *v, ifElse(len(r.failed) <= *details, r.describe(w, *v, status), ""))
+	description := ""
+	if len(r.failed) <= *details { // descriptions are long, so only the first few failures get one
+		description = r.describe(w, *v, status)
+	}
+	r.report(w, *v, description)
 }
 
 func (r *testRun) report(w *world, v violation, description string) {
@@ -162,7 +181,8 @@ func (r *testRun) hasFailed(w *world) bool {
 }
 
 func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violation, tally) {
-	seen, c := tally{}, rawClient{}
+	seen := tally{}
+	c := rawClient{}
 	defer c.close()
 	for _, req := range requests {
 		got := c.sendWithNewID(req)
@@ -189,13 +209,12 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 
 	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) ||
 		strings.Contains(v.why, " w0-")
-	for _, w := range ifElse(involvesWorldZero && w != r.hostless, []*world{w, r.hostless}, []*world{w}) {
-		// A host that starts with "c" may be a server-alias of any object.
-		concerned := where(w.objects, func(o *object) bool {
-			return (o.kind == tlsRoute) == (v.port == streamPort) && slices.ContainsFunc(o.versions(), func(o *object) bool {
-				return slices.ContainsFunc(o.hosts, covers(v.host)) || v.host[0] == 'c' && o.hosts != nil || strings.Contains(v.why, o.id())
-			})
-		})
+	involvedWorlds := []*world{w}
+	if involvesWorldZero && w != r.hostless {
+		involvedWorlds = append(involvedWorlds, r.hostless)
+	}
+	for _, w := range involvedWorlds {
+		concerned := where(w.objects, v.mayInvolveObject)
 		for _, o := range w.objects {
 			if slices.Contains(concerned, o) || slices.ContainsFunc(concerned, func(user *object) bool { return user.needs(o) }) {
 				r.describeObject(&text, w, o, status)
@@ -203,6 +222,20 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 		}
 	}
 	return certificateText.ReplaceAllString(text.String(), "-----…-----END")
+}
+
+// mayInvolveObject reports whether any version of the object could have matched the request, or is named in the oracle's verdict.
+func (v violation) mayInvolveObject(o *object) bool {
+	isStreamRoute := o.kind == tlsRoute
+	isStreamRequest := v.port == streamPort
+	if isStreamRoute != isStreamRequest {
+		return false
+	}
+	return slices.ContainsFunc(o.versions(), func(version *object) bool {
+		// A host that starts with "c" may be a server-alias of any object.
+		mayBeAlias := strings.HasPrefix(v.host, "c") && version.hosts != nil
+		return slices.ContainsFunc(version.hosts, covers(v.host)) || mayBeAlias || strings.Contains(v.why, version.id())
+	})
 }
 
 // describeObject writes the object's versions from the newest back to the last valid one, followed by its reported problems.

@@ -74,6 +74,7 @@ func (s *site) generatedDocuments() (all []document) {
 	if s.hasGateway {
 		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
 	}
+	// The solver is the optional route for an ACME challenge. It is always an Ingress.
 	for i, route := range append(nonNil(s.solver), s.siteRoutes...) {
 		age := i + 1
 		policies = append(policies, nonNil(route.own)...)
@@ -85,7 +86,8 @@ func (s *site) generatedDocuments() (all []document) {
 			continue
 		}
 		name := ifElse(route == s.solver, "solver", "entrance")
-		all = append(all, document{"ingress " + route.prefix, s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age), age})
+		ingressText := s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age)
+		all = append(all, document{"ingress " + route.prefix, ingressText, age})
 		if route.features.has(withCanary) {
 			all = append(all, document{
 				id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age),
@@ -149,7 +151,10 @@ func (s *site) gatewayManifest() (text string) {
 
 // policyAnnotation returns the annotation that references the policies, or an empty map if there are none.
 func policyAnnotation(policies []string) map[string]string {
-	return ifElse(len(policies) == 0, pairs(), pairs("headgate.io/policies", strings.Join(policies, ", ")))
+	if len(policies) == 0 {
+		return map[string]string{}
+	}
+	return map[string]string{"headgate.io/policies": strings.Join(policies, ", ")}
 }
 
 func (s *site) annotationsOf(route *siteRoute) map[string]string {
@@ -204,7 +209,10 @@ func (s *site) routeManifest(route *siteRoute) string {
 	if !route.features.has(redirectRule) {
 		fields = append(fields, "backendRefs: [{name: "+route.backend+", port: 80}]")
 	}
-	hostnames := ifElse(route.hostname == "", "", fmt.Sprintf("hostnames: [%q], ", route.hostname))
+	hostnames := ""
+	if route.hostname != "" {
+		hostnames = fmt.Sprintf("hostnames: [%q], ", route.hostname)
+	}
 	return route.expandPlaceholders(
 		fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
   spec: {parentRefs: [{namespace: %s, name: edge}], %srules: [{matches: [{%s}],

@@ -60,7 +60,8 @@ type call struct {
 	cluster string             // the value of its header Headgate-Cluster, or ""
 }
 
-// selectsEmptyCluster reports whether the client is allowed to use Headgate-Cluster, and selects a cluster without endpoints.
+// selectsEmptyCluster reports whether the client is allowed to use Headgate-Cluster, and selects a cluster without endpoints. Only the
+// cluster "blue" has endpoints.
 func (c call) selectsEmptyCluster() bool {
 	return c.has(officeAddress) && c.cluster != "" && c.cluster != "blue"
 }
@@ -69,7 +70,11 @@ func (c call) has(p proof) bool { return slices.Contains(c.proofs, p) }
 
 // isExempt reports whether a policy, which may be nil, exempts this client's request for the path.
 func (c call) isExempt(from *policy, path string) bool {
-	return from.excepts(path) || from != nil && from.exceptsOffice && c.has(officeAddress)
+	if from == nil {
+		return false
+	}
+	clientIsExempt := from.exceptsOffice && c.has(officeAddress)
+	return clientIsExempt || from.excepts(path)
 }
 
 // drawCalls returns requests for random URLs. Each URL is requested with all proofs, with only the required proofs, with one required
@@ -118,7 +123,8 @@ func (s *site) drawRequest(e *siteRoute) request {
 // callWith adds the given proofs and some forged identity headers to a request. urlNumber makes its client IP unique.
 func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 	c := call{request: req, path: pathOf(req), proofs: proofs, logins: map[*policy]string{}}
-	c.client = fmt.Sprintf("127.%d.%d.%d", ifElse(c.has(officeAddress), 1, 2), s.step, urlNumber+1)
+	network := ifElse(c.has(officeAddress), "127.1", "127.2")
+	c.client = fmt.Sprintf("%s.%d.%d", network, s.step, urlNumber+1)
 	c.headers = []string{pick(s.world, "X-User: ", "x-uSER: ", "X-User: again\r\nX-User: ") + forgedUser}
 	c.headers = append(c.headers, "X-Access-Token: "+forgedToken)
 	if s.settings.twoClusters && !s.oneIn(4) {
@@ -150,7 +156,8 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 		login.CookieDomain = ifElse(p.features.has(domainLogin), s.domain, "")
 		login.AccessToken = accessTokenOf(p)
 		cookie := login.Cookie("http", s.host(), map[string]any{"sub": "ann"})
-		_, c.logins[p], _ = strings.Cut(cookie, "=")
+		_, value, _ := strings.Cut(cookie, "=")
+		c.logins[p] = value
 		cookies = append(cookies, cookie)
 	}
 	if cookies != nil {

@@ -88,7 +88,7 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 	for _, letter := range "abc" {
 		s.teams = append(s.teams, fmt.Sprintf("w%d-%c", number, letter))
 	}
-	s.hasGateway = number%5 >= 3
+	s.hasGateway = number%5 >= 3 // two of every five sites
 	s.delegates = s.hasGateway && s.oneIn(2)
 	s.granted = s.oneIn(3)
 	s.shared = s.drawPolicy(s.teams[0], "shared", byRoute)
@@ -105,9 +105,10 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 		s.solver = &siteRoute{namespace: s.teams[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
 	}
 	// The route for "/" is created last. As the newest, it cannot take the others' requests when a rewrite makes paths regular expressions.
+	prefixes := []string{"/shop", "/team", ""}
 	for i, team := range s.Perm(len(s.teams)) {
-		e := &siteRoute{namespace: s.teams[team], neighbour: s.teams[(team+1)%len(s.teams)], prefix: []string{"/shop", "/team", ""}[i]}
-		s.siteRoutes = append(s.siteRoutes, e)
+		nextTeam := (team + 1) % len(s.teams)
+		s.siteRoutes = append(s.siteRoutes, &siteRoute{namespace: s.teams[team], neighbour: s.teams[nextTeam], prefix: prefixes[i]})
 	}
 	for _, e := range s.siteRoutes {
 		s.randomizeRoute(e)
@@ -126,15 +127,23 @@ func (s *site) randomizeRoute(route *siteRoute) {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
 	route.grpc = route.prefix != "" && s.oneIn(6)
-	route.backend = pick(s.world, "app", "app", "app", "app", "app", aliasOfApp, ifElse(s.hasGateway && !route.grpc, aliasOfVault, aliasOfApp))
+	secondAlias := aliasOfApp
+	if s.hasGateway && !route.grpc {
+		secondAlias = aliasOfVault
+	}
+	route.backend = pick(s.world, "app", "app", "app", "app", "app", aliasOfApp, secondAlias) // repetition makes "app" more likely
 	route.shares = s.oneIn(2)
 	route.own = nil
 	if s.oneIn(2) {
 		route.own = s.drawPolicy(route.namespace, "own", byRoute)
 	}
-	route.features = s.drawFeatures(nil, s.IntN(6), where(ifElse(s.hasGateway, ruleFeatures, ingressFeatures), func(f *feature) bool {
-		return (!f.belowRoot || route.prefix != "") && (!f.onlyHTTP || !route.grpc)
-	}))
+	available := ifElse(s.hasGateway, ruleFeatures, ingressFeatures)
+	suitable := where(available, func(f *feature) bool {
+		needsLongerPrefix := f.belowRoot && route.prefix == ""
+		needsOtherProtocol := f.onlyHTTP && route.grpc
+		return !needsLongerPrefix && !needsOtherProtocol
+	})
+	route.features = s.drawFeatures(nil, s.IntN(6), suitable)
 }
 
 func (s *site) drawPolicy(namespace, name string, by owner) *policy {
@@ -154,8 +163,10 @@ func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 // drawFeatures adds up to n random features to chosen. It skips features that conflict with earlier ones.
 func (s *site) drawFeatures(chosen features, n int, from features) features {
 	often := where(from, func(f *feature) bool { return f.often })
+	weighted := slices.Concat(from, often, often) // frequent features are three times as likely
 	for range n {
-		if f := pick(s.world, slices.Concat(from, often, often)...); !chosen.any(f.clashes) {
+		f := pick(s.world, weighted...)
+		if !chosen.any(f.clashes) {
 			chosen = append(chosen, f)
 		}
 	}
@@ -178,7 +189,9 @@ func (s *site) advance(step int) {
 			*p = *s.drawPolicy(p.namespace, p.name, p.owner)
 		}
 	}
-	s.granted = s.granted != s.oneIn(5) // toggles with a probability of one in five
+	if s.oneIn(5) {
+		s.granted = !s.granted
+	}
 }
 
 func nonNil[T any](all ...*T) []*T { return where(all, func(one *T) bool { return one != nil }) }

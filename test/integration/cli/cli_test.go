@@ -95,18 +95,25 @@ func fetchCommand(ts *testscript.TestScript, negated bool, args []string) {
 	if negated || len(args) < 2 || len(args) > 3 {
 		ts.Fatalf("usage: fetch [-until] STATUS URL [PATTERN]")
 	}
-	pattern := regexp.MustCompile(strings.Join(args[2:], ""))
+	wantStatus, url := args[0], args[1]
+	pattern := regexp.MustCompile("") // matches any response
+	if len(args) == 3 {
+		pattern = regexp.MustCompile(args[2])
+	}
 	var got string
 	responseMatches := func() bool {
 		var status int
-		status, got = dumpResponse(args[1])
-		return strconv.Itoa(status) == args[0] && pattern.MatchString(got)
+		status, got = dumpResponse(url)
+		return strconv.Itoa(status) == wantStatus && pattern.MatchString(got)
 	}
-	if responseMatches() || retry && poll(responseMatches) {
-		ts.Logf("%s: %s", args[1], args[0])
-		return
+	matched := responseMatches()
+	if !matched && retry {
+		matched = poll(responseMatches)
 	}
-	ts.Fatalf("%s: want status %s and %q, got:\n%s", args[1], args[0], pattern, got)
+	if !matched {
+		ts.Fatalf("%s: want status %s and %q, got:\n%s", url, wantStatus, pattern, got)
+	}
+	ts.Logf("%s: %s", url, wantStatus)
 }
 
 // dumpResponse requests a URL, and returns the status and the whole response as text. If the request fails, it returns 0 and the error
@@ -145,10 +152,11 @@ func untilCommand(ts *testscript.TestScript, negated bool, args []string) {
 	}
 	pattern := regexp.MustCompile("(?m)" + args[0])
 	var out []byte
-	if !poll(func() bool {
+	matched := poll(func() bool {
 		out, _ = newScriptProcess(ts, args[1:]).CombinedOutput()
 		return pattern.Match(out)
-	}) {
+	})
+	if !matched {
 		ts.Fatalf("%q never said %q; last:\n%s", args[1:], args[0], out)
 	}
 }
@@ -186,8 +194,11 @@ func sameCommand(ts *testscript.TestScript, negated bool, args []string) {
 	if len(args) != 2 {
 		ts.Fatalf("usage: same A B")
 	}
-	if (args[0] == args[1]) == negated {
-		ts.Fatalf("%q and %q", args[0], args[1])
+	if negated && args[0] == args[1] {
+		ts.Fatalf("both values are %q, want them to differ", args[0])
+	}
+	if !negated && args[0] != args[1] {
+		ts.Fatalf("%q and %q differ, want them to be equal", args[0], args[1])
 	}
 }
 
@@ -257,11 +268,13 @@ func processesUsingDir(dir string) map[int]string {
 // stopLeftoverProcesses terminates the processes that a failed script left behind. It stops headgate daemons first, because they would
 // restart nginx.
 func stopLeftoverProcesses(t *testing.T, dir string) {
-	terminate := func(daemons bool) bool {
+	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, "headgate run") }
+	isOther := func(commandLine string) bool { return !isDaemon(commandLine) }
+	terminate := func(selected func(commandLine string) bool) bool {
 		return poll(func() bool {
 			left := 0
 			for pid, line := range processesUsingDir(dir) {
-				if strings.Contains(line, "headgate run") == daemons {
+				if selected(line) {
 					_ = syscall.Kill(pid, syscall.SIGTERM)
 					left++
 				}
@@ -269,7 +282,11 @@ func stopLeftoverProcesses(t *testing.T, dir string) {
 			return left == 0
 		})
 	}
-	if !terminate(true) || !terminate(false) {
+	stopped := terminate(isDaemon)
+	if stopped {
+		stopped = terminate(isOther)
+	}
+	if !stopped {
 		t.Errorf("processes do not end: %v", processesUsingDir(dir))
 	}
 }

@@ -24,7 +24,8 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	shop := cluster.Namespace(t, "shop")
 	settings := newConfig("", []string{shop}, "")
 	// Apply only the first part of the manifest, which creates the ServiceAccount without any role.
-	account, _, _ := strings.Cut(string(rbac.YAML(rbac.From(settings), "test")), "---\n# ")
+	manifest := string(rbac.YAML(rbac.From(settings), "test"))
+	account, _, _ := strings.Cut(manifest, "---\n# ")
 	cluster.Apply(t, account)
 	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
@@ -34,6 +35,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	if first := lines["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
 		t.Errorf("the first line should be a hint about Gateway API: %v", first)
 	}
+	// After the hint, the report has one line for each rule, in the order of rules.
 	reportedMissing := 0
 	for i, line := range lines["rbac"][1:] {
 		want := doctor.Fail
@@ -48,7 +50,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 		t.Errorf("%d of %d rules are named as missing: %v", reportedMissing, len(rules), lines["rbac"])
 	}
 	if pods := lines["pods"]; len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
-		t.Errorf("pods: %v", pods)
+		t.Errorf("pods: %v, want one warning that the test was skipped", pods)
 	}
 
 	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
@@ -59,7 +61,9 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	} {
 		found := false
 		for _, line := range lines[area] {
-			found = found || line.Verdict == doctor.OK && strings.Contains(line.Message, want)
+			if line.Verdict == doctor.OK && strings.Contains(line.Message, want) {
+				found = true
+			}
 			if line.Verdict == doctor.Fail {
 				t.Errorf("%s: %s", area, line.Message)
 			}
@@ -73,10 +77,13 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 // runDoctor runs the checks of `headgate doctor`, and returns the report's lines by area, such as "rbac" or "pods".
 func runDoctor(t *testing.T, c config.Config) map[string][]doctor.Line {
 	t.Helper()
-	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
-	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
+	c.StateDir = filepath.Join(t.TempDir(), "state")
+	c.RuntimeDir = filepath.Join(t.TempDir(), "run")
+	c.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}
+	c.Listeners.HTTPS = nil
+	report := doctor.Doctor(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.LocalHost()})
 	lines := map[string][]doctor.Line{}
-	for _, line := range doctor.Doctor(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.LocalHost()}).Lines {
+	for _, line := range report.Lines {
 		lines[line.Area] = append(lines[line.Area], line)
 	}
 	return lines
