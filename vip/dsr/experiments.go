@@ -8,9 +8,11 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// The checks in this file test whether direct server return works through a Kubernetes node. A missing response alone proves nothing,
-// because a NetworkPolicy may admit the clients but not this host. So each probe has a control probe, which differs only in the
-// property under test. A check fails only if the probe fails and the control probe succeeds.
+// With direct server return, this host passes a client's packet unchanged to a Kubernetes node, which responds directly to the client.
+// The checks in this file test whether that works. A job describes one check of one node.
+//
+// A missing response alone proves nothing, because a NetworkPolicy may admit the clients but not this host. So each probe has a
+// control probe, which differs only in the property under test. A check fails only if the probe fails and the control probe succeeds.
 
 // Prober sends the probes. It is implemented by pathprobe.Prober.
 type Prober interface {
@@ -31,8 +33,9 @@ const (
 	failed
 )
 
-// run performs the job's check once. A job with a port checks that the node serves this port. A job without a port checks that packets
-// with foreign source addresses reach the node. If run returns an error, the outcome is inconclusive.
+// run performs the job's check once. If j.port is set, it is a load balancer's address and port, and the job checks that the node
+// serves it. Otherwise, the job checks that packets with a client's source address reach the node. If run returns an error, the
+// outcome is inconclusive.
 func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	// Nothing can be sent if the interface to the node's network is down, or if this host has no address there.
 	if j.network.Down || !j.network.Source.IsValid() {
@@ -90,7 +93,8 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 		return inconclusive, err
 	}
 	// This is the control probe: path.Source is this host's own address.
-	if delivered, err = prober.Delivers(ctx, path, path.Source); err != nil || !delivered {
+	delivered, err = prober.Delivers(ctx, path, path.Source)
+	if err != nil || !delivered {
 		return inconclusive, err
 	}
 	// A node without a default route drops remote sources in its reverse path filter, but can still serve clients in its own network. So
@@ -99,7 +103,8 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 	if !found {
 		return inconclusive, nil
 	}
-	if delivered, err = prober.Delivers(ctx, path, neighbor); delivered {
+	delivered, err = prober.Delivers(ctx, path, neighbor)
+	if delivered {
 		return passed, nil
 	}
 	if err != nil {

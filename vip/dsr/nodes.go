@@ -38,7 +38,7 @@ func (f fault) explain(host string) string {
 type probeResults struct {
 	// failing has the faults of all hosts, each with the name of a host that has found it.
 	failing map[fault]string
-	// working has an entry for each check whose last probe from this host has passed. Its key is the fault that the check looks for.
+	// ruledOut has the faults that this host's latest probes have looked for and not found.
 	working map[fault]bool
 }
 
@@ -47,7 +47,8 @@ func (k *Manager) collectProbeResults() probeResults {
 	results := probeResults{failing: map[fault]string{}, working: map[fault]bool{}}
 	add := func(host string, faults []fault) {
 		for _, f := range faults {
-			if other, known := results.failing[f]; !known || host < other { // so that all hosts give the same reason
+			// If several hosts report a fault, keep the name that sorts first, so that all hosts give the same reason.
+			if other, known := results.failing[f]; !known || host < other {
 				results.failing[f] = host
 			}
 		}
@@ -99,6 +100,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	for _, n := range nodes {
 		node := n.Address.Addr()
 		f, failing := results.faultOf(node, address)
+		fallbackFault := fault{Node: node, Address: c.cause.Address} // the fault that caused the fallback, applied to this node
 		switch {
 		case failing:
 			if next.reason == "" {
@@ -106,26 +108,30 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 				next.reason = f.explain(results.failing[f])
 			}
 			next.excluded = append(next.excluded, node)
-		// not yet cleared of the fault that caused the fallback
-		case requirePass && !results.working[fault{Node: node, Address: c.cause.Address}]:
+		case requirePass && !results.working[fallbackFault]:
 			hasUntested = true
 		default:
 			chosen = append(chosen, n)
 		}
 	}
-	switch {
-	case len(chosen) > 0 && hasUntested: // a node has passed, so end the fallback and use the untested nodes too
-		*c = nodeChoice{}
-		return c.choose(address, nodes, results, now)
-	case len(chosen) > 0:
+	if len(chosen) > 0 {
+		if hasUntested {
+			// A node has passed. End the fallback and choose again, now including the untested nodes.
+			*c = nodeChoice{}
+			return c.choose(address, nodes, results, now)
+		}
 		*c = next
-	case hasUntested || len(nodes) == 0 && requirePass: // keep the fallback and its reason
-	case len(nodes) == 0:
-		*c = nodeChoice{}
-	default: // every node has a fault
+		return chosen
+	}
+
+	// No node can be used.
+	everyNodeFails := len(nodes) > 0 && !hasUntested
+	if everyNodeFails {
 		next.fallback = true
 		next.allFailedAt = now
 		*c = next
+	} else if !requirePass {
+		*c = nodeChoice{} // there are no nodes at all, and no fallback to keep
 	}
 	return chosen
 }

@@ -58,7 +58,8 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 	// The best of the candidates that rank above the owner takes over, provided that it may preempt, or that the owner is draining.
 	for _, c := range ranked[:ownerRank] {
 		mustHandOver := owner.Draining && !c.Draining
-		if mustHandOver || c.Settled && !p.NoPreempt {
+		mayPreempt := c.Settled && !p.NoPreempt
+		if mustHandOver || mayPreempt {
 			return c.Host
 		}
 	}

@@ -41,16 +41,22 @@ func (s portRange) ports(separator string) string {
 	return fmt.Sprint(s.Port, separator, s.last)
 }
 
+// canAbsorb reports whether the opening is for the same traffic as the range, and repeats or directly follows its last port.
+func (s portRange) canAbsorb(o Opening) bool {
+	sameTraffic := s.From == o.From && s.Protocol == o.Protocol && s.Interface == o.Interface
+	return sameTraffic && o.Port-s.last <= 1
+}
+
 // mergeIntoRanges combines the openings that differ only in consecutive ports.
 func mergeIntoRanges(openings []Opening) (list []portRange) {
-	for _, o := range slices.SortedFunc(slices.Values(openings), func(a, b Opening) int {
+	ordered := slices.SortedFunc(slices.Values(openings), func(a, b Opening) int {
 		return cmp.Or(cmp.Compare(a.Interface, b.Interface), a.From.Compare(b.From), cmp.Compare(a.Protocol, b.Protocol),
 			cmp.Compare(a.Port, b.Port))
-	}) {
-		// Extend the previous range if this opening repeats or directly follows its last port.
-		n := len(list) - 1
-		if n >= 0 && list[n].From == o.From && list[n].Protocol == o.Protocol && list[n].Interface == o.Interface && o.Port-list[n].last <= 1 {
-			list[n].last = o.Port
+	})
+	for _, o := range ordered {
+		previous := len(list) - 1
+		if previous >= 0 && list[previous].canAbsorb(o) {
+			list[previous].last = o.Port
 		} else {
 			list = append(list, portRange{o, o.Port})
 		}
@@ -96,7 +102,7 @@ func (s *script) insertAcceptRule(c Chain, nftMatch, iptablesMatch string) {
 // iptablesCommand returns the command that edits the table, such as "ip6tables-legacy". It names the backend explicitly, because plain
 // "iptables" may use the other backend.
 func (t *table) iptablesCommand() string {
-	// The family is "ip" or "ip6", and the program is "iptables-nft" or "iptables-legacy".
+	// The family is "ip" or "ip6", and the program is "iptables-nft" or "iptables-legacy". So this joins, say, "ip6" and "tables-nft".
 	command := t.family + strings.TrimPrefix(string(t.program), "ip")
 	if t.name != "filter" {
 		command += " -t " + t.name
@@ -158,9 +164,9 @@ func (all Chains) AllowForwardingCommand() string {
 	for _, c := range all {
 		switch c.table.program {
 		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
-			// The first argument is "" for IPv4 and "6" for IPv6, as in after6.rules.
+			familySuffix := strings.TrimPrefix(c.table.family, ipv4) // "" for the family "ip", and "6" for "ip6", as in after6.rules
 			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules",
-				strings.TrimPrefix(c.table.family, ipv4), iptablesMarkMatch())
+				familySuffix, iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")
 		case firewalld:
 			// Only firewalld may write to its table. With this setting, it accepts DNAT connections without consulting zones or policies.

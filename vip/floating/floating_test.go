@@ -49,7 +49,8 @@ func (p *provider) wantRuns(t *testing.T, want ...int) {
 	}
 }
 
-// startAssigner runs an Assigner on the host "a" for the VIPs "web" and "mail".
+// startAssigner runs an Assigner on the host "a" for the VIPs "web" and "mail". Take and Release tell it that the host has gained or
+// lost a VIP. An assignment is Confirmed once its hook has succeeded, even if a later run fails.
 func startAssigner(t *testing.T, hook Hook) *Assigner {
 	a := NewAssigner("a", []string{"web", "mail"}, hook, slog.New(slog.DiscardHandler))
 	go func() { _ = a.Run(t.Context()) }()
@@ -63,6 +64,7 @@ func wantAssignments(t *testing.T, got []Assignment, want ...Assignment) {
 	}
 }
 
+// The delay between retries starts at 1 s and doubles up to 15 s, which gives seven runs in 50 s. Release ends the retries.
 func TestAFailedHookIsRetriedWhileTheHostOwnsTheVIP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{began: time.Now(), err: errors.New("locked")}
@@ -92,7 +94,7 @@ func TestASuccessfulHookIsRepeated(t *testing.T) {
 		wantAssignments(t, a.Assignments(), Assignment{VIP: "web", Owner: "a", State: Assigned, Confirmed: true})
 
 		p.respondWith(errors.New("the token has expired"))
-		advance(292 * time.Second)
+		advance(292 * time.Second) // from second 420 to the next run, at 412 + 300
 		wantAssignments(t, a.Assignments(),
 			Assignment{VIP: "web", Owner: "a", State: Failing, Confirmed: true, Failures: 1, Error: "the token has expired"})
 	})
@@ -124,12 +126,13 @@ func TestBlockedHookIsCanceledAndDelaysNoOtherVIP(t *testing.T) {
 	})
 }
 
-// fakeGroup has one other host, b, which owns the VIP web.
+// fakeGroup has one other host, b, which owns the VIP web. A Watcher polls b to learn whether the provider routes the VIP to b yet.
+// Until then, traffic may still arrive at this host, which must accept it.
 type fakeGroup struct {
 	mu       sync.Mutex
-	term     uint32
+	term     uint32 // increases each time the VIP is taken
 	noHook   bool
-	response response
+	response response // the result of FetchAssignments
 	asked    int
 	accepted int
 }
@@ -171,6 +174,7 @@ func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 		advance(600 * time.Second)
 		wantAssignments(t, w.Assignments(), assigned)
 		g.locked(func() {
+			// One poll and one Accept for each of the 600 failing seconds, and one more poll that sees the success.
 			if g.accepted != 600 || g.asked != 601 {
 				t.Errorf("accepted %d times and asked %d times, want 600 and 601", g.accepted, g.asked)
 			}
@@ -180,6 +184,7 @@ func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 	})
 }
 
+// Await waits until the owner's hook has succeeded at least once, or until the timeout of one minute.
 func TestAwait(t *testing.T) {
 	confirmed := response{assignments: []Assignment{{VIP: "web", Owner: "b", State: Failing, Confirmed: true}}}
 	for name, c := range map[string]struct {
@@ -198,8 +203,11 @@ func TestAwait(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				got := NewWatcher(c.group).Await(ctx)
-				if len(got) != 1 || got[0].State != c.want || time.Since(began) != c.wantDuration {
-					t.Errorf("got %v after %s, want the state %s after %s", got, time.Since(began), c.want, c.wantDuration)
+				if len(got) != 1 || got[0].State != c.want {
+					t.Errorf("got %v, want one assignment in the state %s", got, c.want)
+				}
+				if waited := time.Since(began); waited != c.wantDuration {
+					t.Errorf("Await returned after %s, want %s", waited, c.wantDuration)
 				}
 			})
 		})

@@ -2,14 +2,14 @@
 // with the other hosts of the group (the members), and reports whether they are alive. Heartbeats also carry a small opaque state for
 // vip/speaker, which decides how to react to a failure.
 //
-// Three detectors run side by side:
+// One Detector watches all members over three channels side by side. Logs and events call each channel a "detector", too:
 //   - a TCP session with each member;
 //   - unicast UDP heartbeats;
 //   - Ethernet broadcasts on the link (EtherType 0x88B5, IEEE 802 local experimental), which need no ARP and pass host firewalls.
 //
 // A crashed process is detected within milliseconds, from three signs together: its session ends with FIN or RST, a new connection is
-// refused or closed before the handshake, and it does not respond to a challenge on the other detectors. Any other failure is detected
-// when all detectors time out, and the member is then called silent.
+// refused or closed before the handshake, and it does not respond to a challenge on the other channels. Any other failure is detected
+// when all channels time out, and the member is then called silent.
 //
 // Every packet is authenticated. To prevent replays, each process picks a random ID (its incarnation) and numbers its packets. An
 // incarnation is accepted only after it has responded to a challenge by echoing a fresh nonce. A member that was declared dead must
@@ -205,8 +205,9 @@ func (d *Detector) SetMembers(members []Member) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// Before Run has started, the list is only stored.
-	if d.wantedMembers = list; d.syncMembers != nil && !d.stopped {
+	d.wantedMembers = list
+	isRunning := d.syncMembers != nil && !d.stopped
+	if isRunning {
 		d.syncMembers()
 	}
 	return nil
@@ -313,7 +314,7 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 			return err
 		case out <- next:
 			out = nil
-		case <-d.eventsQueued:
+		case <-d.eventsQueued: // only wakes the loop; the events are handled below
 		case <-d.published:
 			d.withLock(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
 		case <-d.interfacesChanged:
@@ -326,7 +327,8 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 		unlogged := slices.Clone(m.events[m.logged:])
 		m.logged = len(m.events)
 		if out == nil && len(m.events) > 0 {
-			out, next = d.events, m.events[0]
+			out = d.events
+			next = m.events[0]
 			m.popEvent()
 		}
 		d.mu.Unlock()

@@ -37,7 +37,8 @@ type link struct {
 // AddInterfaces starts Ethernet heartbeats on additional interfaces, without blocking. They continue until Run returns. Other hosts
 // need not use these interfaces, so missing heartbeats on them never cause a Lost event.
 func (d *Detector) AddInterfaces(interfaces []string) {
-	d.extraInterfaces.Store(new(slices.Clone(interfaces)))
+	names := slices.Clone(interfaces)
+	d.extraInterfaces.Store(&names)
 	wakeup.Send(d.interfacesChanged)
 }
 
@@ -103,7 +104,10 @@ func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct
 	defer cancel()
 	var running sync.WaitGroup
 	// Enable sending and start receiving. Undo both when the interface goes away.
-	d.withLock(func(time.Time) { l.mac, l.conn = iface.HardwareAddr, raw })
+	d.withLock(func(time.Time) {
+		l.mac = iface.HardwareAddr
+		l.conn = raw
+	})
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
 	err = d.waitUntilReplaced(ctx, iface, changes)
 	d.withLock(func(time.Time) { l.mac = nil })
@@ -135,8 +139,9 @@ func (d *Detector) waitUntilReplaced(ctx context.Context, opened *net.Interface,
 func (d *Detector) sendLink(l *link, message outgoing) {
 	if l.mac != nil {
 		broadcast := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+		frame := ethernetFrame(broadcast, l.mac, d.seal(message, overLink))
 		// If the link is down or its queue is full, the packet counts as lost, which the protocol tolerates.
-		_ = l.conn.Send(ethernetFrame(broadcast, l.mac, d.seal(message, overLink)))
+		_ = l.conn.Send(frame)
 	}
 }
 
@@ -150,7 +155,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 
 // receiveLink passes each received frame to the Detector, which verifies it and may respond through reply.
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
-	via := linkVia(l.name)
+	via := linkVia(l.name) // names this interface in events and logs
 	reply := func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1)
 	for ctx.Err() == nil {
@@ -166,8 +171,9 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		if n < ethernetHeaderBytes {
 			continue
 		}
-		// Bytes 6 to 11 of the frame are the sender's MAC address.
-		d.receive(via, overLink, buffer[ethernetHeaderBytes:n], net.HardwareAddr(buffer[6:12]), reply)
+		senderMAC := net.HardwareAddr(buffer[6:12])
+		payload := buffer[ethernetHeaderBytes:n]
+		d.receive(via, overLink, payload, senderMAC, reply)
 	}
 }
 
@@ -185,9 +191,12 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {
-		// After an error, pause so that the loop does not spin. Then signal anyway, because events may have been lost.
-		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !retry.Sleep(ctx, reopenDelay) {
-			break
+		_, err := conn.Receive()
+		if err != nil && ctx.Err() == nil {
+			// Pause so that the loop does not spin. Then signal anyway, because events may have been lost.
+			if !retry.Sleep(ctx, reopenDelay) {
+				break
+			}
 		}
 		wakeup.Send(changes)
 	}

@@ -145,8 +145,9 @@ func (r keyring) open(b []byte, receivedOn channel) (packet, error) {
 		if k.id != id {
 			continue
 		}
+		receivedHMAC := b[signedLen : signedLen+hmacBytes]
 		switch {
-		case !hmac.Equal(k.sign(b[:signedLen]), b[signedLen:signedLen+hmacBytes]):
+		case !hmac.Equal(k.sign(b[:signedLen]), receivedHMAC):
 			return p, errForged
 		case p.channel != receivedOn:
 			return p, errWrongChannel
@@ -164,7 +165,8 @@ func parsePacket(b []byte) (packet, [keyIDBytes]byte, int, error) {
 		return p, id, 0, errMalformed
 	}
 	offset := len(magic)
-	p.kind, p.channel = kind(b[offset]), channel(b[offset+1])
+	p.kind = kind(b[offset])
+	p.channel = channel(b[offset+1])
 	offset += 2
 	offset += copy(id[:], b[offset:])
 	p.incarnation = binary.BigEndian.Uint64(b[offset:])
@@ -172,10 +174,12 @@ func parsePacket(b []byte) (packet, [keyIDBytes]byte, int, error) {
 	offset += 16
 	offset += copy(p.nonce[:], b[offset:])
 	var ok bool
-	if p.from, offset, ok = readHostName(b, offset); !ok || p.from == "" {
+	p.from, offset, ok = readHostName(b, offset)
+	if !ok || p.from == "" {
 		return p, id, 0, errMalformed
 	}
-	if p.to, offset, ok = readHostName(b, offset); !ok {
+	p.to, offset, ok = readHostName(b, offset)
+	if !ok {
 		return p, id, 0, errMalformed
 	}
 	if len(b) < offset+2 {

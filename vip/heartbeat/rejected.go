@@ -71,7 +71,8 @@ func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 		s.linesInWindow = 0
 	}
 	entry.lastLogged = now
-	if s.linesInWindow++; s.linesInWindow <= rejectionLogBurst {
+	s.linesInWindow++
+	if s.linesInWindow <= rejectionLogBurst {
 		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.ClaimedHost,
 			"reason", entry.Reason, "count", entry.Count)
 	}
@@ -79,8 +80,8 @@ func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 
 func (s *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
 	for _, entry := range s.senders {
-		if entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost &&
-			entry.Reason == sender.Reason {
+		sameSender := entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost
+		if sameSender && entry.Reason == sender.Reason {
 			return entry
 		}
 	}

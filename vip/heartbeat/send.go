@@ -27,26 +27,36 @@ func (d *Detector) seal(message outgoing, over channel) []byte {
 // stay well below idleMisses, after which the other side closes the session.
 const keepaliveIntervals = 5
 
-// sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. A TCP session gets only occasional
-// heartbeats if it is a spare, or if UDP is enough for its member. The caller holds d.mu.
+// sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. The caller holds d.mu.
 func (d *Detector) sendHeartbeats(now time.Time) {
 	d.beats++
 	for s := range d.sessions {
 		// idleNanos grows by one interval per round, and each received packet resets it to 0.
-		if s.idleNanos.Add(int64(d.cfg.Interval)) > int64(d.cfg.idleTimeout()) {
+		idleTime := time.Duration(s.idleNanos.Add(int64(d.cfg.Interval)))
+		if idleTime > d.cfg.idleTimeout() {
 			_ = s.conn.Close() // also stops the goroutine that reads the session
-		} else if d.beats%keepaliveIntervals == 0 || !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host) {
+		} else if d.sessionNeedsHeartbeat(s, now) {
 			d.sendSession(s, outgoing{kind: kindHeartbeat})
 		}
 	}
 	d.sendDatagrams(outgoing{kind: kindHeartbeat})
 }
 
+// sessionNeedsHeartbeat reports whether a TCP session gets a heartbeat in this round. It gets only occasional keepalives if it is a
+// spare, or if the UDP heartbeats are enough for its member.
+func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
+	if d.beats%keepaliveIntervals == 0 {
+		return true
+	}
+	return !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host)
+}
+
 // isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session
 // dialed by the host whose name sorts first. That way, TCP acknowledgements piggyback on the heartbeats.
 func (d *Detector) isSpare(s *session) bool {
-	// s.dialed means that this host has dialed. So this condition is true for the preferred session.
-	if s.dialed == (d.cfg.Host < s.host) {
+	thisHostSortsFirst := d.cfg.Host < s.host
+	isPreferred := s.dialed == thisHostSortsFirst // s.dialed means that this host has opened the session
+	if isPreferred {
 		return false
 	}
 	for other := range d.sessions {
@@ -71,7 +81,7 @@ func (d *Detector) sendDatagrams(message outgoing) {
 		d.sendLink(link, message)
 	}
 	sealed := d.seal(message, overUDP)
-	for _, peer := range d.dialLoops {
+	for _, peer := range d.dialLoops { // one entry per member
 		_ = d.datagrams.SendTo(sealed, peer.address) // a failed send counts as a lost packet
 	}
 }
