@@ -72,14 +72,18 @@ func (c nodeConn) Write(p []byte) (int, error) {
 // FQDN, because the other types reject loopback addresses.
 func publishServers(t *testing.T, cluster *apiserver.Cluster, port string, addresses ...string) {
 	t.Helper()
+	var endpoints []string
+	for _, address := range addresses {
+		endpoints = append(endpoints, "{addresses: ["+address+"]}")
+	}
 	cluster.Apply(t, fmt.Sprintf(`
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {namespace: default, name: kubernetes}
 addressType: FQDN
 ports: [{name: https, port: %s}]
-endpoints: [{addresses: [%s]}]
-`, port, strings.Join(addresses, "]}, {addresses: [")))
+endpoints: [%s]
+`, port, strings.Join(endpoints, ", ")))
 }
 
 // kubeconfigWithServer copies a kubeconfig, sets another server URL, and returns the copy's path. If ca is nil, the CA is unchanged.
@@ -132,7 +136,11 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	awaitActiveServer := func(source *kubewatch.Source, server, other string) {
 		t.Helper()
 		product.Eventually(t, func() error {
-			if h := source.Health(); !h.Healthy || !h.Synced || h.Server != server || !slices.Contains(h.OtherServers, other) {
+			h := source.Health()
+			if !h.Healthy || !h.Synced {
+				return fmt.Errorf("want a healthy and synced watcher: %+v", h)
+			}
+			if h.Server != server || !slices.Contains(h.OtherServers, other) {
 				return fmt.Errorf("want %s in use, and %s known: %+v", server, other, h)
 			}
 			return nil
@@ -163,7 +171,8 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	var report []string
 	settings.RuntimeDir = t.TempDir()
 	settings.Listeners.HTTP, settings.Listeners.HTTPS = nil, nil
-	for _, line := range doctor.Run(t.Context(), doctor.Subject{Config: settings, Version: "test", Host: doctor.LocalHost()}).Lines {
+	result := doctor.Run(t.Context(), doctor.Subject{Config: settings, Version: "test", Host: doctor.LocalHost()})
+	for _, line := range result.Lines {
 		report = append(report, fmt.Sprint(line.Verdict, " ", line.Message))
 	}
 	for _, want := range []string{"warn the API server " + first.url() + " cannot be used", "rules are granted"} {

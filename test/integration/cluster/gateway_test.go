@@ -33,16 +33,28 @@ func TestGatewayAPI(t *testing.T) {
 	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1beta1"}
 	g.settings = newConfig(grantRoles(t, g.Cluster, nil), nil, "") // the basic roles, without Gateway API
 	g.servingState.Store(&programmed.Response{})
-	_ = t.Run("kinds and roles arrive", g.testLateInstallation) &&
-		t.Run("routes", g.testRouteStatus) &&
-		t.Run("policies", g.testEdgePolicyStatus) &&
-		t.Run("Programmed", g.testProgrammedCondition) &&
-		t.Run("infrastructure", g.testInfrastructureService) &&
-		t.Run("a restart without rights", g.testRestartWithoutPermissions) &&
-		t.Run("kinds leave", g.testRemoval)
+	for _, step := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"kinds and roles arrive", g.testLateInstallation},
+		{"routes", g.testRouteStatus},
+		{"policies", g.testEdgePolicyStatus},
+		{"Programmed", g.testProgrammedCondition},
+		{"infrastructure", g.testInfrastructureService},
+		{"a restart without rights", g.testRestartWithoutPermissions},
+		{"kinds leave", g.testRemoval},
+	} {
+		passed := t.Run(step.name, step.run)
+		if !passed {
+			return
+		}
+	}
 }
 
 // testLateInstallation installs old CRDs, then the roles, and then newer CRDs. The running host must pick up each change.
+// A snapshot is the host's view of the cluster. Its field Unread lists the kinds that cannot be read, and Faults lists the reported
+// errors.
 func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	h := g.startHost(t)
 	if s := awaitFirstSnapshot(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
@@ -65,9 +77,11 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	// While BackendTLSPolicies cannot be read, no route may be served.
 	g.grantAllExcept(t, "backendtlspolicies")
 	s := awaitSnapshot(t, h.Source, func(s *snapshot.Snapshot) error {
-		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") ||
-			strings.Contains(fmt.Sprint(s.Unread), "HTTPRoute") {
-			return fmt.Errorf("faults %v, unread %v", s.Faults, s.Unread)
+		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") {
+			return fmt.Errorf("faults %v, want one that explains how to grant the roles", s.Faults)
+		}
+		if strings.Contains(fmt.Sprint(s.Unread), "HTTPRoute") {
+			return fmt.Errorf("HTTPRoutes are not read yet: %v", s.Unread)
 		}
 		return nil
 	})
@@ -101,6 +115,8 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"),
 		parentStatus("a", "example.org/other")), "status")
 	h := g.startHost(t)
+	// headgate removes its entry for the former parent "stale". In its entry for "web", it keeps the foreign condition and the time of
+	// Accepted.
 	g.awaitJSONPath(t, route,
 		parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
@@ -186,9 +202,17 @@ func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 
 	h = g.startHost(t)
 	s := awaitFirstSnapshot(t, h.Source)
-	if len(s.GatewayClasses) != 1 || len(s.Gateways) != 2 || len(s.BackendTLSPolicies) != 1 || len(s.Namespaces) == 0 ||
-		len(s.HTTPRoutes) != 3 || !reflect.DeepEqual(s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec) {
-		t.Fatalf("the first snapshot lacks objects: %+v", s)
+	if len(s.GatewayClasses) != 1 || len(s.Gateways) != 2 {
+		t.Fatalf("want the saved class and the Gateways web and second: %+v", s)
+	}
+	if len(s.BackendTLSPolicies) != 1 || len(s.Namespaces) == 0 {
+		t.Fatalf("want the saved BackendTLSPolicy and namespaces: %+v", s)
+	}
+	if len(s.HTTPRoutes) != 3 {
+		t.Fatalf("want the saved routes shared, shop and third: %+v", s.HTTPRoutes)
+	}
+	if !reflect.DeepEqual(s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec) {
+		t.Fatalf("the saved route has the spec %+v, want %+v", s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec)
 	}
 	awaitText(t, "those that were read last stay in force", func() any { return awaitFirstSnapshot(t, h.Source).Faults })
 	g.grantAllExcept(t, "")
@@ -234,8 +258,13 @@ func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	h := g.startHost(t)
 	g.awaitJSONPath(t,
 		"BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
-	r := compose.New(assemble.BuildOptions(g.settings)).Build(awaitFirstSnapshot(t, h.Source), time.Now())
-	if tls := r.Model.Shared; len(tls) != 1 || tls[0].Value.(delivery.TLS).ServerName != "shop.test" || !tls[0].Value.(delivery.TLS).SystemCA {
-		t.Errorf("TLS to backends: %+v, problems %v", tls, r.Problems)
+	builder := compose.New(assemble.BuildOptions(g.settings))
+	result := builder.Build(awaitFirstSnapshot(t, h.Source), time.Now())
+	if len(result.Model.Shared) != 1 {
+		t.Fatalf("shared settings %+v, want only the backend's TLS settings; problems %v", result.Model.Shared, result.Problems)
+	}
+	backendTLS := result.Model.Shared[0].Value.(delivery.TLS)
+	if backendTLS.ServerName != "shop.test" || !backendTLS.SystemCA {
+		t.Errorf("TLS to the backend: %+v, want shop.test and the system's CAs", backendTLS)
 	}
 }

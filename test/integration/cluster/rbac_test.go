@@ -62,8 +62,10 @@ func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 func TestNamespacedRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	shop, blog, other, certs := cluster.Namespace(t, "shop"), cluster.Namespace(t, "blog"), cluster.Namespace(t, "other"),
-		cluster.Namespace(t, "certs")
+	shop := cluster.Namespace(t, "shop")
+	blog := cluster.Namespace(t, "blog")
+	other := cluster.Namespace(t, "other")
+	certs := cluster.Namespace(t, "certs")
 	for _, n := range []string{shop, blog, other} {
 		cluster.Apply(t, ingress(n, "a", n+".test"))
 		cluster.Apply(t, tlsSecretManifest(n, "tls"))
@@ -114,7 +116,7 @@ func TestNamespacedRoles(t *testing.T) {
 		settings.Namespaces = append(slices.Clone(settings.Namespaces), other)
 		failed := clusterCheckFailures(t, settings)
 		if len(failed) != 6 || !strings.Contains(failed[0], "may not get, list, watch ingresses.networking.k8s.io in namespace "+other) {
-			t.Errorf("check finds %v", failed)
+			t.Errorf("check finds %v, want the six rules that the added namespace lacks, starting with ingresses", failed)
 		}
 	})
 	t.Run("deny", func(t *testing.T) {
@@ -169,8 +171,10 @@ func assertNoAccess(t *testing.T, client kubernetes.Interface, namespace string)
 // clusterCheckFailures runs the checks of `headgate check`, and returns the failures that concern access to the cluster.
 func clusterCheckFailures(t *testing.T, c config.Config) []string {
 	t.Helper()
-	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
-	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
+	c.StateDir = filepath.Join(t.TempDir(), "state")
+	c.RuntimeDir = filepath.Join(t.TempDir(), "run")
+	c.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}
+	c.Listeners.HTTPS = nil
 	report := doctor.Run(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.LocalHost()})
 	var failed []string
 	seen := map[string]bool{}
@@ -266,9 +270,13 @@ func rolesWithout(t *testing.T, options rbac.Options, target *rbac.Rule, verbs [
 		var kept []any
 		for _, r := range rules {
 			rule := r.(map[string]any)
-			_, named := rule["resourceNames"]
-			if namespace == target.Namespace && fmt.Sprint(rule["resources"], rule["apiGroups"]) == fmt.Sprint([]string{target.Resource},
-				[]string{target.Group}) && named == (len(target.Names) > 0) {
+			_, hasNames := rule["resourceNames"]
+			targetHasNames := len(target.Names) > 0
+			sameScope := namespace == target.Namespace && hasNames == targetHasNames
+			// Both lists must have exactly one element, so they print as "[ingresses]", for example.
+			sameResource := fmt.Sprint(rule["resources"]) == "["+target.Resource+"]"
+			sameGroup := fmt.Sprint(rule["apiGroups"]) == "["+target.Group+"]"
+			if sameScope && sameResource && sameGroup {
 				matches++
 				rule["verbs"] = slices.DeleteFunc(rule["verbs"].([]any), func(v any) bool { return slices.Contains(verbs, v.(string)) })
 			}
@@ -363,8 +371,8 @@ func awaitMissingRuleReport(
 		policy := edgePolicy(shop, "p", "maintenance: {}")
 		cluster.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
 		cluster.Apply(t, policy)
-		h := (&gatewayFixture{Cluster: cluster, settings: newConfig(watchConfig.Kubeconfig, watchConfig.Namespaces, "")}).startHost(t,
-			snapshot.EdgePolicies)
+		fixture := &gatewayFixture{Cluster: cluster, settings: newConfig(watchConfig.Kubeconfig, watchConfig.Namespaces, "")}
+		h := fixture.startHost(t, snapshot.EdgePolicies)
 		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
 		return
 	}
