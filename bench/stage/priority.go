@@ -75,15 +75,24 @@ func setPriorityOfThreads(pid int, priority Priority) (changed bool, err error) 
 // Since Linux 6.12, sched_runtime is the time slice of a normal thread. Older kernels always report 0.
 func setThreadPriority(id int, priority Priority) (changed bool, err error) {
 	attr, err := unix.SchedGetAttr(id, 0)
-	if err != nil || attr.Policy != unix.SCHED_NORMAL {
+	if err != nil {
 		return false, err
 	}
-	hasShortSlice := attr.Runtime == uint64(highPrioritySlice)
-	if attr.Nice == int32(priority) && (attr.Runtime == 0 || hasShortSlice == (priority == HighPriority)) {
+	if attr.Policy != unix.SCHED_NORMAL {
 		return false, nil
 	}
-	attr.Nice, attr.Runtime = int32(priority), 0 // −20 to 19; a runtime of 0 selects the default slice
-	if priority == HighPriority {
+
+	kernelSupportsSlices := attr.Runtime != 0
+	hasShortSlice := attr.Runtime == uint64(highPrioritySlice)
+	wantsShortSlice := priority == HighPriority
+	sliceMustChange := kernelSupportsSlices && hasShortSlice != wantsShortSlice
+	if attr.Nice == int32(priority) && !sliceMustChange {
+		return false, nil
+	}
+
+	attr.Nice = int32(priority)
+	attr.Runtime = 0 // selects the default slice
+	if wantsShortSlice {
 		attr.Runtime = uint64(highPrioritySlice)
 	}
 	return true, unix.SchedSetAttr(id, attr, 0)

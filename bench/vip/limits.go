@@ -16,9 +16,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A group of gateway hosts shares a rate limit of groupRate requests per second, and a quota of groupQuota requests per month.
-// Clients exceed the rate for rateSeconds.
-const groupRate, groupQuota, rateSeconds = 100, 2000, 6
+// A group of gateway hosts shares a rate limit and a quota.
+const (
+	groupRate   = 100  // requests per second
+	groupQuota  = 2000 // requests per month
+	rateSeconds = 6    // how long the clients exceed the rate
+)
 
 // limitAccuracy shows how accurately a group enforces shared limits when a client spreads its requests over all hosts.
 // Each value is divided by the exact result of a single host, so 1 is perfect.
@@ -52,8 +55,13 @@ func (b *bench) measureGroupLimits(t testing.TB) {
 	t.Helper()
 	product.Must(t, product.Use(b.opts.headgate))
 	const maxHosts = 8
-	for _, size := range slices.Compact([]int{min(slices.Min(b.opts.sizes), maxHosts), min(slices.Max(b.opts.sizes), maxHosts)}) {
-		b.inLab(t, func(t testing.TB) { b.results.limits = append(b.results.limits, startLimitedGroup(t, size).measure()) })
+	smallest := min(slices.Min(b.opts.sizes), maxHosts)
+	largest := min(slices.Max(b.opts.sizes), maxHosts)
+	for _, size := range slices.Compact([]int{smallest, largest}) {
+		b.inLab(t, func(t testing.TB) {
+			group := startLimitedGroup(t, size)
+			b.results.limits = append(b.results.limits, group.measure())
+		})
 	}
 }
 
@@ -62,6 +70,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	lab := hosts.New(t)
 	pod := lab.Listen(hosts.Ours, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
+	// The hosts trust X-Forwarded-For, so that one HTTP client can act as several client IPs.
 	g := &limitedGroup{TB: t, hosts: lab.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}
 	g.client = http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(g.client.CloseIdleConnections)
@@ -98,7 +107,8 @@ func (g *limitedGroup) measure() limitAccuracy {
 	clients.Go(func() { result.Tenfold = g.measureRate("198.18.0.2", 10*groupRate) })
 	clients.Go(func() { result.Known = g.measureQuotaSync("198.18.0.3") })
 	clients.Wait()
-	result.Admitted = ratio(sum(g.send("quota", "198.18.0.4", groupQuota/2, 3)), groupQuota)
+	admittedPerSecond := g.send("quota", "198.18.0.4", groupQuota/2, 3)
+	result.Admitted = ratio(sum(admittedPerSecond), groupQuota)
 	return result
 }
 
@@ -106,7 +116,9 @@ func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy 
 	admitted := g.send("rate", clientIP, perSecond, rateSeconds)
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
 	return rateAccuracy{
-		ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate),
+		First: ratio(admitted[0], 2*groupRate),
+		Later: ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate),
+		All:   ratio(sum(admitted), (rateSeconds+1)*groupRate),
 	}
 }
 
@@ -128,10 +140,12 @@ func (g *limitedGroup) measureQuotaSync(clientIP string) float64 {
 
 // send sends requests to the hosts round-robin at a fixed rate. It returns the number of admitted requests for each second.
 func (g *limitedGroup) send(site, clientIP string, perSecond, seconds int) []int {
-	passed, began := make([]bool, perSecond*seconds), time.Now()
+	passed := make([]bool, perSecond*seconds)
+	began := time.Now()
 	var requests sync.WaitGroup
 	for i := range passed {
-		<-time.After(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(perSecond))))
+		due := began.Add(time.Duration(i) * time.Second / time.Duration(perSecond))
+		<-time.After(time.Until(due))
 		requests.Go(func() { passed[i], _ = g.get(g.hosts[i%len(g.hosts)], site, clientIP) })
 	}
 	requests.Wait()

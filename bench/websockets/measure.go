@@ -65,7 +65,10 @@ func (r *testCase) measure(ctx context.Context, binary string) (err error) {
 	for i, b := range batches {
 		// nginx gives most connections to its first workers, even if they are full. Suspend all other workers, so that worker i gets this batch.
 		others := slices.Concat(workers[:i], workers[i+1:])
-		if err := errors.Join(signalAll(others, syscall.SIGSTOP), startHolder(ctx, s, b), signalAll(others, syscall.SIGCONT)); err != nil {
+		suspendErr := signalAll(others, syscall.SIGSTOP)
+		startErr := startHolder(ctx, s, b)
+		resumeErr := signalAll(others, syscall.SIGCONT)
+		if err := errors.Join(suspendErr, startErr, resumeErr); err != nil {
 			return err
 		}
 	}
@@ -73,8 +76,9 @@ func (r *testCase) measure(ctx context.Context, binary string) (err error) {
 	if err != nil {
 		return err
 	}
-	grown := float64(after - before)
-	r.MiB, r.KiBEach = figure.Round(grown/(1<<20), 0), figure.Round(grown/(1<<10)/float64(r.Sockets), 1)
+	grownKiB := float64(after-before) / 1024
+	r.MiB = figure.Round(grownKiB/1024, 0)
+	r.KiBEach = figure.Round(grownKiB/float64(r.Sockets), 1)
 	return checkAllOpen(ctx, gateway, r.Sockets)
 }
 
@@ -170,8 +174,10 @@ func checkAllOpen(ctx context.Context, gateway *edge.Gateway, sockets int) error
 
 // batch describes the WebSockets of one helper process, which acts as both their client and their backend.
 type batch struct {
-	Number, Sockets, Message int // index of the batch; number of WebSockets; message size in bytes
-	TLS                      bool
+	Number  int // the index of the batch
+	Sockets int // the number of WebSockets
+	Message int // the size of a message, in bytes
+	TLS     bool
 }
 
 func (s batch) name() string { return fmt.Sprint("h", s.Number) }

@@ -43,13 +43,18 @@ func printCall[T any](cmd *cobra.Command, format outputFormat, request admin.Req
 // printList fetches all pages of a list from the daemon, and prints them as a single list.
 func printList[T any](cmd *cobra.Command, format outputFormat, path string, writeText func(io.Writer, []T) error) error {
 	all := api.Page[T]{Items: []T{}}
-	for more := true; more; more = all.Next > 0 { // Next is the offset of the next page, or 0 after the last page
-		page, err := callAPI[api.Page[T]](cmd, admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)})
+	for {
+		request := admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)}
+		page, err := callAPI[api.Page[T]](cmd, request)
 		if err != nil {
 			return err
 		}
-		page.Items = append(all.Items, page.Items...)
-		all = page
+		all.Items = append(all.Items, page.Items...)
+		all.Total = page.Total
+		all.Next = page.Next // the offset of the next page, or 0 after the last page
+		if all.Next <= 0 {
+			break
+		}
 	}
 	return printAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
 }

@@ -37,6 +37,7 @@ with the reason.` + certificateExitCodes,
 	}
 	addConfigFlags(cmd, "runtime-dir")
 	addOutputFlag(cmd, &output)
+	// The flag --reason writes directly into the body of the revoke request.
 	body := new(struct {
 		Reason string `json:"reason"`
 	})

@@ -48,20 +48,25 @@ func (f *compareFlags) parseAddresses(c config.Config) (err error) {
 
 // ownAddress returns the address of this host's first HTTP and HTTPS listeners. It uses 127.0.0.1 for wildcard listeners.
 func ownAddress(c config.Config) compare.Address {
-	a := compare.Address{Host: "127.0.0.1"}
-	// firstPort also sets a.Host if the listener has a specific address. HTTP is read last, so its address wins.
-	firstPort := func(listeners []netip.AddrPort) uint16 {
-		if len(listeners) == 0 {
-			return 0
-		}
-		if ip := listeners[0].Addr(); !ip.IsUnspecified() {
-			a.Host = ip.String()
-		}
-		return listeners[0].Port()
+	address := compare.Address{Host: "127.0.0.1"}
+	if len(c.Listeners.HTTPS) > 0 {
+		address.HTTPS = c.Listeners.HTTPS[0].Port()
+		address.Host = listenerIPOr(c.Listeners.HTTPS[0], address.Host)
 	}
-	a.HTTPS = firstPort(c.Listeners.HTTPS)
-	a.HTTP = firstPort(c.Listeners.HTTP)
-	return a
+	// If both listeners have a specific IP address, the HTTP listener's address wins.
+	if len(c.Listeners.HTTP) > 0 {
+		address.HTTP = c.Listeners.HTTP[0].Port()
+		address.Host = listenerIPOr(c.Listeners.HTTP[0], address.Host)
+	}
+	return address
+}
+
+// listenerIPOr returns the listener's IP address, or fallback if that is a wildcard such as 0.0.0.0.
+func listenerIPOr(listener netip.AddrPort, fallback string) string {
+	if listener.Addr().IsUnspecified() {
+		return fallback
+	}
+	return listener.Addr().String()
 }
 
 // selectClusters validates --cluster and --old-cluster. --old-cluster defaults to the home cluster, the cluster that provides the

@@ -40,13 +40,14 @@ func writeManPagesAndCompletions(root *cobra.Command, out string) error {
 	if err := doc.GenManTree(root, header, pages); err != nil {
 		return fmt.Errorf("write the man pages: %w", err)
 	}
+	const withDescriptions = true
 	for _, shell := range []struct {
 		file  string
 		write func(string) error
 	}{
-		{"bash-completion/completions/headgate", func(f string) error { return root.GenBashCompletionFileV2(f, true) }},
+		{"bash-completion/completions/headgate", func(f string) error { return root.GenBashCompletionFileV2(f, withDescriptions) }},
 		{"zsh/vendor-completions/_headgate", root.GenZshCompletionFile},
-		{"fish/vendor_completions.d/headgate.fish", func(f string) error { return root.GenFishCompletionFile(f, true) }},
+		{"fish/vendor_completions.d/headgate.fish", func(f string) error { return root.GenFishCompletionFile(f, withDescriptions) }},
 	} {
 		path := filepath.Join(out, shell.file)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -50,11 +50,13 @@ func addConfigFlags(cmd *cobra.Command, names ...string) {
 	flags.String("config", "", "configuration `file` (default "+config.DefaultFile+", which may be missing)")
 	flags.StringArray("set", nil, "set a configuration key as `key=value`, with lists separated by commas; may be given several times")
 	for _, f := range keyFlags() {
-		switch {
-		case !slices.Contains(names, f.name): // The command does not take this flag.
-		case f.name == "manifests":
+		if !slices.Contains(names, f.name) {
+			continue
+		}
+		switch f.name {
+		case "manifests":
 			flags.StringArray(f.name, nil, f.usage)
-		case f.name == "stop-proxy-with-daemon", f.name == "standalone":
+		case "stop-proxy-with-daemon", "standalone":
 			flags.Bool(f.name, false, f.usage)
 		default:
 			flags.String(f.name, "", f.usage)
@@ -65,7 +67,14 @@ func addConfigFlags(cmd *cobra.Command, names ...string) {
 // acceptFormerFlags accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
 func acceptFormerFlags(cmd *cobra.Command) {
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		return pflag.NormalizedName(cmp.Or(map[string]string{"peer": "member", "cluster": "group"}[name], name))
+		switch name {
+		case "peer":
+			return "member"
+		case "cluster":
+			return "group"
+		}
+		return pflag.NormalizedName(name)
+		EOF_PLACEHOLDER
 	})
 }
 
