@@ -162,7 +162,8 @@ func (s *Services) nextBatch(now time.Time) []*pathEntry {
 			others = keepOldest(others, e, batchSize)
 		}
 	}
-	return append(suspects, others[:min(len(others), batchSize-len(suspects))]...)
+	room := batchSize - len(suspects)
+	return append(suspects, others[:min(len(others), room)]...)
 }
 
 // keepOldest inserts an entry into a list that is sorted by due time and has at most limit entries.
@@ -234,9 +235,10 @@ func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.Servi
 	round.Outcomes = s.connectAll(ctx, round.Source, targets[:1])
 	switch {
 	case !round.Outcomes[0].Answered():
-		outcomes := s.connectAll(ctx, round.Source, slices.Concat(targets[1:], controls))
-		round.Outcomes = append(round.Outcomes, outcomes[:len(targets)-1]...)
-		round.Controls = outcomes[len(targets)-1:]
+		otherTargets := targets[1:]
+		outcomes := s.connectAll(ctx, round.Source, slices.Concat(otherTargets, controls))
+		round.Outcomes = append(round.Outcomes, outcomes[:len(otherTargets)]...)
+		round.Controls = outcomes[len(otherTargets):]
 	case e.monitor.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
 		round.Controls = s.connectAll(ctx, round.Source, controls[:1])
 	}

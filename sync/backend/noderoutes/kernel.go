@@ -54,10 +54,13 @@ func (k *kernel) read() (kernelState, error) {
 	}
 	c := kernelState{State: s, devices: map[string]*device{}}
 	for _, link := range s.Links {
-		if vxlan, ok := link.(*netlink.Vxlan); ok && deviceName.MatchString(vxlan.Name) {
-			if c.devices[vxlan.Name], err = k.readDevice(vxlan); err != nil {
-				return kernelState{}, err
-			}
+		vxlan, ok := link.(*netlink.Vxlan)
+		if !ok || !deviceName.MatchString(vxlan.Name) {
+			continue // not one of our devices
+		}
+		c.devices[vxlan.Name], err = k.readDevice(vxlan)
+		if err != nil {
+			return kernelState{}, err
 		}
 	}
 	return c, nil
@@ -99,5 +102,6 @@ func Remove() (int, error) {
 		return 0, err
 	}
 	// Reconciling with an empty list of desired routes removes everything.
-	return len(current.OwnRoutes), (&reconcilePass{kernel: k, current: current}).apply(nil)
+	pass := &reconcilePass{kernel: k, current: current}
+	return len(current.OwnRoutes), pass.apply(nil)
 }

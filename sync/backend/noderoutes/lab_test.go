@@ -79,7 +79,11 @@ func (l *lab) runInBackground(cleanup func(), runs ...func(context.Context) erro
 			}
 		})
 	}
-	stop = sync.OnceFunc(func() { cancel(); wg.Wait(); cleanup() })
+	stop = sync.OnceFunc(func() {
+		cancel()
+		wg.Wait()
+		cleanup()
+	})
 	l.Cleanup(stop)
 	return stop
 }
@@ -102,14 +106,21 @@ func (l *lab) startReconciler() {
 	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
 	l.reconciler = k
-	l.stopReconciler = l.runInBackground(func() { k.Close(); _ = s.Close() }, k.Run,
-		func(ctx context.Context) error { return s.Serve(ctx, k) })
+	serve := func(ctx context.Context) error { return s.Serve(ctx, k) }
+	cleanup := func() {
+		k.Close()
+		_ = s.Close()
+	}
+	l.stopReconciler = l.runInBackground(cleanup, k.Run, serve)
 }
 
 func (l *lab) startClient() {
 	l.client = NewClient(l.path("s"), func() {}, l.log())
 	l.client.readRoutes = func() (routes map[netip.Prefix]reach.RouteState, err error) {
-		err = l.edge.Do(func() (err error) { routes, err = readInstalledRoutes(); return err })
+		err = l.edge.Do(func() (err error) {
+			routes, err = readInstalledRoutes()
+			return err
+		})
 		return routes, err
 	}
 	l.stopClient = l.runInBackground(func() {}, l.client.Run)
@@ -119,7 +130,11 @@ func (l *lab) startClient() {
 func (l *lab) runIn(n *netns.Namespace, script string) string {
 	l.Helper()
 	var out []byte
-	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+	err := n.Do(func() (err error) {
+		out, err = exec.Command("sh", "-ec", script).CombinedOutput()
+		return err
+	})
+	if err != nil {
 		l.Fatalf("%s: %v: %s", script, err, out)
 	}
 	return string(out)
@@ -192,7 +207,10 @@ func (l *lab) awaitTable(want string) {
 func (l *lab) connect(from, to *netns.Namespace, address string) (client, server net.Conn) {
 	l.Helper()
 	var listener net.Listener
-	l.must(to.Do(func() (err error) { listener, err = net.Listen("tcp", net.JoinHostPort(address, "0")); return err }))
+	l.must(to.Do(func() (err error) {
+		listener, err = net.Listen("tcp", net.JoinHostPort(address, "0"))
+		return err
+	}))
 	l.Cleanup(func() { _ = listener.Close() })
 	l.must(from.Do(func() (err error) {
 		client, err = net.DialTimeout("tcp", listener.Addr().String(), waitTimeout)

@@ -95,10 +95,13 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 		key := neighbourKey{link.Index, address}
 		next, request := n.nodes[key].advance(table[key])
 		if request != nil {
-			request.LinkIndex, request.IP = key.link, address.AsSlice()
+			request.LinkIndex = key.link
+			request.IP = address.AsSlice()
+			probeErr := n.netlink.NeighSet(request)
 			// EINVAL: the entry has failed or was flushed since the listing.
-			if failure := n.netlink.NeighSet(request); failure != nil && !errors.Is(failure, unix.EINVAL) {
-				next, err = nodeLiveness{}, cmp.Or(err, failure) // a node that could not be probed must not count as dead
+			if probeErr != nil && !errors.Is(probeErr, unix.EINVAL) {
+				next = nodeLiveness{} // A node that could not be probed must not count as dead.
+				err = cmp.Or(err, probeErr)
 			}
 		}
 		nodes[key] = next
@@ -127,9 +130,11 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
 	// The request repeats the entry's router flag, which it would otherwise clear.
 	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
+	isStatic := entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0
+	managedByOtherProgram := entry.Flags&unix.NTF_EXT_LEARNED != 0 || entry.FlagsExt != 0
 	switch {
-	case entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0, entry.Flags&unix.NTF_EXT_LEARNED != 0, entry.FlagsExt != 0:
-		return nodeLiveness{}, nil // the entry is static, or another program manages it
+	case isStatic || managedByOtherProgram:
+		return nodeLiveness{}, nil
 	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < freshCentiseconds: // Confirmed is the age of the last confirmation
 		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE:

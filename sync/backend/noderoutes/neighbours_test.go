@@ -47,6 +47,7 @@ func TestLivenessFromNeighbourStates(t *testing.T) {
 		'-': {}, 'R': {State: unix.NUD_REACHABLE}, 'r': {State: unix.NUD_REACHABLE, Confirmed: freshCentiseconds}, 'S': {State: unix.NUD_STALE},
 		'P': {State: unix.NUD_PROBE}, 'F': {State: unix.NUD_FAILED}, 'I': {State: unix.NUD_INCOMPLETE},
 	}
+	verdictLetters := map[reach.Neighbour]string{reach.NeighbourAlive: "a", reach.NeighbourDead: "d", reach.NeighbourUnknown: "?"}
 	// Each letter of states is one periodic check. want has the verdict after each check: a (alive), d (dead) or ? (unknown).
 	for _, c := range []struct{ name, states, want string }{
 		{"dies", "RrPPPPPPFIR", "aaaaaaaadda"},
@@ -56,13 +57,13 @@ func TestLivenessFromNeighbourStates(t *testing.T) {
 		{"an old failure", "FR", "?a"},
 		{"never there", "-IIIIIIF", "???????d"},
 		{"a stale entry proves nothing", "SPPPPPPFSR", "???????dda"},
-		{"the kernel is set to be patient", "rPPPPPPPPPPR", "aaaaaaaaaaaa"},
+		{"the kernel is configured to probe for longer", "rPPPPPPPPPPR", "aaaaaaaaaaaa"},
 	} {
 		var n nodeLiveness
 		got := ""
 		for _, letter := range c.states {
 			n, _ = n.advance(entries[letter])
-			got += string(n.verdict + "?")[:1]
+			got += verdictLetters[n.verdict]
 		}
 		if got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)

@@ -63,10 +63,14 @@ func TestAddReplaceRemove(t *testing.T) {
 func TestForeignRoutesStay(t *testing.T) {
 	l := startLab(t)
 	const show = "ip route show proto static; ip -6 route show proto static; ip route show table 7"
-	before := l.runOnEdge(`ip route add 10.244.1.0/24 via 10.50.0.99 proto static; ip route add fd00:244:0:1::/64 via fd00:50::99 proto static
-		ip route add 10.244.2.0/24 via 10.50.0.99 proto static metric 4096; ip route add 10.244.3.0/24 via 10.50.0.99 proto 171 table 7;` + show)
+	l.runOnEdge(`ip route add 10.244.1.0/24 via 10.50.0.99 proto static
+		ip route add fd00:244:0:1::/64 via fd00:50::99 proto static
+		ip route add 10.244.2.0/24 via 10.50.0.99 proto static metric 4096
+		ip route add 10.244.3.0/24 via 10.50.0.99 proto 171 table 7`)
+	before := l.runOnEdge(show)
 	clash := route("10.244.2.0/24", "10.50.0.12")
-	if got := l.setRoutes(append(podRoutes(), clash)...)[clash.To].Error; !strings.Contains(got, "has headgate's metric") {
+	states := l.setRoutes(append(podRoutes(), clash)...)
+	if got := states[clash.To].Error; !strings.Contains(got, "has headgate's metric") {
 		t.Errorf("beside a route with our metric: %q", got)
 	}
 	l.assertReportedInstalled(podRoutes()...)
@@ -134,7 +138,7 @@ func TestThousandRoutesWithoutChurn(t *testing.T) {
 		l.install(routes...)
 	})
 	if have := strings.Count(l.routeTable(), "via"); n != 1 || have != 1000 {
-		t.Errorf("two restarts and one changed route: %d writes, %d routes", n, have)
+		t.Errorf("two restarts and one changed route: %d writes, %d routes; want 1 and 1000", n, have)
 	}
 }
 
@@ -159,11 +163,16 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 		l.stopClient()
 		l.stopReconciler()
 		l.must(os.WriteFile(l.path("routes"), []byte(text), 0o600))
-		if n := l.countRouteChanges(func() { l.startReconciler(); l.startClient() }); n != 0 {
-			t.Errorf("%d writes after a start with the file %q", n, text)
+		writes := l.countRouteChanges(func() {
+			l.startReconciler()
+			l.startClient()
+		})
+		if writes != 0 {
+			t.Errorf("%d writes after a start with the file %q, want none", writes, text)
 		}
 		l.assertReportedInstalled(podRoutes()...)
 	}
+	// A corrupt file is set aside under this name.
 	_, err := os.Stat(l.path("routes.refused"))
 	l.must(err)
 }
@@ -174,6 +183,7 @@ func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
 	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriorityReason: "no node answers"})
+	// lowered overwrites the reason that it has seen, so it succeeds again only after a new request.
 	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
 	l.waitFor("the lower priority", lowered)
 	l.stopReconciler()
@@ -215,8 +225,10 @@ func TestUnsafeRoutesAreRefused(t *testing.T) {
 	l.runOnEdge(
 		"ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
 	const node, node6 = "10.50.0.11", "fd00:50::11"
-	fromVIP, elsewhere := route("10.245.1.0/24", node), route("10.245.2.0/24", node)
-	fromVIP.Source, elsewhere.Interface = addr("10.50.0.100"), "eth9"
+	fromVIP := route("10.245.1.0/24", node)
+	fromVIP.Source = addr("10.50.0.100")
+	elsewhere := route("10.245.2.0/24", node)
+	elsewhere.Interface = "eth9"
 	cases := map[reach.Route]string{
 		route("0.0.0.0/0", node):              "too large",
 		route("2000::/3", node6):              "too large",

@@ -24,7 +24,7 @@ const (
 func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var generation uint64 // numbers the desired states; it stays 0 for a GET, which waits for none
 	switch r.Method {
-	case http.MethodGet:
+	case http.MethodGet: // There is nothing to apply.
 	case http.MethodPut:
 		d, err := readDesired(r.Body, k.config.Yield)
 		if err != nil {
@@ -36,7 +36,9 @@ func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "use GET or PUT", http.StatusMethodNotAllowed)
 		return
 	}
-	if !k.awaitState(r.Context(), generation, r.URL.Query().Get("after")) {
+	knownVersion := r.URL.Query().Get("after")
+	hasState := k.awaitState(r.Context(), generation, knownVersion)
+	if !hasState {
 		http.Error(w, "it is stopping, or cannot read the kernel's routes", http.StatusServiceUnavailable)
 		return
 	}

@@ -46,10 +46,11 @@ func TestTunnel(t *testing.T) {
 		vxlanRoute("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:77"))
 	l.install(routes...)
 	l.assertPodsReachable()
-	if got := l.runOnEdge("bridge fdb; ip neigh show nud permanent"); strings.Contains(got, "10.51.0.77") ||
-		strings.Contains(got, "00:00:00:77") {
-		t.Errorf("old entries are left:\n%s", got)
+	entries := l.runOnEdge("bridge fdb; ip neigh show nud permanent")
+	if strings.Contains(entries, "10.51.0.77") || strings.Contains(entries, "00:00:00:77") {
+		t.Errorf("old entries are left:\n%s", entries)
 	}
+	// Of the link's 1500 bytes, VXLAN takes 50 over IPv4 and 70 over IPv6.
 	if got := l.runOnEdge("ip link"); !strings.Contains(got, "mtu 1450") || !strings.Contains(got, "mtu 1430") {
 		t.Errorf("wrong MTUs:\n%s", got)
 	}
@@ -63,11 +64,12 @@ func TestTunnel(t *testing.T) {
 	l.stopReconciler()
 	l.startClient()
 	l.assertReportedInstalled(routes...) // without a reconciler, the client reads the routes from the kernel
-	if n := l.countRouteChanges(func() {
+	writes := l.countRouteChanges(func() {
 		l.startReconciler()
 		l.waitFor("the first pass", func() bool { return l.reconciler.Observed().Installed(routes[1]) })
-	}); n != 0 {
-		t.Errorf("%d writes after a restart", n)
+	})
+	if writes != 0 {
+		t.Errorf("%d writes after a restart, want none", writes)
 	}
 	l.stopReconciler()
 	l.must(l.edge.Do(func() error { _, err := Remove(); return err }))
@@ -104,7 +106,8 @@ func TestInvalidTunnelDoesNotAffectOtherRoutes(t *testing.T) {
 	} {
 		bad := route("10.244.0.0/24", "10.51.0.10")
 		bad.Tunnel = tunnel
-		if got := l.setRoutes(bad, good[0], good[1])[bad.To].Error; !strings.Contains(got, want) {
+		states := l.setRoutes(bad, good[0], good[1])
+		if got := states[bad.To].Error; !strings.Contains(got, want) {
 			t.Errorf("%v: %q, want %q", tunnel, got, want)
 		}
 		l.assertReportedInstalled(good...)

@@ -91,7 +91,8 @@ func (t Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set
 		for _, file := range pending {
 			next := accepted.with(file)
 			if err := t.Validate(ctx, next); err != nil {
-				failed, reasons = append(failed, file), append(reasons, t.describeError(file, next, err))
+				failed = append(failed, file)
+				reasons = append(reasons, t.describeError(file, next, err))
 			} else {
 				accepted = next
 			}
@@ -120,7 +121,7 @@ func (t Validator) Validate(ctx context.Context, files Set) error {
 // changedFiles lists the added, modified and removed files. A removed file has an empty Hash.
 func changedFiles(from, to Set) (changed Set) {
 	for _, file := range to {
-		// Copy returns the generated name under which nginx reads a file. It contains a hash of the contents.
+		// CopyName returns the generated name under which nginx reads a file. It contains a hash of the contents.
 		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.CopyName() == file.CopyName() }) {
 			changed = append(changed, file)
 		}
@@ -152,20 +153,23 @@ func (t Validator) describeError(changed nginxconf.Include, files Set, err error
 	}
 	message := confErr.Message
 	if match := errorLocation.FindStringSubmatch(message); match != nil {
+		location, copyName, line := match[0], match[1], match[2]
 		for _, file := range files {
-			if file.CopyName() != match[1] {
+			if file.CopyName() != copyName {
 				continue
 			}
 			if compareByContextAndName(file, changed) != 0 { // the change has caused an error in another file, so name both
 				path += ": " + pathOf(t.Dir, file)
 			}
-			return fmt.Sprintf("%s: line %s: %s%s", path, match[2], message[:len(message)-len(match[0])], fixHint(file, message))
+			return fmt.Sprintf("%s: line %s: %s%s", path, line, strings.TrimSuffix(message, location), fixHint(file, message))
 		}
 	}
 	// For an unknown variable, nginx gives no line number, so search for the variable in the changed file.
 	if variable := unknownVariable.FindStringSubmatch(message); variable != nil {
-		if position := regexp.MustCompile(`\$\{?` + variable[1] + `\b`).FindIndex(changed.Text); position != nil {
-			return fmt.Sprintf("%s: line %d: %s", path, 1+bytes.Count(changed.Text[:position[0]], []byte("\n")), message)
+		reference := regexp.MustCompile(`\$\{?` + variable[1] + `\b`) // $name or ${name}
+		if position := reference.FindIndex(changed.Text); position != nil {
+			line := 1 + bytes.Count(changed.Text[:position[0]], []byte("\n"))
+			return fmt.Sprintf("%s: line %d: %s", path, line, message)
 		}
 	}
 	return path + ": " + message

@@ -109,11 +109,12 @@ func (c *Client) call(ctx context.Context, req controlRequest) (controlResponse,
 	for {
 		// retryWhileFull calls sendOnce, and repeats that while the proxy has no free connection.
 		resp, err := c.retryWhileFull(ctx, req)
-		switch {
-		// the timeout has interrupted a retry, and the rejection says more than that error
-		case err != nil && lastRejection.status != 0 && ctx.Err() != nil:
-			return lastRejection, nil
-		case err != nil || !resp.isFromExitingWorker():
+		isRetry := lastRejection.status != 0
+		timedOut := err != nil && ctx.Err() != nil
+		if isRetry && timedOut {
+			return lastRejection, nil // The rejection says more than the timeout error.
+		}
+		if err != nil || !resp.isFromExitingWorker() {
 			return resp, err
 		}
 		lastRejection = resp

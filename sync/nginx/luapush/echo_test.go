@@ -24,8 +24,11 @@ func TestEchoErrorResponses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := echo.AwaitReply(); err == nil || errors.Is(err, ErrNoEcho) != wantErrNoEcho {
-			t.Errorf("status %d gives %v", status, err)
+		err = echo.AwaitReply()
+		if err == nil {
+			t.Errorf("status %d gives no error", status)
+		} else if errors.Is(err, ErrNoEcho) != wantErrNoEcho {
+			t.Errorf("status %d gives %v; want ErrNoEcho: %t", status, err, wantErrNoEcho)
 		}
 		echo.Close()
 	}

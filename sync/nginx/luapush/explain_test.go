@@ -79,7 +79,7 @@ func TestExplain(t *testing.T) {
 		want           ProbeResult
 		wantErr        string
 	}{
-		{"nothing to tell", "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", ProbeResult{Status: 400}, ""},
+		{"no diagnostic headers", "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", ProbeResult{Status: 400}, ""},
 		{
 			"redirect",
 			"HTTP/1.1 308 x\r\nLocation: https://h/\r\nX-Headgate-Explain: {\"revision\":7,\"name\":\"h\",\"host\":\"h\",\"path\":\"\\/e\"}\r\n\r\n",
@@ -97,8 +97,8 @@ func TestExplain(t *testing.T) {
 			}, "",
 		},
 		{"no HTTP", "hello\r\n\r\n", ProbeResult{}, "read the answer"},
-		{"bad account", "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n", ProbeResult{}, "decode the router's account"},
-		{"bad echo", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", ProbeResult{}, "decode what the backend was sent"},
+		{"malformed X-Headgate-Explain", "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n", ProbeResult{}, "decode the router's account"},
+		{"malformed X-Headgate-Sent", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", ProbeResult{}, "decode what the backend was sent"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			socket, got := serveOnce(t, c.response)
@@ -178,8 +178,11 @@ func TestParsePeers(t *testing.T) {
 		{`x`, nil, true},
 	} {
 		got, err := ParsePeers(json.RawMessage(c.raw))
-		if (err != nil) != c.wantErr || cmp.Diff(c.want, got) != "" {
-			t.Errorf("%s: %v, %v", c.raw, got, err)
+		if (err != nil) != c.wantErr {
+			t.Errorf("%s: got error %v, want an error: %t", c.raw, err, c.wantErr)
+		}
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("%s: -want +got:\n%s", c.raw, diff)
 		}
 	}
 }
@@ -203,6 +206,6 @@ func TestFinalResponse(t *testing.T) {
 	}
 	if res, err := readFinalResponse(bufio.NewReader(strings.NewReader("HTTP/1.1 100 Continue\r\n\r\n")), http.MethodGet); err == nil {
 		_ = res.Body.Close()
-		t.Error("no final response: no error")
+		t.Error("a stream without a final response must be an error")
 	}
 }

@@ -130,8 +130,6 @@ var errorLine = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|
 func parseTestOutput(output, path string) *ConfError {
 	confErr := &ConfError{Output: strings.TrimSpace(output)}
 	matches := errorLine.FindAllStringSubmatch(output, -1)
-	// Prefer the first [emerg] message, which is the fatal error. Earlier messages may only concern an optional log file.
-	first := max(0, slices.IndexFunc(matches, func(m []string) bool { return m[1] == "emerg" }))
 	if len(matches) == 0 {
 		confErr.Message, _, _ = strings.Cut(confErr.Output, "\n")
 		if confErr.Message == "" {
@@ -139,7 +137,13 @@ func parseTestOutput(output, path string) *ConfError {
 		}
 		return confErr
 	}
-	confErr.Message = matches[first][2]
+	const levelGroup, messageGroup = 1, 2
+	confErr.Message = matches[0][messageGroup]
+	// Prefer the first [emerg] message, which is the fatal error. Earlier messages may only concern an optional log file.
+	fatal := slices.IndexFunc(matches, func(match []string) bool { return match[levelGroup] == "emerg" })
+	if fatal >= 0 {
+		confErr.Message = matches[fatal][messageGroup]
+	}
 	// The message usually ends with " in PATH:LINE".
 	before, line, found := cutLast(confErr.Message, " in "+path+":")
 	if n, err := strconv.Atoi(line); found && err == nil {
