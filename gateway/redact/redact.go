@@ -49,21 +49,28 @@ var (
 			`document-root|redirect-status|script-(filename|name))$`)
 	// harmlessValue matches flags such as "true" or "off", and values that only consist of variables, such as "${scheme}://${host}".
 	harmlessValue = regexp.MustCompile(`^(|0|1|true|false|on|off|always|never|([:/?|, -]*\$\{\w+\})+)$`)
-	// userinfo captures the scheme and the credentials in "https://user:password@". The password may contain "/", unless only digits
-	// precede that slash: in "https://a.test:8443/@ann", they are a port.
-	userinfo = regexp.MustCompile(`^([^/?#]*//)([^/]*|[^/:]*:[^/]*[^/0-9][^/]*/.*)@`)
-	// bareUserinfo matches "user:password@" without a scheme. Its empty first group gives it the same group numbers as userinfo.
-	bareUserinfo = regexp.MustCompile(`^()([^/:]*:[^/]*)@`)
+	// userinfo captures the scheme and the credentials at the start of a URL.
+	userinfo = regexp.MustCompile(`^([^/?#]*//)(` + // the scheme, such as "https://"
+		`[^/]*|` + // credentials without a slash, such as "ann:secret"
+		// Or a password with a slash, such as "ann:se/cret". The text between ":" and "/" must not be all digits,
+		// because in "https://a.test:8443/@ann" it is a port.
+		`[^/:]*:[^/]*[^/0-9][^/]*/.*` +
+		`)@`)
+	// bareUserinfo captures the credentials in "user:password@", without a scheme.
+	bareUserinfo = regexp.MustCompile(`^([^/:]*:[^/]*)@`)
 	// pathEnd matches the "#" of a fragment, or an escaped "?" followed by a parameter, as in "/a%3Fkey=value".
-	// The two empty groups mark the position where the parameters begin.
-	pathEnd = regexp.MustCompile(`#()|%3[Ff]()[\w.-]+=`)
-	// pathRegex matches regular expressions that are clearly for a URL path: after any flags and anchors comes "/", and there is no "=".
-	pathRegex = regexp.MustCompile(`^(\(\?[a-z-]+\)|\(\?:|[(^\\])*/[^=]*$`)
+	pathEnd = regexp.MustCompile(`#|%3[Ff][\w.-]+=`)
+	// pathRegex matches regular expressions that are clearly for a URL path, such as "(?i)^/api/.*".
+	pathRegex = regexp.MustCompile(`^(` +
+		`\(\?[a-z-]+\)|` + // flags such as "(?i)"
+		`\(\?:|[(^\\]` + // or one of "(?:", "(", "^" and a backslash
+		`)*/[^=]*$`) // then a slash, and no "=", which would suggest a query parameter
 )
 
 // Value redacts the value of a header or parameter, unless its name or the value itself is known to be harmless.
 func (hide Hider) Value(name, value string) string {
-	if harmlessValue.MatchString(value) || harmlessName.MatchString(strings.ReplaceAll(strings.ToLower(name), "_", "-")) {
+	normalizedName := strings.ReplaceAll(strings.ToLower(name), "_", "-")
+	if harmlessValue.MatchString(value) || harmlessName.MatchString(normalizedName) {
 		return value
 	}
 	return hide(value)
@@ -81,14 +88,20 @@ func (hide Hider) Header(line string) string {
 // URL redacts the credentials in a URL, and the parameter values in its query and fragment. The URL may be relative or invalid.
 func (hide Hider) URL(text string) string {
 	text, query, hasQuery := strings.Cut(text, "?")
-	for _, credentials := range []*regexp.Regexp{userinfo, bareUserinfo} {
-		if m := credentials.FindStringSubmatch(text); m != nil {
-			// Keep the scheme, hide the credentials, and keep the rest from the "@" on.
-			text = m[1] + hide(m[2]) + text[len(m[0])-1:]
-		}
+	if m := userinfo.FindStringSubmatch(text); m != nil {
+		matched, scheme, credentials := m[0], m[1], m[2]
+		text = scheme + hide(credentials) + "@" + strings.TrimPrefix(text, matched)
 	}
-	if indexes := pathEnd.FindStringSubmatchIndex(text); indexes != nil {
-		start := max(indexes[2], indexes[4]) // The group that did not match has the index -1.
+	if m := bareUserinfo.FindStringSubmatch(text); m != nil {
+		matched, credentials := m[0], m[1]
+		text = hide(credentials) + "@" + strings.TrimPrefix(text, matched)
+	}
+	if match := pathEnd.FindStringIndex(text); match != nil {
+		separatorAt := match[0]
+		start := separatorAt + len("%3F") // where the parameters begin
+		if text[separatorAt] == '#' {
+			start = separatorAt + len("#")
+		}
 		text = text[:start] + hide.parameters(text[start:])
 	}
 	if !hasQuery {

@@ -12,7 +12,7 @@ import (
 
 // This file lists all nginx directives that headgate knows in snippet annotations: the translated ones, the ignored ones, and the
 // unsupported ones with their advice. The compatibility page of the manual is generated from these tables.
-//
+
 // maxListItems is the maximum number of arguments for a directive that takes a list.
 const maxListItems = 100
 

@@ -96,25 +96,34 @@ func (s *scanner) block(depth, openLine int) ([]Directive, error) {
 
 func (s *scanner) directive(depth int) (d Directive, err error) {
 	d.Line = s.line
-	// Read the name once, and then one argument per iteration, up to ";" or "{".
-	for d.Name, err = s.word(); err == nil; {
+	d.Name, err = s.word()
+	if err != nil {
+		return d, err
+	}
+	// Read the arguments, up to ";" or "{".
+	for {
 		s.skipSpace()
 		if s.text == "" || s.text[0] == '}' {
 			return d, fmt.Errorf(`line %d: directive %.40q does not end; add ";"`, d.Line, d.Name)
 		}
-		if s.text[0] != ';' && s.text[0] != '{' {
-			var arg string
-			arg, err = s.word()
-			d.Args = append(d.Args, arg)
-			continue
+		if s.text[0] == ';' || s.text[0] == '{' {
+			break
 		}
-		d.HasBlock = s.take(1) == "{"
-		if d.HasBlock && strings.HasSuffix(d.Name, "_by_lua_block") {
-			d.Lua, err = s.lua()
-		} else if d.HasBlock {
-			d.Block, err = s.block(depth+1, d.Line)
+		arg, err := s.word()
+		if err != nil {
+			return d, err
 		}
-		break
+		d.Args = append(d.Args, arg)
+	}
+	terminator := s.take(1)
+	if terminator == ";" {
+		return d, nil
+	}
+	d.HasBlock = true
+	if strings.HasSuffix(d.Name, "_by_lua_block") {
+		d.Lua, err = s.lua()
+	} else {
+		d.Block, err = s.block(depth+1, d.Line)
 	}
 	return d, err
 }
@@ -201,8 +210,10 @@ func (s *scanner) lua() (string, error) {
 		case c == '}':
 			depth--
 		}
-		if s.take(1); depth == 0 {
-			return start.text[:len(start.text)-len(s.text)-1], nil
+		s.take(1)
+		if depth == 0 {
+			consumed := strings.TrimSuffix(start.text, s.text)
+			return strings.TrimSuffix(consumed, "}"), nil
 		}
 	}
 	return "", unclosed(start.line)

@@ -93,7 +93,8 @@ func (d *dependencies) markChanged(kind string, key snapshot.Key) {
 func (d *dependencies) keysRead(kind string) []snapshot.Key {
 	list, known := d.lists[kind]
 	if !known {
-		list = slices.DeleteFunc(slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare), isInvalidKey)
+		list = slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare)
+		list = slices.DeleteFunc(list, isInvalidKey)
 		d.lists[kind] = list
 	}
 	return list

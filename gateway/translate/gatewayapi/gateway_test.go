@@ -16,7 +16,9 @@ func httpsListener(name, more string) string {
 
 // In this file's expected strings, "edge = ok" is the status of an object, and "edge.web = 1 ok" is a listener's number of routes and its
 // status. "!Type:Reason" is a False condition, and an empty value means that there is no status or no problem.
-// The GatewayClass "us" belongs to headgate.
+// The GatewayClass "us" belongs to headgate. s.putGateway stores the Gateway a/edge with the given listeners, and s.Spec stores any
+// other object. webListener is an HTTP listener named "web" on port 80. toEdge attaches a route to the Gateway, and toApp gives it a
+// backend.
 func TestOnlyOurClassesAreServed(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -34,7 +36,8 @@ func TestOnlyOurClassesAreServed(t *testing.T) {
 
 func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 	const unsupported = "!Accepted:UnsupportedValue !Programmed:Invalid"
-	const https, unresolved = "port: 443, protocol: HTTPS, tls: ", "!Programmed:Invalid !ResolvedRefs:"
+	const https = "port: 443, protocol: HTTPS, tls: "
+	const unresolved = "!Programmed:Invalid !ResolvedRefs:"
 	for _, c := range []struct{ spec, field, want string }{
 		{"port: 81, protocol: SCTP", "protocol", "!Accepted:UnsupportedProtocol !Programmed:Invalid"},
 		{"port: 65616, protocol: HTTP", "port", unsupported},
@@ -113,8 +116,9 @@ func TestWantedAddresses(t *testing.T) {
 	s.expect("edge = ok", "edge addresses = 192.0.2.20, edge.example")
 	s.putGateway(webListener, "addresses: [{value: 192.0.2.20}, {value: 198.51.100.1}]")
 	s.expect("edge = !Programmed:AddressNotUsable", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
-	if w := gatewayapi.StatusesOf(s.Build().Report).Gateways[0].Wishes; w[0].Refused != "" || w[1].Refused == "" {
-		t.Errorf("verdicts %+v, want only the second one refused", w)
+	requested := gatewayapi.StatusesOf(s.Build().Report).Gateways[0].Wishes // one entry for each of spec.addresses
+	if requested[0].Refused != "" || requested[1].Refused == "" {
+		t.Errorf("the requested addresses are %+v, want only the second one refused", requested)
 	}
 
 	// An invalid edit does not take down a Gateway that already has an address.

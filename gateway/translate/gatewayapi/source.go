@@ -71,7 +71,8 @@ func valueOr[T any](field *T, defaultValue T) T {
 
 // refKey returns the key of the object that a reference points to. The reference's namespace is optional.
 func refKey[N, O ~string](defaultNamespace string, namespace *N, name O) snapshot.Key {
-	return snapshot.Key{Namespace: safeName(cmp.Or(string(valueOr(namespace, "")), defaultNamespace)), Name: safeName(name)}
+	writtenNamespace := string(valueOr(namespace, ""))
+	return snapshot.Key{Namespace: safeName(cmp.Or(writtenNamespace, defaultNamespace)), Name: safeName(name)}
 }
 
 // safeName returns a valid object name unchanged, and quotes any other name. References can hold arbitrary text, which ends up in

@@ -49,22 +49,26 @@ func TestUnknownFieldsOfAGateway(t *testing.T) {
 			s := newScene(t)
 			s.putFromCluster("Gateway a/edge",
 				"gatewayClassName: us, listeners: [{name: secure, port: 443, protocol: HTTPS, "+c.listener+"}, "+webListener+"], "+c.spec)
-			s.expect("edge.web = 0 ok")
+			s.expect("edge.web = 0 ok") // the other listener has no routes, and is fine
 			result := s.Build()
-			if closed := result.Model.Gateways.Listeners[0].Closed; closed != c.closed || len(result.Problems) > 0 != c.reported {
+			if closed := result.Model.Gateways.Listeners[0].Closed; closed != c.closed {
 				t.Errorf("the listener is closed: %t, want %t; problems:\n%s", closed, c.closed, composetest.Problems(result))
+			}
+			if reported := len(result.Problems) > 0; reported != c.reported {
+				t.Errorf("a problem is reported: %t, want %t; problems:\n%s", reported, c.reported, composetest.Problems(result))
 			}
 		})
 	}
 }
 
+// An unknown field in a match or a filter may restrict access, so its rule must fail closed. Any unknown field must be reported.
 func TestUnknownFieldsOfARule(t *testing.T) {
 	const backend = "backendRefs: [{name: app, port: 80}]"
 	var defaults strings.Builder // more unknown fields than the decoder reports in one pass
 	for i := range 150 {
 		fmt.Fprintf(&defaults, "a%d: 1, ", i)
 	}
-	for rule, closed := range map[string]bool{
+	for rule, wantClosed := range map[string]bool{
 		backend + ", matches: [{clients: [10.0.0.0/8]}]":                                      true,
 		backend + ", filters: [{type: CORS, cors: {}, login: {}}]":                            true,
 		"backendRefs: [{name: app, port: 80, filters: [{type: CORS, cors: {strict: true}}]}]": true,
@@ -79,8 +83,11 @@ func TestUnknownFieldsOfARule(t *testing.T) {
 		s.expect("web = ok") // the route must not fall back to this unprotected version
 		s.putFromCluster("HTTPRoute a/web", toEdge+", rules: [{"+rule+"}]")
 		result := s.Build()
-		if served := len(result.Model.Hosts[0].Routes[0].Backends) > 0; served == closed || len(result.Problems) == 0 {
-			t.Errorf("%s: served is %t; problems:\n%s", rule, served, composetest.Problems(result))
+		if closed := len(result.Model.Hosts[0].Routes[0].Backends) == 0; closed != wantClosed {
+			t.Errorf("%s: closed is %t, want %t; problems:\n%s", rule, closed, wantClosed, composetest.Problems(result))
+		}
+		if len(result.Problems) == 0 {
+			t.Errorf("%s: the unknown field is not reported", rule)
 		}
 	}
 }
@@ -111,5 +118,5 @@ func TestUnknownFieldsOfGrantsAndBackendTLSFailClosed(t *testing.T) {
 	s.Spec("HTTPRoute a/web", toEdge, toApp)
 	s.putFromCluster("BackendTLSPolicy a/tls",
 		`targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: app.example, wellKnownCACertificates: System, pins: [a]}`)
-	s.expect("tls = edge !Accepted:Invalid", "upstreams =")
+	s.expect("tls = edge !Accepted:Invalid", "upstreams =") // the policy is invalid, and the route has no backend
 }

@@ -23,10 +23,14 @@ func (in *parser) readFilters() {
 	in.filters = &claim.Filters{
 		KeepTrailingSlash: values.PreserveTrailingSlash, RedirectWithPort: values.RedirectWithPort, Rewrite: values.RewriteTarget,
 	}
+	sslRedirect := r.SSLRedirect // the configured default
+	if values.SSLRedirect != nil {
+		sslRedirect = *values.SSLRedirect
+	}
 	switch {
 	case values.ForceSSLRedirect:
 		in.filters.ToHTTPS = claim.RedirectAlways
-	case *cmp.Or(values.SSLRedirect, &r.SSLRedirect): // The annotation ssl-redirect, or else the configured default.
+	case sslRedirect:
 		in.filters.ToHTTPS = claim.RedirectWithTLS // only for hosts that have TLS
 	}
 	in.Listener.Passthrough = values.Passthrough

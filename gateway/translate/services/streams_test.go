@@ -24,12 +24,13 @@ func endpointsByUpstream(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 // A dual-stack Service gets one upstream for each protocol and IP family.
 //
 // In this file, applyLoadBalancer takes a name, annotations and spec fields. expect takes the served ports, followed by a fragment of
-// each expected problem. "x .1:53" means that Service x is served on 192.0.2.1:53.
+// each expected problem. "x .1:53" means that Service x is served on 192.0.2.1:53. A Service has port 25 by default, and is in
+// namespace a. expectPrinted compares a value, as fmt prints it, with a string.
 func TestUpstreams(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1", "2001:db8::1"))
 	const spec = "ipFamilies: [IPv4, IPv6], sessionAffinity: ClientIP, ports: [{name: t, port: 53}, {name: u, port: 53, protocol: UDP}]"
-	const ports, streams = "{name: t, port: 1}, {name: u, port: 2, protocol: UDP}",
-		"x .1:53, x .1:53/udp, x [2001:db8::1]:53, x [2001:db8::1]:53/udp"
+	const ports = "{name: t, port: 1}, {name: u, port: 2, protocol: UDP}"
+	const streams = "x .1:53, x .1:53/udp, x [2001:db8::1]:53, x [2001:db8::1]:53/udp"
 	c.applyLoadBalancer("x", "headgate.io/health-check: tcp", spec)
 	c.applyEndpointSlice("x4", "x", ports, "{addresses: [10.0.0.1]}, {addresses: [10.0.0.2], conditions: {ready: false}}")
 	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['fd00::1']}")
@@ -37,10 +38,12 @@ func TestUpstreams(t *testing.T) {
 	c.expectPrinted(endpointsByUpstream(before),
 		"map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
 	// The UDP upstream is health-checked on the TCP port, and has the default affinity timeout.
-	c.expectPrinted([]any{before.Upstreams.Slice()[2].Check.Port, before.Upstreams.Slice()[2].ClientIP}, "[1 3h0m0s]")
+	udp4 := before.Upstreams.Slice()[2]
+	c.expectPrinted(udp4.Check.Port, "1")
+	c.expectPrinted(udp4.ClientIP, "3h0m0s")
 
 	c.applyLoadBalancer("x", "", spec+", publishNotReadyAddresses: true")
-	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['2001:db8::1']}")
+	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['2001:db8::1']}") // the load balancer's own address
 	after := c.expect(streams, "leads back to the gateway")
 	c.expectPrinted(endpointsByUpstream(after), "map[a/x/53#tcp4:[10.0.0.1:1 10.0.0.2:1] a/x/53#udp4:[10.0.0.1:2 10.0.0.2:2]]")
 	if &before.Streams[0] != &after.Streams[0] {
@@ -72,6 +75,7 @@ func TestSourceRanges(t *testing.T) {
 	c.applyLoadBalancer("x", annotation+"'office, 10.0.0.0/8, home'", "")
 	c.expectPrinted(c.expect("x .1:25", `"office" is not a CIDR`).Streams[0].Sources, "[10.0.0.0/8]")
 	c.applyLoadBalancer("x", annotation+"office", "")
+	// A nil list would allow every client, so the list must be empty instead.
 	if sources := c.expect("x .1:25", "CIDR").Streams[0].Sources; sources == nil || len(sources) > 0 {
 		t.Errorf("a list without a valid range lets in %#v", sources)
 	}
@@ -87,9 +91,14 @@ func TestStreamAnnotations(t *testing.T) {
 		"'true', headgate.io/access-log: 'true'", ports)
 	c.settle()
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
-	s := c.expect("x .1:25, x .1:25/udp", "last good annotations hold", "SCTP").Streams
-	c.expectPrinted([]any{s[0].SendProxy, s[0].AcceptProxy, s[0].Retry, s[0].AccessLog, s[0].Upstream, s[1].InKernel()},
-		"[2 true true true a/x/25#tcp true]")
+	streams := c.expect("x .1:25, x .1:25/udp", "last good annotations hold", "SCTP").Streams
+	tcp, udp := streams[0], streams[1]
+	c.expectPrinted(tcp.SendProxy, "2") // the version of the PROXY protocol
+	c.expectPrinted(tcp.AcceptProxy, "true")
+	c.expectPrinted(tcp.Retry, "true")
+	c.expectPrinted(tcp.AccessLog, "true")
+	c.expectPrinted(tcp.Upstream, "a/x/25#tcp")
+	c.expectPrinted(udp.InKernel(), "true") // the annotations do not apply to UDP
 }
 
 // This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
@@ -100,6 +109,7 @@ func TestPortMaps(t *testing.T) {
 	applyTCPServices("'1': 'a/db:5:PROXY'")
 	c.expect("") // no endpoints
 	c.applyEndpointSlice("db", "db", "{name: sql, port: 50}", "{addresses: [10.0.0.1]}")
+	// In "service:port:PROXY:PROXY", the first flag accepts the PROXY protocol, and the second sends its version 1.
 	for suffix, want := range map[string]string{":PROXY": "[true 0]", "::PROXY": "[false 1]", ":proxy:PROXY": "[true 1]"} {
 		applyTCPServices("'1': 'a/db:sql" + suffix + "'")
 		s := c.expect("tcp 0.0.0.0:1, tcp [::]:1").Streams[0]
@@ -138,7 +148,10 @@ func TestPerNamespaceLimits(t *testing.T) {
 	}
 	c.applyLoadBalancer("p", logged, "ports: ["+ports.String()+"]")
 	r := c.settle()
-	c.expectPrinted([]any{len(r.Model.Streams), r.Model.Streams[256].Name, len(r.Problems), r.Problems[0].Reason}, "[257 r 2 TooManyPorts]")
+	c.expectPrinted(len(r.Model.Streams), "257") // 256 of p's 300 ports, and the port of b/r
+	c.expectPrinted(r.Model.Streams[256].Name, "r")
+	c.expectPrinted(len(r.Problems), "2") // one for p, and one for q
+	c.expectPrinted(r.Problems[0].Reason, "TooManyPorts")
 }
 
 // BenchmarkBuild changes one object among 1,000 load balancers of 10 pods.
