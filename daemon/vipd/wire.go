@@ -178,7 +178,9 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	if slices.Contains(w.unprobed, a.IP) {
 		return nil, false, nil
 	}
-	if a.Routed { // Such an address is reached through another VIP, so a response to ARP would not show who owns it.
+	// A routed address is reached through another VIP. A host that has not learned of the route yet may hold the address too, so a
+	// response to ARP would not show who owns it.
+	if a.Routed {
 		return nil, false, nil
 	}
 	l, err := w.open(linkKeyOf(a))
