@@ -50,7 +50,10 @@ func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 // Granted reports whether a Service is in the referrer's namespace, or a ReferenceGrant permits the reference. The caller must record
 // a dependency on KeyOfGrants, so that it is rebuilt when the grants change.
 func (in *Inputs) Granted(from snapshot.Referrer, service snapshot.Key) bool {
-	return from.Namespace == service.Namespace || slices.ContainsFunc(in.Last.ReferenceGrants, func(g *snapshot.ReferenceGrant) bool {
+	if from.Namespace == service.Namespace {
+		return true
+	}
+	return slices.ContainsFunc(in.Last.ReferenceGrants, func(g *snapshot.ReferenceGrant) bool {
 		return g.Namespace == service.Namespace && g.Permits(from, "Service", service.Name)
 	})
 }

@@ -129,13 +129,14 @@ type Defaults struct {
 
 // withFallbacks replaces zero values by the built-in defaults.
 func (d Defaults) withFallbacks(p model.Profile) Defaults {
-	for _, t := range []struct {
-		value    *time.Duration
-		fallback time.Duration
-	}{{&d.Timeouts.Connect, connectTimeout}, {&d.Timeouts.Send, transferTimeout}, {&d.Timeouts.Read, transferTimeout}} {
-		if *t.value <= 0 {
-			*t.value = t.fallback
-		}
+	if d.Timeouts.Connect <= 0 {
+		d.Timeouts.Connect = connectTimeout
+	}
+	if d.Timeouts.Send <= 0 {
+		d.Timeouts.Send = transferTimeout
+	}
+	if d.Timeouts.Read <= 0 {
+		d.Timeouts.Read = transferTimeout
 	}
 	if d.Retry.Tries <= 0 {
 		d.Retry.Tries = triesPerRequest

@@ -23,7 +23,8 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 		return nil
 	}
 	if v.Canary != nil { // The only regex that a canary runs is its header pattern.
-		return st.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: v.Object.Setting("canary-by-header-pattern").Field})
+		setting := v.Object.Setting("canary-by-header-pattern")
+		return st.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: setting.Field})
 	}
 	problems := st.patternProblems(v, v.Patterns...) // the regexes in annotations
 	if v.HasRules() {
@@ -32,9 +33,11 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 	for i := range v.Hosts {
 		for j := range v.Hosts[i].Paths {
 			p := &v.Hosts[i].Paths[j]
-			if verdict := st.RegexVerdicts[p.Value]; p.Regex && verdict != "" {
-				problems = append(problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex, fmt.Sprintf(
-					"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(p.Value), verdict)))
+			verdict := st.RegexVerdicts[p.Value]
+			if p.Regex && verdict != "" {
+				field := v.Object.PathFields(p.Position).Match
+				message := fmt.Sprintf("the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(p.Value), verdict)
+				problems = append(problems, v.Problem(field, problem.InvalidRegex, message))
 			}
 		}
 	}
@@ -115,7 +118,8 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 // annotationRegexError explains why a regex in an annotation, such as a snippet, cannot be run, or returns "".
 func (st *Stage) annotationRegexError(v *versions.Version) string {
 	for _, pattern := range v.Patterns {
-		switch verdict, known := st.RegexVerdicts[pattern.Text]; {
+		verdict, known := st.RegexVerdicts[pattern.Text]
+		switch {
 		case !known:
 			return "the proxy has not yet checked the regular expressions of the annotations"
 		case verdict != "":
@@ -129,9 +133,10 @@ func (st *Stage) patternProblems(v *versions.Version, patterns ...claim.Pattern)
 	var problems []problem.Problem
 	for _, pattern := range patterns {
 		if verdict := st.RegexVerdicts[pattern.Text]; verdict != "" {
-			problems = append(problems, v.Problem(pattern.Field, problem.InvalidRegex, fmt.Sprintf(
-				"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(redact.Pattern(pattern.Text)),
-				redact.RegexError(pattern.Text, verdict))))
+			quoted := problem.Quote(redact.Pattern(pattern.Text))
+			reason := redact.RegexError(pattern.Text, verdict)
+			message := fmt.Sprintf("the regular expression %s is not accepted: %s; write a PCRE", quoted, reason)
+			problems = append(problems, v.Problem(pattern.Field, problem.InvalidRegex, message))
 		}
 	}
 	return problems

@@ -13,14 +13,19 @@ import (
 
 // addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first.
 func (s *streamBuild) addPassthroughStreams() {
-	all := slices.SortedFunc(maps.Values(s.ingresses.Passthroughs), func(a, b *ingresshost.Passthrough) int {
-		return cmp.Or(core.CompareAge(a.Entry, b.Entry), cmp.Compare(a.Stream.ServerName, b.Stream.ServerName),
-			cmp.Compare(a.Stream.Class, b.Stream.Class))
-	})
+	oldestFirst := func(a, b *ingresshost.Passthrough) int {
+		return cmp.Or(
+			core.CompareAge(a.Entry, b.Entry),
+			cmp.Compare(a.Stream.ServerName, b.Stream.ServerName),
+			cmp.Compare(a.Stream.Class, b.Stream.Class),
+		)
+	}
+	all := slices.SortedFunc(maps.Values(s.ingresses.Passthroughs), oldestFirst)
 	var sources []netip.Prefix
 	for i, p := range all {
 		// Compute the allowed client ranges only once per Ingress. The sorting keeps its hosts together.
-		if i == 0 || p.Entry != all[i-1].Entry {
+		firstHostOfIngress := i == 0 || p.Entry != all[i-1].Entry
+		if firstHostOfIngress {
 			sources = p.Entry.Clients.Intersect(s.globalAllowList()).Prefixes()
 		}
 		s.addStreams(p.Entry, &p.Stream, sources)

@@ -19,7 +19,8 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 	for _, key := range out.Secrets {
 		st.unitsOfSecret.Add(key, unit)
 		// Secrets that are not watched automatically must be fetched by name. Certificates from ACME are not in the cluster at all.
-		collection.Mark(st.unlistedSecrets, key, key.Namespace != claim.IssuedNamespace && !st.Inputs.HasTLSSecret(key))
+		fetchByName := key.Namespace != claim.IssuedNamespace && !st.Inputs.HasTLSSecret(key)
+		collection.Mark(st.unlistedSecrets, key, fetchByName) // Adds the key to the set, or removes it.
 	}
 	for _, key := range out.configMaps {
 		st.unitsOfConfigMap.Add(key, unit)

@@ -13,7 +13,10 @@ import (
 
 // readyFilters returns the filters that can be used as they are, because they reference no other objects.
 func readyFilters(list []model.Filter) []model.Filter {
-	needsResolving := func(f model.Filter) bool { _, ok := f.(filter.Resolver); return ok }
+	needsResolving := func(f model.Filter) bool {
+		_, ok := f.(filter.Resolver)
+		return ok
+	}
 	if slices.ContainsFunc(list, needsResolving) {
 		return slices.DeleteFunc(slices.Clone(list), needsResolving)
 	}
@@ -34,11 +37,13 @@ func (h *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 			}
 		}
 	}
+	// If the route has an nginx snippet, tell it the route's path, and copy its nginx settings to the route.
 	h.completeSnippet(claimed, route)
 	if why := h.addPolicies(claimed, route); why != "" {
 		return why
 	}
-	if why := h.withholdIdentity(claimed, route); why != "" { // Strips identity headers that the route could forge.
+	// A Service in another namespace may trust a header such as X-User. Strip such headers, so that this route cannot forge them.
+	if why := h.withholdIdentity(claimed, route); why != "" {
 		return why
 	}
 	h.addDelivery(claimed, route)                // Gateway API deadlines, retries and backend TLS
@@ -68,9 +73,11 @@ func hasFixedResponse(p *claim.Path) bool {
 // addPolicies gives a route the filters of its EdgePolicies. It returns a reason if the route must fail closed, and otherwise "".
 func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	attached := claimed.Path.Filters.Attached
-	// Return "" if the path has no policies, or the reason (Closed) if one of them cannot be applied.
-	if attached == nil || attached.Closed != "" {
-		return claimed.Path.Filters.AttachedPolicies().Closed
+	if attached == nil {
+		return "" // The path has no policies.
+	}
+	if attached.Closed != "" {
+		return attached.Closed // the reason why one of the policies cannot be applied
 	}
 	route.Filters = slices.Concat(route.Filters, attached.Filters)
 	// A Fitter adapts its filter to this route, or returns nil to remove it.
@@ -83,7 +90,8 @@ func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 		if err != nil {
 			return cmp.Or(err.Error(), "a policy cannot be applied")
 		}
-		if at := slices.IndexFunc(route.Filters, func(other model.Filter) bool { return other.Kind() == f.Kind() }); fitted != nil {
+		at := slices.IndexFunc(route.Filters, func(other model.Filter) bool { return other.Kind() == f.Kind() })
+		if fitted != nil {
 			route.Filters[at] = fitted
 		} else {
 			route.Filters = slices.Delete(route.Filters, at, at+1)

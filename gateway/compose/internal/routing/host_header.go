@@ -17,7 +17,8 @@ func (h *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 	}
 	// PeerHost is the parsed annotation: a list of literal parts and variables. Look up the hostname only if it contains $host.
 	var name model.HostName
-	if slices.ContainsFunc(claimed.Path.Settings.PeerHost, func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }) {
+	isHostVariable := func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }
+	if slices.ContainsFunc(claimed.Path.Settings.PeerHost, isHostVariable) {
 		name = h.dialect.ServedName()
 	}
 	variables := map[claim.PeerHostField]string{

@@ -83,7 +83,8 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	buffered.RequestUnbuffered = false
 	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes
 	// These are for redirects, and for rules that need the whole request body.
-	all := append([]model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}, supervisedProfiles(ForFilters(buffered))...)
+	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
+	all = append(all, supervisedProfiles(ForFilters(buffered))...)
 	// Each protocol needs its plain profile, the variant for filters, and the "supervised" variants for deadlines and retries.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
 		all = append(all, supervisedProfiles(ForFilters(p))...)
@@ -97,7 +98,9 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 
 // modelProfiles returns the profiles of all routes, and the preloaded ones.
 func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
-	switch counts, hasGateways := &st.profiles, gateways != nil; {
+	counts := &st.profiles
+	hasGateways := gateways != nil
+	switch {
 	case hasGateways && counts.preloaded == nil:
 		counts.preloaded = st.preloadedProfiles()
 		counts.use(counts.preloaded)

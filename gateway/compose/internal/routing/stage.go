@@ -109,7 +109,7 @@ func (st *Stage) CertificateSecrets() []snapshot.Key {
 			keys = append(keys, certs.KeyOf(id))
 		}
 	}
-	return collection.SortedUnique(slices.DeleteFunc(keys, func(key snapshot.Key) bool {
-		return st.certs.PeerSecretUsers[key] > 0
-	}), snapshot.Key.Compare)
+	alreadyFetched := func(key snapshot.Key) bool { return st.certs.PeerSecretUsers[key] > 0 }
+	keys = slices.DeleteFunc(keys, alreadyFetched)
+	return collection.SortedUnique(keys, snapshot.Key.Compare)
 }

@@ -32,26 +32,30 @@ const (
 )
 
 func rankOf(m *claim.Match) matchRank {
-	r := matchRank{classPrefix, len(m.Value)}
+	class := classPrefix
 	switch {
 	case m.Exact:
-		r[0] = classExact
+		class = classExact
 	case m.Regex && m.GRPC:
-		r[0] = classGRPCRegex
+		class = classGRPCRegex
 	case m.Regex:
-		r[0] = classRegex
+		class = classRegex
 	case m.Value == "/":
-		r[0] = classRoot
+		class = classRoot
 	}
+
+	var methodRank, headers, queryParams int
 	if m.When != nil {
-		r[2] = min(1, len(m.When.Method)) // 1 if the match has a method
-		r[3] = len(m.When.Headers)
-		r[4] = len(m.When.Query)
+		if len(m.When.Method) > 0 {
+			methodRank = 1
+		}
+		headers = len(m.When.Headers)
+		queryParams = len(m.When.Query)
 	}
 	if m.Unreadable != "" {
-		r[2] = 2 // The invalid part of the match might have outranked all others for this path, so assume that it does.
+		methodRank = 2 // The invalid part of the match might have outranked all others for this path, so assume that it does.
 	}
-	return r
+	return matchRank{class, len(m.Value), methodRank, headers, queryParams}
 }
 
 // comparePrecedence sorts routes so that the first one that matches a request is the one that should get it.

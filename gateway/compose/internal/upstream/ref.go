@@ -36,11 +36,13 @@ func (r Ref) protocol() string {
 
 // acceptsFamily reports whether an address is of a family that the upstream can use.
 func (r Ref) acceptsFamily(a netip.Addr) bool {
-	otherFamily := "4"
-	if a.Unmap().Is4() {
-		otherFamily = "6"
+	if !r.isStream() {
+		return true
 	}
-	return !r.isStream() || !strings.HasSuffix(r.Variant, otherFamily)
+	if a.Unmap().Is4() {
+		return !strings.HasSuffix(r.Variant, "6")
+	}
+	return !strings.HasSuffix(r.Variant, "4")
 }
 
 // ID returns the name of the upstream in the model, such as "shop/web/80".
@@ -72,11 +74,12 @@ func compareOwn(a, b Ref) int {
 // upstream with a single IP family.
 func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
 	ref := Ref{Service: service, Port: port, Variant: string(s.Transport)}
-	switch {
-	case !s.InKernel():
-	case s.Address.Addr().Is4():
+	if !s.InKernel() {
+		return ref
+	}
+	if s.Address.Addr().Is4() {
 		ref.Variant += "4"
-	default:
+	} else {
 		ref.Variant += "6"
 	}
 	return ref
@@ -89,7 +92,8 @@ const appliedMark = "-applied"
 // cluster can reference the resulting upstream, so it is allowed to point to the API server.
 func (r Ref) ForAppliedService() Ref {
 	transport := strings.TrimRight(r.Variant, "46")
-	r.Variant = transport + appliedMark + r.Variant[len(transport):]
+	family := strings.TrimPrefix(r.Variant, transport) // "4", "6" or ""
+	r.Variant = transport + appliedMark + family
 	return r
 }
 
