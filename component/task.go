@@ -31,7 +31,8 @@ func (s *supervisor) start(ctx context.Context) {
 			return
 		}
 	}
-	if s.failure.Swap(nil) != nil {
+	previousFailure := s.failure.Swap(nil)
+	if previousFailure != nil {
 		s.log.Info("the component has started after a failure")
 	}
 }
@@ -39,7 +40,8 @@ func (s *supervisor) start(ctx context.Context) {
 // fail records an error. An error that repeats is logged only once.
 func (s *supervisor) fail(err error) {
 	message := err.Error()
-	if previous := s.failure.Swap(&message); previous == nil || *previous != message {
+	previous := s.failure.Swap(&message)
+	if previous == nil || *previous != message {
 		s.log.Error("the component has failed and is being retried", "err", err)
 	}
 }

@@ -66,15 +66,10 @@ func addConfigFlags(cmd *cobra.Command, names ...string) {
 
 // acceptFormerFlags accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
 func acceptFormerFlags(cmd *cobra.Command) {
+	currentNames := map[string]string{"peer": "member", "cluster": "group"}
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		switch name {
-		case "peer":
-			return "member"
-		case "cluster":
-			return "group"
-		}
-		return pflag.NormalizedName(name)
-		EOF_PLACEHOLDER
+		current := cmp.Or(currentNames[name], name)
+		return pflag.NormalizedName(current)
 	})
 }
 

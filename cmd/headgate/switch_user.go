@@ -46,7 +46,9 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 		// Switch only if the same user owns both folders. Otherwise only root can use both.
 		for _, folder := range folders {
 			owner, ownedByOther := account.Owner(folder)
-			mustSwitch = mustSwitch && ownedByOther && owner.UID == target.UID
+			if !ownedByOther || owner.UID != target.UID {
+				mustSwitch = false
+			}
 		}
 	}
 	return target, mustSwitch, nil

@@ -28,7 +28,10 @@ The units run this command when they start or reload. It changes nothing while t
 // refreshRootCopy updates the file that `vip save-config` wrote, after a reload of the configuration. It does nothing unless the file
 // exists and the current user is root.
 func refreshRootCopy(cmd *cobra.Command) {
-	if _, err := os.Stat(configLoader(cmd).RootCopyPath()); err != nil || os.Geteuid() != 0 {
+	if os.Geteuid() != 0 {
+		return
+	}
+	if _, err := os.Stat(configLoader(cmd).RootCopyPath()); err != nil {
 		return
 	}
 	if err := configLoader(cmd).SaveRootCopy(); err != nil {

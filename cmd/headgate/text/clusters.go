@@ -59,7 +59,8 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 // with 1 even though the new shares are active.
 func ClustersShifted(w io.Writer, overview clusters.Overview) error {
 	partial := slices.ContainsFunc(overview.Hosts, func(host clusters.Partner) bool { return host.Error != "" })
-	if _, err := fmt.Fprintf(w, "The new shares are in force%s.\n\n", ifElse(partial, " on this host, but NOT ON ALL HOSTS", "")); err != nil {
+	caveat := ifElse(partial, " on this host, but NOT ON ALL HOSTS", "")
+	if _, err := fmt.Fprintf(w, "The new shares are in force%s.\n\n", caveat); err != nil {
 		return err
 	}
 	return Clusters(w, overview)
@@ -92,7 +93,8 @@ func (p *page) printShifts(overview clusters.Overview) {
 	byNamespace := map[string][]string{}
 	for _, c := range overview.Clusters {
 		for namespace, share := range c.NamespaceShares {
-			byNamespace[namespace] = append(byNamespace[namespace], c.Name+" "+ifElse(share.Standby, "standby", fmt.Sprint(share.Weight, "%")))
+			shareText := ifElse(share.Standby, "standby", fmt.Sprint(share.Weight, "%"))
+			byNamespace[namespace] = append(byNamespace[namespace], c.Name+" "+shareText)
 		}
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
@@ -130,8 +132,12 @@ func (p *page) printMissingServices(label, cluster string, missing []clusters.Mi
 func (p *statusPage) printClusters(s admin.Status) {
 	for i, c := range s.Clusters {
 		usedOnlyBySomeNamespaces := c.InUse && c.Weight == 0 && !c.Standby
-		p.addLine(ifElse(i == 0, "clusters", ""), "%s: %s%s, API server %s%s", clusterName(c), clusterShare(c),
-			ifElse(usedOnlyBySomeNamespaces, " except in shifted namespaces", ""), apiServerState(c), p.forDuration(c.Source.Since))
+		share := clusterShare(c)
+		if usedOnlyBySomeNamespaces {
+			share += " except in shifted namespaces"
+		}
+		p.addLine(labelIfFirst(i, "clusters"), "%s: %s, API server %s%s",
+			clusterName(c), share, apiServerState(c), p.forDuration(c.Source.Since))
 		if c.InUse {
 			continue // the summary of the status already lists the problems of clusters in use
 		}

@@ -22,8 +22,11 @@ func Comparison(w io.Writer, report compare.Report) error {
 	for _, difference := range report.Differences {
 		p.addLine("differs", "%s (requests: %d, objects: %d)", difference.Title(), difference.Requests, len(difference.Objects))
 		for _, object := range difference.Objects[:min(len(difference.Objects), maxPrintedObjects)] {
-			p.addLine("", "%s: %s%s",
-				object.Name, object.Examples[0].Request, ifElse(object.Requests > 1, fmt.Sprintf(", and %d more", object.Requests-1), ""))
+			more := ""
+			if object.Requests > 1 {
+				more = fmt.Sprintf(", and %d more", object.Requests-1)
+			}
+			p.addLine("", "%s: %s%s", object.Name, object.Examples[0].Request, more)
 			p.addLine("", "  old  %s", object.Examples[0].Old)
 			p.addLine("", "  new  %s", object.Examples[0].New)
 		}
@@ -88,7 +91,9 @@ func (b *Bar) Show(done, total int, elapsed time.Duration) {
 	}
 	timeLeft := ""
 	if done > 0 && done < total {
-		timeLeft = fmt.Sprintf(", %s left", (elapsed / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
+		timePerItem := elapsed / time.Duration(done)
+		estimate := timePerItem * time.Duration(total-done)
+		timeLeft = fmt.Sprintf(", %s left", estimate.Round(time.Second))
 	}
 	// A failure to draw the bar must not stop the work.
 	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", prefix, width, strings.Repeat("=", done*width/total), done, total, timeLeft, suffix)

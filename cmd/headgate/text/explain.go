@@ -96,8 +96,11 @@ func (p *explainPage) printRouting(e explain.Explanation) {
 	if s := e.Source; s != nil {
 		p.addLine(strings.ToLower(s.Kind), "%s %s", withOrigin(s.Namespace+"/"+s.Name, s.Origin), s.Rule)
 		if s.Service != "" {
-			// omits " port " if there is none
-			p.addLine("service", "%s", strings.TrimSuffix(s.ServiceKey().String()+" port "+s.Port, " port "))
+			service := s.ServiceKey().String()
+			if s.Port != "" {
+				service += " port " + s.Port
+			}
+			p.addLine("service", "%s", service)
 		}
 	}
 	if len(e.Policies) > 0 {
@@ -139,7 +142,11 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 	if upstream == nil {
 		return
 	}
-	p.addLine("upstream", "%s", strings.TrimSuffix(upstream.ID+", "+upstream.Algorithm, ", "))
+	if upstream.Algorithm == "" {
+		p.addLine("upstream", "%s", upstream.ID)
+	} else {
+		p.addLine("upstream", "%s, %s", upstream.ID, upstream.Algorithm)
+	}
 	// If the route splits its traffic, Among lists all of its upstreams. The upstream above was picked for this request.
 	if len(upstream.Among) > 0 {
 		p.addLine("", "one of %s, by weight", strings.Join(upstream.Among, ", "))

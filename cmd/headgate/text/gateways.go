@@ -43,7 +43,11 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 		printRow("on the addresses of the edge hosts")
 	}
 	for _, a := range g.Addresses {
-		printRow("address " + a.Value + ifElse(a.Refused == "", "", " is not used: "+a.Refused)) // Refused holds the reason
+		line := "address " + a.Value
+		if reason := a.Refused; reason != "" {
+			line += " is not used: " + reason
+		}
+		printRow(line)
 	}
 	// ListenerSets and policies are listed only if something is wrong with them. A Verdict is a state together with its reasons.
 	for _, set := range g.ListenerSets {
@@ -76,7 +80,12 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 }
 
 // withOrigin returns "name (origin)", or only the name if origin is empty. The origin says where an object was defined.
-func withOrigin(name, origin string) string { return name + ifElse(origin == "", "", " ("+origin+")") }
+func withOrigin(name, origin string) string {
+	if origin == "" {
+		return name
+	}
+	return name + " (" + origin + ")"
+}
 
 // stateWithReasons returns the state of an object followed by the messages of its status conditions. It drops duplicate messages,
 // because one fault often makes several conditions false.

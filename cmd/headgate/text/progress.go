@@ -30,7 +30,8 @@ func (p *Progress) Wait(ctx context.Context, count func() (int, error)) (remaini
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
-		if remaining, err = count(); err != nil || remaining == 0 {
+		remaining, err = count()
+		if err != nil || remaining == 0 {
 			return remaining, err
 		}
 		p.show(remaining)
