@@ -71,7 +71,8 @@ func (m *Managed) spawn(ctx context.Context) error {
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: m.RunAs}
 	// Let an unprivileged process bind ports below 1024, if the daemon is able to grant that capability.
-	if inBoundingSet, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0); m.RunAs != nil && inBoundingSet == 1 {
+	inBoundingSet, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0)
+	if m.RunAs != nil && inBoundingSet == 1 {
 		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_BIND_SERVICE}
 	}
 	if err := cmd.Start(); err != nil {

@@ -41,16 +41,28 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	for _, p := range supervisor.Problems(snap) {
 		byUID[p.Object.UID] = p.Message
 	}
-	if !strings.Contains(byUID["u"], "does not answer") || !strings.Contains(byUID[""], "namespace greedy have too many") {
-		t.Errorf("problems: %v", byUID)
+	if message := byUID["u"]; !strings.Contains(message, "does not answer") {
+		t.Errorf("the problem of shop is %q, want it to say that the process does not answer", message)
 	}
-	if stored := New(config).desired; stored.hash != supervisor.desired.hash || stored.Streams[0].Sources == nil {
-		t.Errorf("the next daemon reads %s", stored.encoded)
+	if message := byUID[""]; !strings.Contains(message, "namespace greedy have too many") {
+		t.Errorf("the problem of greedy is %q, want it to report the exceeded quota", message)
+	}
+
+	// A new Supervisor loads the stored table, as it does after a restart of the daemon.
+	stored := New(config).desired
+	if stored.hash != supervisor.desired.hash {
+		t.Errorf("the stored table differs from the desired table: %s", stored.encoded)
+	}
+	if stored.Streams[0].Sources == nil {
+		t.Errorf("an empty list of client networks became nil: %s", stored.encoded)
 	}
 
 	supervisor.Apply(t.Context(), &model.Model{})
 	supervisor.syncOnce(t.Context())
-	if _, err := os.Stat(config.File); err == nil || len(supervisor.Problems(snap)) > 0 {
-		t.Errorf("without streams, the file or problems remain: %v", supervisor.Problems(snap))
+	if _, err := os.Stat(config.File); err == nil {
+		t.Error("without streams, the file remains")
+	}
+	if got := supervisor.Problems(snap); len(got) > 0 {
+		t.Errorf("without streams, problems remain: %v", got)
 	}
 }

@@ -22,9 +22,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A job is one message on a SOCK_SEQPACKET socket: an ID and a preface, with three descriptors. These are the socket with TLS, the one
-// for the plain text, and a file with the Settings in JSON. A server takes the preface for the first bytes of its client; a client
-// sends it before the handshake.
+// A job hands one connection to this process. It is one message on a SOCK_SEQPACKET socket, with three file descriptors: the encrypted
+// socket, the plaintext socket, and a file with the Settings in JSON.
+// The message holds the ID of the Settings, followed by a preface. If this process is the TLS server, the preface is the data that was
+// already read from the client. If it is the TLS client, it sends the preface before the handshake.
 //
 // After the handshake, this process writes the byte Established to the plaintext socket, or an error message if the handshake failed.
 const (
@@ -49,8 +50,9 @@ func Serve(ctx context.Context, socket *os.File) error {
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer func() { _ = jobs.Close() }() // nothing was written, so the error does not matter
-	defer context.AfterFunc(ctx, func() { _ = jobs.Close() })()
+	defer func() { _ = jobs.Close() }()                                // nothing was written, so the error does not matter
+	cancelClose := context.AfterFunc(ctx, func() { _ = jobs.Close() }) // closing interrupts the read below
+	defer cancelClose()
 	cache := settingsCache{}
 	message := make([]byte, maxJobBytes)
 	control := make([]byte, unix.CmsgSpace(4*jobFiles)) // Each descriptor takes 4 bytes.
@@ -62,7 +64,9 @@ func Serve(ctx context.Context, socket *os.File) error {
 		case err != nil:
 			return fmt.Errorf("receive a connection: %w", err)
 		}
-		if t := cache.newTunnel(message[:n], receivedFiles(control[:controlLength])); t != nil {
+		files := receivedFiles(control[:controlLength])
+		t := cache.newTunnel(message[:n], files)
+		if t != nil {
 			running.Go(func() { t.run(ctx) })
 		}
 	}
@@ -108,19 +112,22 @@ func (all settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 			_ = f.Close()
 		}
 	}()
-	if len(files) != jobFiles || len(message) < len(ID{}) {
+	if len(files) != jobFiles || len(message) < sha256.Size {
 		return nil
 	}
-	encrypted, err := fileToConn[*net.TCPConn](files[0])
+	encryptedFile, plainFile, settingsFile := files[0], files[1], files[2]
+	encrypted, err := fileToConn[*net.TCPConn](encryptedFile)
 	if err != nil {
 		return nil
 	}
-	plain, err := fileToConn[*net.UnixConn](files[1])
+	plain, err := fileToConn[*net.UnixConn](plainFile)
 	if err != nil {
 		_ = encrypted.Close()
 		return nil
 	}
-	return &tunnel{TCPConn: encrypted, plain: plain, preface: bytes.Clone(message[len(ID{}):]), config: all.get(ID(message), files[2])}
+	id := ID(message[:sha256.Size])
+	preface := bytes.Clone(message[sha256.Size:])
+	return &tunnel{TCPConn: encrypted, plain: plain, preface: preface, config: all.get(id, settingsFile)}
 }
 
 // get returns the cached settings with this ID, or parses them from the file. A full cache evicts an arbitrary entry.
@@ -130,7 +137,9 @@ func (all settingsCache) get(id ID, file *os.File) parsedSettings {
 		return c
 	}
 	var s Settings
-	if c.err = json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(&s); c.err == nil {
+	fromStart := io.NewSectionReader(file, 0, math.MaxInt64) // ignores the file offset, which is shared with the sender
+	c.err = json.NewDecoder(fromStart).Decode(&s)
+	if c.err == nil {
 		c.isClient = s.Peer != nil
 		c.tls, c.err = s.tlsConfig()
 	}

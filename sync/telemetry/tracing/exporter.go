@@ -166,7 +166,12 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 	resource.addString("service.version", e.config.Version)
 	resource.addString("service.instance.id", e.config.Host)
 	resource.addString("host.name", e.config.Host)
-	if len(records) == 0 || !e.deliver(ctx, e.sender.compress(encodeExportRequest(resource, spans))) {
+	if len(records) == 0 {
+		return 0
+	}
+	body := e.sender.compress(encodeExportRequest(resource, spans))
+	delivered := e.deliver(ctx, body)
+	if !delivered {
 		return 0
 	}
 	e.addExemplars(records)
@@ -195,7 +200,8 @@ func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 			}
 			pause = max(pause, min(statusErr.retryAfter, maxRetryDuration))
 		}
-		if !retry.Sleep(ctx, pause) || time.Now().After(deadline) {
+		canceled := !retry.Sleep(ctx, pause)
+		if canceled || time.Now().After(deadline) {
 			return false
 		}
 		e.mu.Lock()

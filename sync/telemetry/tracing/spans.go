@@ -28,9 +28,8 @@ const maxNameBytes = 512
 
 // span is an OpenTelemetry span. This file builds the spans from a record, which is the proxy's description of one traced request.
 type span struct {
-	// These are the trace ID, this span's ID, and the ID of its parent span.
 	trace, id, parent []byte
-	state, name       string // state is the W3C tracestate header
+	state, name       string // traceState is the W3C tracestate header
 	kind              uint64
 	start, end        time.Time
 	attributes        attributes
@@ -255,14 +254,20 @@ func (r *record) matchedPathInHost(h *model.Host) string {
 	var label []byte
 	wanted := []byte(r.Route)
 	for _, route := range h.Routes {
-		if label = traffic.AppendLabel(label[:0], h.Name, route.Source); !bytes.Equal(label, wanted) {
+		label = traffic.AppendLabel(label[:0], h.Name, route.Source)
+		if !bytes.Equal(label, wanted) {
 			continue
 		}
 		switch p := route.Match.Path; {
 		case p.Type == model.PathRegex:
 			regexes = append(regexes, p.Value)
-		case p.Value == requestPath, p.Type == model.PathPrefix && strings.HasPrefix(cleaned, strings.TrimRight(p.Value, "/")+"/"):
+		case p.Value == requestPath:
 			return p.Value
+		case p.Type == model.PathPrefix:
+			prefix := strings.TrimRight(p.Value, "/") + "/" // the slash keeps /api from matching /apiary
+			if strings.HasPrefix(cleaned, prefix) {
+				return p.Value
+			}
 		}
 	}
 	if len(regexes) == 1 {

@@ -24,14 +24,20 @@ func TestFailuresAgeAndExpire(t *testing.T) {
 		later time.Duration
 		want  string
 	}{{0, "7 current, 7 recent"}, {time.Minute, "0 current, 7 recent"}, {6 * time.Minute, ""}} {
+		// Empty reports advance the Meter's clock.
 		m.addFailures(start.Add(step.later), nil)
 		m.Add(start.Add(step.later), nil)
 		got := ""
 		for _, s := range m.Failures() {
 			got += fmt.Sprintf("%d current, %d recent", s.Failed, s.Recent)
 		}
-		if last := m.LastError("10.0.0.1:80"); got != step.want || (last != nil) != (step.want != "") {
-			t.Errorf("after %s: got %q and the last error %v, want %q", step.later, got, last, step.want)
+		if got != step.want {
+			t.Errorf("after %s: got %q, want %q", step.later, got, step.want)
+		}
+		hasLastError := m.LastError("10.0.0.1:80") != nil
+		wantLastError := step.want != ""
+		if hasLastError != wantLastError {
+			t.Errorf("after %s: the endpoint has a last error: %t, want %t", step.later, hasLastError, wantLastError)
 		}
 	}
 }
@@ -54,7 +60,7 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 		t.Fatalf("got %+v, %v", all, err)
 	}
 	if got := all.Failures[0]; got.Reason != "no-endpoints" || got.Failed != 20 || got.Advice == "" {
-		t.Errorf("the first failure is %+v", got)
+		t.Errorf("the first failure is %+v, want no-endpoints with advice and 10 failures from each of two hosts", got)
 	}
 }
 
@@ -69,10 +75,12 @@ func TestAScannerCannotFloodTheLogOrHideAnOutage(t *testing.T) {
 	}
 	l.write(now, reportedFailures(now, "a.test", "no-endpoints", 10))
 	l.write(now.Add(logPeriod), nil)
+	const totalFailures = 100*10 + 10
+	omitted := totalFailures - linesPerClass - linesPerRouteAndReason
 	for text, want := range map[string]int{
-		"reason=no-route":     linesPerClass,
-		"reason=no-endpoints": linesPerRouteAndReason,
-		fmt.Sprint("count=", 1010-linesPerClass-linesPerRouteAndReason): 1,
+		"reason=no-route":             linesPerClass,
+		"reason=no-endpoints":         linesPerRouteAndReason,
+		fmt.Sprint("count=", omitted): 1,
 	} {
 		if got := strings.Count(out.String(), text); got != want {
 			t.Errorf("%d lines have %q, want %d", got, text, want)

@@ -73,14 +73,20 @@ func ParseLabel(label string) RouteKey {
 
 // AppendLabel appends the label of a route; see ParseLabel. The label does not name the listener, so all listeners are counted together.
 func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
-	b = append(append(b, host...), '\n')
+	b = append(b, host...)
+	b = append(b, '\n')
 	if s.Name != "" {
-		b = append(append(append(b, s.Namespace...), '/'), s.Name...)
+		b = append(b, s.Namespace...)
+		b = append(b, '/')
+		b = append(b, s.Name...)
 	}
-	b = append(append(b, '\n'), s.Service...)
-	b = append(append(b, '\n'), s.Port...)
+	b = append(b, '\n')
+	b = append(b, s.Service...)
+	b = append(b, '\n')
+	b = append(b, s.Port...)
 	if s.Name != "" && s.Kind != "Ingress" {
-		b = append(append(b, '\n'), s.Kind...)
+		b = append(b, '\n')
+		b = append(b, s.Kind...)
 	}
 	return b
 }
@@ -121,14 +127,15 @@ func (c *counts) figures(seconds float64) Figures {
 
 // quantile estimates a duration quantile in milliseconds. It uses the method of Prometheus's histogram_quantile, so that both agree.
 func (c *counts) quantile(q float64) float64 {
-	// rank is the position of the wanted request among all requests, sorted by duration. lower is the current bucket's lower bound.
-	var rank, lower float64
+	var total float64
 	for _, n := range &c.Durations {
-		rank += float64(n)
+		total += float64(n)
 	}
-	if rank *= q; rank == 0 {
+	rank := total * q // the position of the wanted request among all requests, sorted by duration
+	if rank == 0 {
 		return 0
 	}
+	var lower float64 // the lower bound of the current bucket
 	for i, upper := range bucketBoundsMs() {
 		n := float64(c.Durations[i])
 		if rank <= n {

@@ -14,7 +14,8 @@ func TestNestedModulesUseSameLibraryVersions(t *testing.T) {
 	// client-go does not depend on these libraries, so their versions may differ.
 	exempt := []string{"github.com/godbus/dbus/v5", "github.com/mdlayher/netlink"}
 	mainVersions := requiredVersions(readRepoFile(t, "go.mod"))
-	for _, f := range readMatchingFiles(t, func(name string) bool { return path.Base(name) == "go.mod" && inFolder(name, "test") }) {
+	isNestedGoMod := func(name string) bool { return path.Base(name) == "go.mod" && inFolder(name, "test") }
+	for _, f := range readMatchingFiles(t, isNestedGoMod) {
 		nestedVersions := requiredVersions(f.text)
 		if nestedVersions["k8s.io/client-go"] == "" {
 			continue

@@ -12,9 +12,9 @@ import (
 func isMarkdown(path string) bool { return strings.HasSuffix(path, ".md") }
 
 var (
-	markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	makefileRule = regexp.MustCompile(`(?m)^([a-z][a-z0-9-]*):`)
-	makeCommand  = regexp.MustCompile("(?m)(?:^\\s*|`)make ([a-z][a-z0-9-]*)")
+	markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)                       // the target in [text](target)
+	makefileRule = regexp.MustCompile(`(?m)^([a-z][a-z0-9-]*):`)               // "test:" at the start of a line
+	makeCommand  = regexp.MustCompile("(?m)(?:^\\s*|`)make ([a-z][a-z0-9-]*)") // "make test" at the start of a line or code span
 	codeSpan     = regexp.MustCompile("`([^`\n]+)`")
 )
 
@@ -45,7 +45,8 @@ func TestDocumentedMakeTargetsExist(t *testing.T) {
 
 func listMakeTargets(t *testing.T) []string {
 	var names []string
-	for _, m := range makefileRule.FindAllStringSubmatch(readRepoFile(t, "Makefile")+readRepoFile(t, "bench/benchmarks.mk"), -1) {
+	makefiles := readRepoFile(t, "Makefile") + readRepoFile(t, "bench/benchmarks.mk")
+	for _, m := range makefileRule.FindAllStringSubmatch(makefiles, -1) {
 		names = append(names, m[1])
 	}
 	return names
@@ -55,9 +56,12 @@ func listMakeTargets(t *testing.T) []string {
 // CI must run the same test command.
 func TestReadmeShowsOnlyMakeRunAndMakeTest(t *testing.T) {
 	var commands []string
-	for _, line := range strings.Split(strings.Join(fencedCodeBlocks(readRepoFile(t, "README.md")), "\n"), "\n") {
+	blocks := fencedCodeBlocks(readRepoFile(t, "README.md"))
+	code := strings.Join(blocks, "\n")
+	for _, line := range strings.Split(code, "\n") {
 		command, _, _ := strings.Cut(line, "#")
-		if command = strings.TrimSpace(command); strings.HasPrefix(command, "make ") {
+		command = strings.TrimSpace(command)
+		if strings.HasPrefix(command, "make ") {
 			commands = append(commands, command)
 		}
 	}
@@ -83,7 +87,9 @@ func TestDocumentedPathsExist(t *testing.T) {
 	fileToCreate := regexp.MustCompile("Write `[^`]+`")
 	sources := readMatchingFiles(t, sourceFileName.MatchString)
 	for _, page := range readMatchingFiles(t, isMarkdown) {
-		for _, m := range codeSpan.FindAllStringSubmatch(fileToCreate.ReplaceAllString(stripCodeBlocks(page.text), ""), -1) {
+		prose := stripCodeBlocks(page.text)
+		prose = fileToCreate.ReplaceAllString(prose, "")
+		for _, m := range codeSpan.FindAllStringSubmatch(prose, -1) {
 			for _, name := range expandBraces(m[1]) {
 				found := true
 				if pathFromRoot.MatchString(name) {

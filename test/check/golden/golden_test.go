@@ -107,8 +107,9 @@ func TestNginxConfMatchesGolden(t *testing.T) {
 		}
 		goldenName := goldenconf.Base
 		defaults := composetest.Defaults()
-		if !cmp.Equal(c.Options.Settings, defaults.Settings) || c.Options.DefaultMaxBodyBytes != defaults.DefaultMaxBodyBytes ||
-			len(config.ProfileList) > 0 || config.Passthrough || config.Limited {
+		hasOwnSettings := !cmp.Equal(c.Options.Settings, defaults.Settings) || c.Options.DefaultMaxBodyBytes != defaults.DefaultMaxBodyBytes
+		needsExtraDirectives := len(config.ProfileList) > 0 || config.Passthrough || config.Limited
+		if hasOwnSettings || needsExtraDirectives {
 			goldenName = c.Name
 		}
 		if stepDir != "" && goldenName != goldenconf.Base {
@@ -158,13 +159,19 @@ func validateWithNginx(t *testing.T, nginx nginxproc.Installation, m *model.Mode
 		t.Fatal(err)
 	}
 	realLayout := fixedLayout()
-	realLayout.HTTP2Directive, realLayout.HTTP3, realLayout.NoThreads = nginx.Features.HTTP2Directive, nginx.Features.HTTP3,
-		nginx.Features.NoThreads
-	realLayout.Modules, realLayout.LuaPath, realLayout.LuaCPath = nginx.Modules, nginx.LuaPath, nginx.LuaCPath
-	realLayout.LuaDir, realLayout.LuaBuild = lua.Dir(filepath.Join(dir, "lua")), lua.Build()
-	realLayout.PIDFile, realLayout.TempDir, realLayout.ControlSocket = filepath.Join(dir, "pid"), filepath.Join(dir, "temp"),
-		filepath.Join(dir, "proxy/control.sock")
-	realLayout.ErrorLog, realLayout.StateLog = filepath.Join(dir, "error.log"), filepath.Join(dir, "state.log")
+	realLayout.HTTP2Directive = nginx.Features.HTTP2Directive
+	realLayout.HTTP3 = nginx.Features.HTTP3
+	realLayout.NoThreads = nginx.Features.NoThreads
+	realLayout.Modules = nginx.Modules
+	realLayout.LuaPath = nginx.LuaPath
+	realLayout.LuaCPath = nginx.LuaCPath
+	realLayout.LuaDir = lua.Dir(filepath.Join(dir, "lua"))
+	realLayout.LuaBuild = lua.Build()
+	realLayout.PIDFile = filepath.Join(dir, "pid")
+	realLayout.TempDir = filepath.Join(dir, "temp")
+	realLayout.ControlSocket = filepath.Join(dir, "proxy/control.sock")
+	realLayout.ErrorLog = filepath.Join(dir, "error.log")
+	realLayout.StateLog = filepath.Join(dir, "state.log")
 	realLayout.DefaultCertificate, realLayout.DefaultKey = createCertificate(t, dir)
 	realLayout.TLSDir = filepath.Join(dir, "tls")
 	// "nginx -t" binds the listeners' ports, and ports 80 and 443 may be in use.
@@ -185,8 +192,8 @@ func validateWithNginx(t *testing.T, nginx nginxproc.Installation, m *model.Mode
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, nginx.Binary, "-t", "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")).
-		CombinedOutput(); err != nil {
+	cmd := exec.CommandContext(ctx, nginx.Binary, "-t", "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log"))
+	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("nginx -t: %v\n%s", err, out)
 	}
 }
