@@ -14,16 +14,19 @@ import (
 	"headgate/migrate/report"
 )
 
+// The framework converts another gateway's objects into Gateway API objects. It gives each object a verdict: "alike" if it will behave
+// the same, "different" if it will not, and "closed" if it will reject all requests because it may have unconverted access control.
+//
 // fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts and rules. Each rule has a path, and optionally an IP
 // allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. "colour" is declared as harmless. The converter reads
-// no other field. In these tests, a "closed" rule rejects all requests.
+// no other field.
 func fakeProduct() framework.Product {
 	return framework.Product{
 		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Harmless: []string{"acme.test/buffer-*"},
 		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", DefinesRoutes: true, Harmless: []string{"spec.rules.colour"}}},
 		Convert: func(c *framework.Conversion) {
 			if settings := c.Find("ConfigMap", "shop", "acme"); settings != nil {
-				settings.Get("data.mode").Text()
+				settings.Get("data.mode").Text() // only marks the field as read
 			}
 			for _, site := range c.Objects("Site") {
 				r := c.AddRoute(&framework.Route{Source: site, Hostnames: site.Get("spec.hosts").Texts(), On: []framework.Listener{framework.HTTP()}})
@@ -39,7 +42,8 @@ func fakeProduct() framework.Product {
 }
 
 func convertRule(c *framework.Conversion, f framework.Field) *framework.Rule {
-	rule, namespace := &framework.Rule{From: []framework.Field{f}}, f.Object().Namespace
+	rule := &framework.Rule{From: []framework.Field{f}}
+	namespace := f.Object().Namespace
 	rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix(f.Get("path").Text())}
 	rule.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(namespace+f.Get("suffix").Text(), "web", 80)}
 	if clients := f.Get("clients").Texts(); clients != nil {
@@ -79,7 +83,8 @@ func convert(t *testing.T, options framework.Options, manifests ...string) outco
 		}
 		in.Add(framework.NewObject(fmt.Sprint("file-", i), manifest, "shop"))
 	}
-	options.Gateway, options.GatewayClass = snapshot.Key{Namespace: "edge"}, "headgate"
+	options.Gateway = snapshot.Key{Namespace: "edge"}
+	options.GatewayClass = "headgate"
 	return outcome{framework.Convert(in, products, options), t, in}
 }
 
@@ -100,7 +105,7 @@ func (o outcome) allObjects() (text string) {
 	return text
 }
 
-// verdict returns the level and the findings of an object of the input.
+// verdict returns the verdict and the findings of an object of the input. For example, "is alike[]" has no findings.
 func (o outcome) verdict(name string) string {
 	for source, v := range o.Verdicts {
 		if source.Name == name {
@@ -131,12 +136,17 @@ func (o outcome) closedRules(name string) (marks string) {
 func expectContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
-		if part, missing := strings.CutPrefix(part, "!"); strings.Contains(text, part) == missing {
-			t.Errorf("%q is there: %t\n%s", part, missing, text)
+		if unwanted, negated := strings.CutPrefix(part, "!"); negated {
+			if strings.Contains(text, unwanted) {
+				t.Errorf("%q must not appear in:\n%s", unwanted, text)
+			}
+		} else if !strings.Contains(text, part) {
+			t.Errorf("%q is missing from:\n%s", part, text)
 		}
 	}
 }
 
+// A field that the converter never reads, such as "guard", might restrict access. It closes its rule unless it is unset or harmless.
 func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	for _, c := range []struct{ annotations, spec, closed, verdict string }{
 		{"", "rules: [{path: /}, {path: /a}]", "--", "is alike[]"},
@@ -171,9 +181,11 @@ func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 
 func TestASecondVersionOfAnObjectClosesIt(t *testing.T) {
 	open := site("a", "", "rules: [{path: /}]")
-	expectContains(t, convert(t, framework.Options{}, open, open).verdict("a"), "is alike")
-	expectContains(t, convert(t, framework.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"),
-		"is closed", "also in file-1")
+	restricted := site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")
+	identical := convert(t, framework.Options{}, open, open)
+	expectContains(t, identical.verdict("a"), "is alike")
+	conflicting := convert(t, framework.Options{}, open, restricted)
+	expectContains(t, conflicting.verdict("a"), "is closed", "also in file-1")
 }
 
 func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
@@ -184,7 +196,8 @@ func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	}
 }
 
-// Copies get unused names. They take over addresses and DNS records only with TakeOver, and never carry Helm's ownership metadata.
+// Existing Gateway API objects are copied for headgate, under names that are still unused. The copies take over addresses and DNS
+// records only with TakeOver, and never carry Helm's ownership metadata.
 func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	input := []string{
 		gatewayAPI("Gateway", "main", "annotations: {cert-manager.io/issuer: acme, metallb.io/address-pool: public}",
@@ -206,6 +219,7 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), "external-dns.alpha.kubernetes.io/ttl", "!/controller")
 }
 
+// A single Gateway needs no address pool. If there are two, each gets the annotation that requests its own address from a pool.
 func TestSeveralGatewaysShareNoAddress(t *testing.T) {
 	private := gatewayAPI("Gateway", "private", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]")
 	expectContains(t, convert(t, framework.Options{}, private).allObjects(), "!"+framework.PoolAnnotation)
@@ -249,8 +263,11 @@ func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 		rules = append(rules, fmt.Sprintf("{path: /%d, clients: [10.0.0.0/8]}", i))
 	}
 	o := convert(t, framework.Options{}, site("a", "", "rules: ["+strings.Join(rules, ", ")+"]"))
-	if got := o.closedRules("a") + " " + o.closedRules("a-2"); got != strings.Repeat("-", framework.MaxRules)+" -" {
-		t.Errorf("the rules are %s", got)
+	if got := o.closedRules("a"); got != strings.Repeat("-", framework.MaxRules) {
+		t.Errorf("the first route has the rules %s, want %d served rules", got, framework.MaxRules)
+	}
+	if got := o.closedRules("a-2"); got != "-" {
+		t.Errorf("the second route has the rules %s, want one served rule", got)
 	}
 	expectContains(t, o.object("HTTPRoute", "a-2"), `"headgate.io/policies":"clients"`)
 }
@@ -261,7 +278,9 @@ func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
 	}
 	first := convert(t, framework.Options{}, input...).allObjects()
 	slices.Reverse(input)
-	second := convert(t, framework.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).allObjects()
+	earlierOutput := strings.Split(strings.TrimSpace(first), "\n")
+	input = append(input, earlierOutput...)
+	second := convert(t, framework.Options{}, input...).allObjects()
 	if second != first {
 		t.Errorf("first:\n%s\nsecond:\n%s", first, second)
 	}

@@ -15,6 +15,10 @@ import (
 // This file writes entries for the "policies" list of headgate.yaml instead. An entry attaches a policy, and names the old gateway's
 // ("foreign") objects that it replaces, such as a Traefik Middleware. Foreign access control without such a mapping fails closed.
 //
+// For example, this entry applies the EdgePolicy shop/office to one Ingress, in place of the Middleware shop/vpn:
+//
+//	{use: shop/office, targets: [Ingress/shop/web], replaces: [{object: Middleware/shop/vpn, fingerprint: ...}]}
+//
 // attachment lists the policies that an object, or one of its rules, needs.
 type attachment struct {
 	// section is the name of a rule, or "" for the whole object.
@@ -35,7 +39,7 @@ func keyOf(o *Object) claim.Key {
 	return claim.Key{Kind: o.Kind, Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}
 }
 
-// mapper reads the foreign objects of the input as the daemon will.
+// mapper returns the daemon's own logic for finding the foreign objects that need a mapping, applied to the migration's input.
 func (r *run) mapper() foreign.Mapper {
 	return foreign.Mapper{Objects: r.originals().Objects}
 }
@@ -61,12 +65,13 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	target := func(section string) []string {
 		return []string{claim.Target{Object: keyOf(o), Section: section}.String()}
 	}
-	// headgate blocks an Ingress whose Traefik entry point has an unusual name, because it may be private. The converter has checked its
-	// port, so confirm the annotation.
+	// headgate blocks an Ingress whose annotation selects a Traefik entry point with an unusual name, because that port may be private.
+	// The converter has already checked the port, so add an entry that marks the annotation as reviewed.
 	choosesEntryPoint := func(f foreign.Finding) bool { return f.Effect == foreign.MayExpose }
 	for _, f := range a.findings {
 		if choosesEntryPoint(f) {
-			replaced := c.withFingerprint(o, c.mapper().RequiredMappings(&f)[0])
+			annotation := c.mapper().RequiredMappings(&f)[0]
+			replaced := c.withFingerprint(o, annotation)
 			c.addEntry(config.DefaultPolicy{Targets: target(""), Replaces: []config.Replaced{replaced}})
 		}
 	}
@@ -96,8 +101,10 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 		// The remaining foreign objects needed no policy. An entry without Use marks them as reviewed, so that they block nothing.
 		for _, f := range a.findings {
 			for _, needed := range c.mapper().RequiredMappings(&f) {
-				if replaced := c.withFingerprint(o, needed); !slices.Contains(mapped, replaced) {
-					c.addEntry(config.DefaultPolicy{Targets: target(cmp.Or(f.Section, a.section)), Replaces: []config.Replaced{replaced}})
+				replaced := c.withFingerprint(o, needed)
+				if !slices.Contains(mapped, replaced) {
+					section := cmp.Or(f.Section, a.section)
+					c.addEntry(config.DefaultPolicy{Targets: target(section), Replaces: []config.Replaced{replaced}})
 				}
 			}
 		}
@@ -116,9 +123,11 @@ func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
 	}
 }
 
-// classPolicies returns the policies for an Ingress class that is served instead of a generated Gateway. The class gets each
-// gateway-wide check without the Gateway's exempt hosts. It needs no exemptions, because an Ingress redirects to HTTPS before its
-// checks run, and an Ingress that lacks the check is copied instead.
+// classPolicies returns the policies for all Ingresses of a class. The converter has collected the old gateway's global access checks
+// on a generated Gateway, p.gateway. In an in-place migration, the Ingress class gets these checks instead.
+//
+// On the Gateway, some policies exempt certain hosts. The class gets the original checks, because it needs no exemptions: an Ingress
+// redirects to HTTPS before its checks run, and an Ingress that must skip a check is converted to an HTTPRoute, not served in place.
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, check := range p.gateway.checks {

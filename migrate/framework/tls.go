@@ -9,8 +9,9 @@ import (
 	"headgate/migrate/gateways"
 )
 
-// VerifyBackend adds a BackendTLSPolicy that verifies a backend against a CA Secret, which may be in any namespace. If the Secret or
-// the expected names are missing, the routes that depend on the input field from fail closed.
+// VerifyBackend adds a BackendTLSPolicy to the migration's output. The policy verifies that the backend's certificate has one of the
+// names, and is signed by the CA in a Secret of any namespace. origin is the input field that asks for the verification. If the Secret
+// or the names are missing, origin.Close makes the routes that depend on that field reject all requests.
 func (c *Conversion) VerifyBackend(from Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
 	if ca.Name == "" || len(names) == 0 {
 		from.Close("a backend is verified by an authority and a name; write both")
@@ -24,9 +25,11 @@ func (c *Conversion) VerifyBackend(from Field, service snapshot.Key, port int, c
 	c.BackendTLS(from, service, port, gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}, names...)
 }
 
-// VerifyingGateway creates a variant of the Gateway labelled base, whose HTTPS listeners verify client certificates against a CA
-// Secret. It returns the new label, for Listener.Gateway. A separate Gateway is needed because Gateway API cannot verify clients for
-// only some hosts of a port. All listeners of such a host must use it.
+// VerifyingGateway creates a Gateway whose HTTPS listeners verify client certificates against a CA Secret. A separate Gateway is
+// needed because Gateway API cannot verify clients for only some hosts of a port. All listeners of such a host must use it.
+//
+// Converters refer to generated Gateways by a label, where "" is the main Gateway. VerifyingGateway returns the new label, for
+// Listener.Gateway. For example, the base label "internal" and the CA shop/clients give "internal-shop-clients".
 func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gatewayv1.FrontendValidationModeType) string {
 	label := strings.TrimPrefix(base+"-"+ca.Namespace+"-"+ca.Name, "-")
 	if mode == gatewayv1.AllowInsecureFallback {
@@ -36,9 +39,9 @@ func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gateway
 	ref := gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}
 	if ca.Namespace != g.Namespace {
 		ref.Namespace = new(gatewayv1.Namespace(ca.Namespace))
-		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{
-			"spec": gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})[0],
-		})
+		// Let the Gateway read the Secret in the other namespace. One Secret needs only one grant.
+		grants := gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})
+		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{"spec": grants[0]})
 	}
 	validation := &gatewayv1.FrontendTLSValidation{CACertificateRefs: []gatewayv1.ObjectReference{ref}, Mode: mode}
 	g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}

@@ -15,15 +15,19 @@ import (
 	"headgate/migrate/products"
 )
 
-// readArchive reads the files of a txtar archive, and returns a line for each finding and each resulting object. An object's line
-// starts with "unreliable" if its build has failed, so that its routes fail closed, and otherwise with "object".
+// These tests check how a migration builds a GitOps repository that uses Kustomize, Flux or Argo CD. Each repository is written as a
+// txtar archive, in which a line "-- name --" starts a file.
+//
+// readArchive builds such a repository, and returns a line for each finding and each resulting object. A finding starts with its
+// level: "alike" (a mere note), "different" or "notServed". An object's line starts with "unreliable" if its build has failed, so that
+// its routes fail closed, and otherwise with "object".
 func readArchive(archive string) string {
 	files := &gitops.Files{Namespace: "default"}
 	for _, file := range txtar.Parse([]byte(archive)).Files {
 		files.Add(file.Name, file.Data)
 	}
 	in := framework.NewInput(products.All())
-	restore := files.Read(in)
+	restore := files.Read(in) // restore puts unresolved variables, such as ${DOMAIN}, back into the output
 	var out strings.Builder
 	for _, f := range in.Findings {
 		fmt.Fprintf(&out, "%s: %s: %s\n", f.Level, f.Subject, f.Message)
@@ -43,8 +47,12 @@ func expectOutput(t *testing.T, archive string, texts ...string) {
 	t.Helper()
 	got := readArchive(archive)
 	for _, text := range texts {
-		if text, absent := strings.CutPrefix(text, "!"); strings.Contains(got, text) == absent {
-			t.Errorf("%q should be absent: %t; the result is\n%s", text, absent, got)
+		if unwanted, negated := strings.CutPrefix(text, "!"); negated {
+			if strings.Contains(got, unwanted) {
+				t.Errorf("%q must not appear in:\n%s", unwanted, got)
+			}
+		} else if !strings.Contains(got, text) {
+			t.Errorf("%q is missing from:\n%s", text, got)
 		}
 	}
 }
@@ -54,6 +62,8 @@ const (
 	flux  = "{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: %s}, spec: %s}\n"
 )
 
+// Two routes have the same name. Each patch in the loop must remove the field "guard" only from the route in the namespace "test". The
+// internal marker "headgate-source" must not leak into the output.
 func TestAPatchReachesOnlyItsTarget(t *testing.T) {
 	const site = `
 -- site.yaml --
@@ -72,6 +82,7 @@ patches:
 	} {
 		expectOutput(t, site+"- "+patch, "of-prod", "!of-test", "object IngressRoute test/web from site.yaml:3", "!headgate-source")
 	}
+	// These targets match neither route.
 	expectOutput(t, site+"- {target: {group: other.io}, "+remove+"}\n- {target: {version: v2}, "+remove+"}", "of-prod", "of-test")
 }
 
@@ -88,6 +99,7 @@ func TestFluxBuildsAFolderWithoutAKustomization(t *testing.T) {
 `, "object IngressRoute shop/web", `"host":"cart.${DOMAIN}"`, "object Middleware shop/cart-login", "keep ${APP}", "!default/web")
 }
 
+// The root Kustomization patches its child, shop, to add a namespace and variables. Both must reach the child's route.
 func TestAFluxKustomizationPatchesItsChildren(t *testing.T) {
 	const parent = `{path: ./clusters/apps, patches: [{target: {kind: Kustomization}, patch: '[{"op": "add", "path": "/spec/targetNamespace",
 		"value": "shop"},
@@ -110,7 +122,7 @@ resources: [route.yaml]
 `+route, "object IngressRoute shop/prod-web", "!IngressRoute default/")
 }
 
-// Each case breaks the base kustomization. The finding must give the reason, but never quote a secret.
+// Each case breaks the base kustomization. The finding must give the reason ("" accepts any), but never quote a secret.
 func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 	for kustomization, reason := range map[string]string{
 		"patches: [{path: gone.yaml}]": "the input lacks gone.yaml",
@@ -145,6 +157,7 @@ func TestTheChildrenOfAFailedBuildFailClosed(t *testing.T) {
 		"unreliable IngressRoute", "!object IngressRoute")
 }
 
+// Each field refers to a file on a test server. The build must neither fetch it, nor print the password in its URL.
 func TestNothingIsDownloaded(t *testing.T) {
 	var requests atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
@@ -162,7 +175,8 @@ func TestNothingIsDownloaded(t *testing.T) {
 		"transformers: " + plugin("ReplacementTransformer", "replacements: [{path: URL}]"),
 		"generators: " + plugin("ConfigMapGenerator", "files: [URL]"),
 	} {
-		field = strings.ReplaceAll(field, "URL", `"`+strings.Replace(server.URL, "//", "//ann:s3cret@", 1)+`/a.yaml"`)
+		urlWithPassword := strings.Replace(server.URL, "//", "//ann:s3cret@", 1) + "/a.yaml"
+		field = strings.ReplaceAll(field, "URL", `"`+urlWithPassword+`"`)
 		expectOutput(t, "-- route.yaml --\n"+route+"-- kustomization.yaml --\nresources: [route.yaml]\n"+field,
 			"migrate downloads nothing", "IngressRoute default/web", "!s3cret", "!alike: ")
 	}
@@ -171,6 +185,7 @@ func TestNothingIsDownloaded(t *testing.T) {
 	}
 }
 
+// Secrets that SOPS has encrypted are skipped. An encrypted Middleware is unreliable, and an object with an encrypted kind is reported.
 func TestEncryptedFiles(t *testing.T) {
 	expectOutput(t, `-- kustomization.yaml --
 resources: [all.yaml]
@@ -208,6 +223,7 @@ func TestMisspeltKinds(t *testing.T) {
 		expectOutput(t, file, "notServed: a.yaml:1", want)
 		expectOutput(t, file+"-- kustomization.yaml --\nresources: [a.yaml]", "notServed: a.yaml:1", want)
 	}
+	// These are real kinds, and must not be reported as typos.
 	for _, head := range []string{
 		"apiVersion: v1, kind: Endpoints", "apiVersion: serving.knative.dev/v1, kind: Service", "apiVersion: apps/v1, kind: StatefulSet",
 		"apiVersion: configuration.konghq.com/v1beta1, kind: UDPIngress", "apiVersion: source.toolkit.fluxcd.io/v1, kind: GitRepository",

@@ -10,15 +10,16 @@ import (
 )
 
 // Convert converts the spec of an Ingress that belongs to another product, such as Traefik. It adds a route for each host, and passes
-// it to hook, in which that product's converter applies its annotations. In each rule, From[0] is the Ingress's path, or
-// spec.defaultBackend.
+// it to hook, in which that product's converter applies its annotations. To find the origin of a rule, hook can read rule.From[0],
+// which is the field of the Ingress's path, or spec.defaultBackend.
 func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.Route)) {
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
 	o.Key("spec").Decode(&in.Spec)
 	// Parse the spec with the daemon's own reader, whose result is called a claim. Any error makes the routes fail closed.
 	t := &translation{}
 	claims := []*claim.Claim{}
-	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}}, func(_ claim.Key, read *claim.Claim) {
+	input := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}}
+	t.Source.NewReader().Read(input, func(_ claim.Key, read *claim.Claim) {
 		claims = append(claims, read)
 		for _, p := range read.Problems {
 			if !p.Warning {
@@ -54,7 +55,8 @@ func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p 
 	backend := o.Get("spec.defaultBackend")
 	// A fallback is the default backend. Any other path knows its indexes in spec.rules.
 	if !p.IsFallback() {
-		pathField = o.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
+		ingressRule := o.Get("spec.rules").Items()[p.Rule]
+		pathField = ingressRule.Get("http.paths").Items()[p.Index]
 		backend = pathField.Key("backend")
 	}
 	match := t.convertMatch(p)
@@ -64,7 +66,7 @@ func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p 
 	}
 	rule := &framework.Rule{From: []framework.Field{pathField}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{{Path: match}}
-	if p.Backend.Invalid == "" { // an invalid backend is left out
+	if p.Backend.Invalid == "" { // Invalid holds an error message; an invalid backend is left out
 		port := int(p.Backend.PortNumber)
 		if port == 0 { // the port is given by name, so look it up in the Service
 			port = c.Port(o.Namespace, p.Backend.Service, backend.Get("service.port.name"))

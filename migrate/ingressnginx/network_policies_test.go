@@ -52,7 +52,8 @@ func TestNetworkPoliciesAreReported(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			// Fill in the manifest template of the controller: a LoadBalancer Service, no host port, and the extra flag.
+			// controllerBehindService is a manifest template of ingress-nginx, with the placeholders SERVICE and HOSTPORT. Fill in a
+			// LoadBalancer Service and no host port. extraFlag extends the YAML list of the controller's arguments, and so starts with a comma.
 			fill := strings.NewReplacer("SERVICE", "type: LoadBalancer", " HOSTPORT", "", controllerBinary, controllerBinary+c.extraFlag)
 			in := NewInput()
 			in.AddFile("all.yaml", []byte(fill.Replace(controllerBehindService)+c.objects), "edge")

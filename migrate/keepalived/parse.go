@@ -8,7 +8,7 @@ import (
 
 // statement is one statement of keepalived.conf: a keyword, its arguments, and optionally a block of nested statements.
 type statement struct {
-	place    Place
+	place    Place    // the file and line
 	words    []string // at least one
 	raw      string   // the unsplit text up to any brace; script commands need it, because they have other quoting rules
 	hasBlock bool     // true even if the block is empty
@@ -58,8 +58,11 @@ func parse(lines []line) ([]*statement, error) {
 			}
 			if rest[end] == '{' {
 				open, mistake = openBlock(open)
-			} else if open = open[:len(open)-1]; len(open) == 0 { // a } closes the innermost block
-				mistake = "a } without its {: remove it"
+			} else {
+				open = open[:len(open)-1] // a } closes the innermost block
+				if len(open) == 0 {
+					mistake = "a } without its {: remove it"
+				}
 			}
 			if mistake != "" {
 				return nil, &SyntaxError{l.place, mistake}
@@ -88,6 +91,7 @@ func openBlock(open []*statement) (deeper []*statement, mistake string) {
 	return append(open, s), ""
 }
 
+// bracedParameter matches a parameter such as ${NAME}, whose braces do not open a block.
 var bracedParameter = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
 // indexBrace returns the index of the first { or } outside double quotes and ${…}, or the length of the text.
@@ -101,8 +105,8 @@ func indexBrace(text string) int {
 			quoted = !quoted
 		case quoted: // braces in quotes do not count
 		case c == '$':
-			if at := bracedParameter.FindStringIndex(text[i:]); at != nil {
-				i += at[1] - 1
+			if parameter := bracedParameter.FindString(text[i:]); parameter != "" {
+				i += len(parameter) - 1 // skip to its closing brace
 			}
 		case c == '{' || c == '}':
 			return i

@@ -8,11 +8,13 @@ import (
 	"headgate/migrate/framework"
 )
 
-// addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global plugins.
-// Routes that are added after the migration need these checks too. A Check without a Policy is one that cannot be put on the Gateway.
+// addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global
+// plugins. Routes that are added after the migration need these checks too. Each check is added to an installation, which is one Kong
+// controller with its Ingress classes. A Check without a Policy records that the check exists, but cannot be enforced on the Gateway.
 func (c *converter) addGatewayWideChecks(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
-		class := cmp.Or(cmp.Or(c.classes...), defaultClass) // the first known class, or the default
+		firstKnownClass := cmp.Or(c.classes...)
+		class := cmp.Or(firstKnownClass, defaultClass)
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
 	for _, installation := range c.OwnInstallations() {
@@ -45,9 +47,11 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 		installation.AddCheck(&framework.Check{From: global[at].Field})
 		return
 	}
-	// A Gateway cannot enforce the plugins either if their combination fails closed, if one redirects, which needs a filter of a rule, or
-	// if one sends a fixed response (`respond`), which a route's own `respond` would override.
-	if source.Closes() || placeholder.plugins["redirect"] != nil || placeholder.spec["respond"] != nil {
+	// A Gateway cannot enforce the plugins in these three cases either.
+	combinationFails := source.Closes()
+	redirects := placeholder.plugins["redirect"] != nil  // only a route's rule can redirect
+	respondsItself := placeholder.spec["respond"] != nil // a route's own fixed response would override this one
+	if combinationFails || redirects || respondsItself {
 		installation.AddCheck(&framework.Check{From: global[0].Field})
 		return
 	}
@@ -60,9 +64,10 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 		check.Policy = c.PolicyIn("", o.Field, "kong-global", placeholder.spec)
 	}
 	// List the existing rules whose own policies already contain all these plugins.
+	globalKinds := slices.Collect(maps.Keys(placeholder.plugins))
 	for _, r := range rules {
-		replaced := func(kind string) bool { return r.plugins[kind] != placeholder.plugins[kind] }
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(placeholder.plugins)), replaced) {
+		isOverridden := func(kind string) bool { return r.plugins[kind] != placeholder.plugins[kind] }
+		if !slices.ContainsFunc(globalKinds, isOverridden) {
 			check.Rules = append(check.Rules, r.Rule)
 		}
 	}

@@ -17,17 +17,17 @@ type signer struct {
 	issuer string
 	// file is the key's name in the generated Secret. Its extension tells the policy the type of the key.
 	file string
-	key  framework.Value
+	key  framework.Value // where the signing key is stored: the Secret, and its entry (Key)
 }
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, key framework.Value) (signer, bool) {
-	// Kong calls the issuer "key". s.key refers to the Secret's entry with the signing key: a public key, or for HS256 and its relatives
-	// a shared secret.
+	// Kong stores the issuer in the entry "key". The signing key is a public key, or a shared secret for HS256 and its relatives.
 	s := signer{issuer: data["key"], file: "key.pem", key: key}
 	s.key.Key = "rsa_public_key"
 	_, err := jwk.FromPEM([]byte(data[s.key.Key]))
-	if strings.HasPrefix(cmp.Or(data["algorithm"], "HS256"), "HS") {
+	algorithm := cmp.Or(data["algorithm"], "HS256")
+	if strings.HasPrefix(algorithm, "HS") {
 		s.file = "key.hmac"
 		s.key.Key = "secret"
 		_, err = jwk.FromSecret([]byte(data[s.key.Key]))
@@ -42,8 +42,8 @@ func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
 	anyAlias := false // whether any issuer differs from its consumer's name
-	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }),
-		func(user *consumer) bool { return !r.aclAllows(user) })
+	users := r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 })
+	users = slices.DeleteFunc(users, func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)
 	optional := []string{"aud", "sub"}
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
@@ -56,7 +56,7 @@ func (r *rule) convertJWT(config framework.Field) {
 	if field := config.Key("maximum_expiration"); field.Int() > 0 {
 		field.Close("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
-	config.Key("realm").AcceptText()
+	config.Key("realm").AcceptText() // marks the field as handled, whatever its value
 	if !r.prepareAuthentication(len(users)) {
 		return
 	}
@@ -70,7 +70,9 @@ func (r *rule) convertJWT(config framework.Field) {
 			}
 			anyAlias = anyAlias || s.issuer != user.name
 			// Copy the key into the namespace of the main Gateway, where the policy will be.
-			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]framework.Value{s.file: {s.key}})
+			mainGateway := r.Gateway("")
+			copyName := s.key.Namespace + "-" + s.key.Secret
+			secret := r.Secret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.key}})
 			for _, place := range places {
 				methods = append(methods, framework.Map{
 					"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place},
@@ -92,7 +94,8 @@ func (r *rule) convertJWT(config framework.Field) {
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
 	}
-	r.spec["authenticate"], r.spec["forward"] = methods, forward
+	r.spec["authenticate"] = methods
+	r.spec["forward"] = forward
 }
 
 // maxMethods is the maximum number of methods in a policy's `authenticate` block.

@@ -41,7 +41,7 @@ func Translate(objects *snapshot.Snapshot) (Migration, error) {
 			m.reportNotServed("%s: %s", fault.Origin, fault.Message)
 		}
 	}
-	input := m.withLegacyConfig(*objects)
+	input := m.withLegacyConfig(*objects) // also reads MetalLB's older format, a ConfigMap
 	if len(input.IPAddressPools) == 0 {
 		return m, errors.New(strings.Join(append(m.Lost, "there is no IPAddressPool in the input: give the output of "+
 			"kubectl get ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities,services -A -o yaml"), "\n"))
@@ -90,7 +90,10 @@ func (m *Migration) addNote(format string, args ...any) {
 // that has a pool, and otherwise the namespace of the first pool.
 func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
 	defaultIndex := slices.IndexFunc(input.IPAddressPools, func(p *snapshot.IPAddressPool) bool { return p.Namespace == "metallb-system" })
-	namespace := input.IPAddressPools[max(defaultIndex, 0)].Namespace
+	namespace := input.IPAddressPools[0].Namespace
+	if defaultIndex >= 0 {
+		namespace = input.IPAddressPools[defaultIndex].Namespace
+	}
 	for _, p := range input.IPAddressPools {
 		if p.Namespace != namespace {
 			m.reportNotServed("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
@@ -131,7 +134,8 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 			continue
 		}
 		// headgate serves one load balancer class, and optionally the Services without a class. The first class that appears is chosen.
-		classes[lb.Class], out.Class = true, cmp.Or(out.Class, lb.Class)
+		classes[lb.Class] = true
+		out.Class = cmp.Or(out.Class, lb.Class)
 		if lb.Class != "" && lb.Class != out.Class {
 			m.reportNotServed("Service %s has the class %s, and headgate serves only one; recreate it with %s", service.Key, lb.Class, out.Class)
 		}

@@ -12,9 +12,9 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts the conditions and actions of a VirtualServer's routes into a Gateway API rule, which a location builds.
-// A field that cannot be converted is reported with Close (the rule then rejects all requests), Differs (the rule behaves differently)
-// or Note.
+// This file converts the routes of a VirtualServer, the custom resource of F5's NGINX Ingress Controller. The type location stands for
+// one nginx location block, and embeds the Gateway API rule that is being built for it. A field that cannot be converted is reported
+// with Close (the rule then rejects all requests), Differs (the rule behaves differently) or Note.
 
 // addCondition adds a condition on a header, cookie, query parameter or method to the rule's match. As in nginx, a plain value is
 // case-insensitive, "~" starts a regular expression, and "~*" starts a case-insensitive regular expression.
@@ -45,6 +45,7 @@ func (l *location) addCondition(field framework.Field) {
 	case field.Get("header").Exists():
 		matchHeader(field.Get("header").Text(), pattern)
 	case field.Get("cookie").Exists() && !strings.HasPrefix(value, "~"):
+		// Match name=value anywhere in a header such as "a=1; name=value; b=2".
 		matchHeader("Cookie", `(.*;\s*)?`+regexp.QuoteMeta(field.Get("cookie").Text())+"="+pattern+"(;.*)?")
 	case field.Get("argument").Exists():
 		match.QueryParams = append(match.QueryParams, gatewayv1.HTTPQueryParamMatch{
@@ -72,7 +73,9 @@ func (l *location) precedence() int {
 func (l *location) convertAction(routeOrMatch framework.Field) {
 	action := routeOrMatch.Get("action")
 	splits := routeOrMatch.Get("splits").Items()
-	switch redirect, fixedResponse := action.Get("redirect"), action.Get("return"); {
+	redirect := action.Get("redirect")
+	fixedResponse := action.Get("return")
+	switch {
 	case redirect.Exists():
 		l.addRedirect(redirect, redirect.Get("url").Text(), cmp.Or(redirect.Get("code").Int(), statusMovedPermanently))
 	case fixedResponse.Exists():
@@ -87,7 +90,9 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 		splitLocation.Matches = slices.Clone(l.Matches)
 		splitLocation.convertProxyAction(split.Get("action"))
 		if splitLocation.BackendRefs != nil {
-			splitLocation.BackendRefs[0].Filters, splitLocation.BackendRefs[0].Weight = splitLocation.Filters, framework.Weight(split, splits)
+			backend := &splitLocation.BackendRefs[0]
+			backend.Filters = splitLocation.Filters
+			backend.Weight = framework.Weight(split, splits)
 		}
 		// Merge the split's rule into the real rule.
 		l.Matches = splitLocation.Matches
@@ -101,7 +106,8 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 	}
 }
 
-// redirectTarget splits a URL into scheme, host, port, path and the variable for the request's own path.
+// redirectTarget splits a URL such as "https://shop.test:8443/new" or "${scheme}://${host}${request_uri}". Its five groups are the
+// scheme, the host, the port, a literal path, and the variable for the request's own path.
 var redirectTarget = regexp.MustCompile(
 	`^(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?(?:(/[^$]*)|(\$\{?request_uri\}?))?$`)
 
@@ -112,18 +118,19 @@ func (l *location) addRedirect(field framework.Field, url string, status int) {
 		field.Close("a redirect can keep the scheme, the host or the whole path, and has no other variables; write such a URL")
 		return
 	}
+	scheme, host, portText, path, requestURIVariable := parts[1], parts[2], parts[3], parts[4], parts[5]
 	filter := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: &status}
-	if scheme := parts[1]; strings.HasPrefix(scheme, "http") {
+	if strings.HasPrefix(scheme, "http") {
 		filter.Scheme = &scheme
 	}
-	if host := parts[2]; host != "" && host[0] != '$' {
+	if host != "" && host[0] != '$' {
 		filter.Hostname = new(gatewayv1.PreciseHostname(host))
 	}
-	if port, err := strconv.Atoi(parts[3]); err == nil {
+	if port, err := strconv.Atoi(portText); err == nil {
 		filter.Port = new(gatewayv1.PortNumber(port))
 	}
-	if path := cmp.Or(parts[4], "/"); parts[5] == "" {
-		filter.Path = framework.ReplacePath(path)
+	if requestURIVariable == "" {
+		filter.Path = framework.ReplacePath(cmp.Or(path, "/"))
 	}
 	l.Filters = append(l.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: filter})
 }
@@ -176,10 +183,12 @@ func (l *location) convertProxyAction(action framework.Field) {
 	l.BackendRefs = append(l.BackendRefs, backend)
 	l.convertUpstream(backend, upstream)
 	// If the location is a regular expression (l.pattern), the target replaces the whole path. Otherwise it replaces the prefix.
-	if target := proxy.Get("rewritePath"); target.Text() != "" && l.pattern != "" {
-		l.rewritePath(target, target.Text())
-	} else if target.Text() != "" {
-		l.replacePrefix(target.Text())
+	if target := proxy.Get("rewritePath"); target.Text() != "" {
+		if l.pattern != "" {
+			l.rewritePath(target, target.Text())
+		} else {
+			l.replacePrefix(target.Text())
+		}
 	}
 	if passed := proxy.Get("requestHeaders.pass"); passed.Exists() && !passed.Bool() {
 		passed.Close("a route cannot remove all headers of a request; remove single ones with RequestHeaderModifier")
@@ -188,7 +197,7 @@ func (l *location) convertProxyAction(action framework.Field) {
 		l.setRequestHeader(header, header.Get("name").Text(), header.Get("value").Text())
 	}
 	for _, hidden := range proxy.Get("responseHeaders.hide").Texts() {
-		framework.SetHeader(l.ResponseHeaders(), hidden, "")
+		framework.SetHeader(l.ResponseHeaders(), hidden, "") // an empty value removes the header
 	}
 	for _, header := range proxy.Get("responseHeaders.add").Items() {
 		header.Get("always").AcceptBool() // headgate always adds the header, even to error responses.
@@ -214,12 +223,12 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 	l.setBackendProtocol(backend, tls, grpc)
 	l.convertLoadBalancing(backend, upstream.Get)
 	l.convertRetries(func(suffix string) framework.Field { return upstream.Get("next-upstream" + suffix) })
-	// Each pair is a field of the upstream and the nginx directive that it sets.
-	for _, pair := range [][2]string{
+	for _, setting := range []struct{ key, directive string }{
 		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"},
 		{"buffer-size", "proxy_buffer_size"},
 	} {
-		l.applyProxySetting(upstream.Get(pair[0]), pair[1], upstream.Get(pair[0]).Text())
+		field := upstream.Get(setting.key)
+		l.applyProxySetting(field, setting.directive, field.Text())
 	}
 	for _, key := range []string{"connect-timeout", "keepalive", "buffering", "buffers", "busy-buffers-size", "client-body-buffer-size"} {
 		if field := upstream.Get(key); field.Exists() {
