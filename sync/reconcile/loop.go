@@ -325,8 +325,10 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 	if l.lastBuild == nil {
 		return
 	}
-	// CertificatesChange is the next such time according to the last build. Request only one pass for it.
-	if at := l.lastBuild.CertificatesChange; !at.IsZero() && !now.Before(at) && !at.Equal(l.certificatesChanged) {
+	at := l.lastBuild.CertificatesChange // the next such time, or zero if there is none
+	due := !at.IsZero() && !now.Before(at)
+	alreadyRequested := at.Equal(l.certificatesChanged)
+	if due && !alreadyRequested {
 		l.certificatesChanged = at
 		l.debounce.noteChange(now)
 	}

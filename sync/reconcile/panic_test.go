@@ -24,12 +24,20 @@ func TestPanicOfTheBuildKeepsTheLastState(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.cfg.Builder = panickingBuilder{env.builder}
 		env.start()
+		// Create Ingress "a", and expect nginx to get a reload and then a push of the new routes.
 		env.updateAndExpect("a", "reload", "push")
 		env.source.setIngresses("a", "b")
 		env.wait(time.Minute)
-		env.expectHostsAndEvents("a")
-		if s := env.loop.Status(); !errors.Is(s.Err, errPanic) || s.Failures != 1 || !s.Ready {
-			t.Errorf("the error is %v after %d failures, and ready is %t", s.Err, s.Failures, s.Ready)
+		env.expectHostsAndEvents("a") // The second Ingress caused the panic, so nothing was sent to nginx.
+		status := env.loop.Status()
+		if !errors.Is(status.Err, errPanic) {
+			t.Errorf("the error is %v, want errPanic", status.Err)
+		}
+		if status.Failures != 1 {
+			t.Errorf("%d failures, want 1 because a panic is not retried", status.Failures)
+		}
+		if !status.Ready {
+			t.Error("the loop should stay ready after a panic")
 		}
 		env.updateAndExpect("a b c", "push")
 		env.expectHealthy()

@@ -194,8 +194,9 @@ func TestDetect(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			root := makeFakeRoot(t, tc.nginx, tc.files...)
 			search := tc.search
-			search.Root, search.Binary, search.Current = root, strings.Replace(search.Binary, "ROOT", root, 1),
-				strings.Replace(search.Current, "ROOT", root, 1)
+			search.Root = root
+			search.Binary = strings.Replace(search.Binary, "ROOT", root, 1)
+			search.Current = strings.Replace(search.Current, "ROOT", root, 1)
 			for i, m := range search.Modules {
 				search.Modules[i] = strings.Replace(m, "ROOT", root, 1)
 			}
@@ -204,7 +205,9 @@ func TestDetect(t *testing.T) {
 				t.Fatal(err)
 			}
 			maskRoot := func(s string) string { return strings.ReplaceAll(s, root, "ROOT") }
-			got.Binary, got.LuaPath, got.LuaCPath = maskRoot(got.Binary), maskRoot(got.LuaPath), maskRoot(got.LuaCPath)
+			got.Binary = maskRoot(got.Binary)
+			got.LuaPath = maskRoot(got.LuaPath)
+			got.LuaCPath = maskRoot(got.LuaCPath)
 			for _, paths := range [][]string{got.Modules, got.Others} {
 				for i, path := range paths {
 					paths[i] = maskRoot(path)
@@ -219,6 +222,7 @@ func TestDetect(t *testing.T) {
 
 func TestDetectReportsMissingComponents(t *testing.T) {
 	nginx := map[string]string{"/usr/sbin/nginx": debianVersion}
+	withoutCJSON := debianFiles()[:4] // cjson.so is the last of the five files
 	for name, tc := range map[string]struct {
 		root   string
 		search Search
@@ -231,7 +235,7 @@ func TestDetectReportsMissingComponents(t *testing.T) {
 				"ndk_http_module.so", "ngx_http_lua_module.so", "proxy.modules", "resty/core.lua", "lua-resty-lrucache", "cjson.so", "proxy.luaCPath",
 			},
 		},
-		"no cjson": {root: makeFakeRoot(t, nginx, debianFiles()[:4]...), want: []string{"cjson.so is in none of", "install lua-cjson"}},
+		"no cjson": {root: makeFakeRoot(t, nginx, withoutCJSON...), want: []string{"cjson.so is in none of", "install lua-cjson"}},
 		"module set, missing": {root: makeFakeRoot(t, nginx, debianFiles()...), search: Search{Modules: []string{"/nowhere/lua.so"}},
 			want: []string{"proxy.modules", "/nowhere/lua.so"}},
 		"module set, relative": {root: makeFakeRoot(t, nginx, debianFiles()...), search: Search{Modules: []string{"lua.so"}},
@@ -314,7 +318,7 @@ func TestMinimumVersion(t *testing.T) {
 		"1.18.0": true, "1.19.9": true, "1.19.10": false, "1.22.1": false, "1.9.15": true, "2.0.0": false,
 	} {
 		if got := !versionAtLeast(version, minVersion); got != wantTooOld {
-			t.Errorf("%s: %v", version, got)
+			t.Errorf("%s: too old = %v, want %v", version, got, wantTooOld)
 		}
 	}
 }

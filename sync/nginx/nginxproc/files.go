@@ -57,7 +57,8 @@ func (p *Proxy) removeLeftovers() {
 		return
 	}
 	p.leftoversRemoved = true
-	if err := errors.Join(statefile.Remove(p.candidatePath()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
+	err := errors.Join(statefile.Remove(p.candidatePath()), p.removeTestPIDs(), p.pruneFiles())
+	if err != nil {
 		p.cfg.Log.Warn("cannot clean up after a killed process", "err", err)
 	}
 }
@@ -74,7 +75,11 @@ func (p *Proxy) removeTestPIDs() error {
 	var errs []error
 	for _, path := range found {
 		pid, err := strconv.Atoi(strings.TrimPrefix(path, p.testPIDPrefix()))
-		if err == nil && pid > 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) { // signal 0 only tests whether the process exists
+		if err != nil || pid <= 0 {
+			continue
+		}
+		err = unix.Kill(pid, 0) // Signal 0 only tests whether the process exists.
+		if errors.Is(err, unix.ESRCH) {
 			errs = append(errs, statefile.Remove(path))
 		}
 	}

@@ -19,6 +19,7 @@ func (b *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
 		fmt.Fprintf(&extra, "    include \"%s\";\n", path)
 		c.Files = append(c.Files, File{Path: path, Content: []byte("# " + name + "\n")})
 	}
+	// Insert the directives before the last closing brace.
 	text := string(c.Text)
 	end := strings.LastIndex(text, "}")
 	c.Text = []byte(text[:end] + extra.String() + text[end:])
@@ -60,10 +61,10 @@ func TestFiles(t *testing.T) {
 	expectFiles("one", "a.pem", "b.pem")
 	info, err := os.Stat(filepath.Join(env.path("tls"), "a.pem"))
 	if err != nil || info.Mode().Perm() != confMode {
-		t.Errorf("%v %v", info, err)
+		t.Errorf("a.pem: got %v, %v; want mode %o", info, err, confMode)
 	}
 	if info, err := os.Stat(env.path("tls")); err != nil || info.Mode().Perm() != filesDirMode {
-		t.Errorf("%v %v", info, err)
+		t.Errorf("the folder: got %v, %v; want mode %o", info, err, filesDirMode)
 	}
 	env.apply(proxy, env.withFiles(env.conf("two", "", ""), "b.pem", "c.pem"))
 	expectFiles("the last good configuration still uses a.pem", "a.pem", "b.pem", "c.pem")
@@ -78,15 +79,16 @@ func TestFiles(t *testing.T) {
 	bad := env.withFiles(env.conf("bad", "", ""), "e.pem")
 	bad.Files[0].Content = []byte("no_such_directive on;")
 	var confErr *ConfError
-	if err := proxy.Apply(t.Context(), bad); !errors.As(err, &confErr) || !strings.Contains(confErr.Message, "no_such_directive") {
-		t.Errorf("%v", err)
+	err = proxy.Apply(t.Context(), bad)
+	if !errors.As(err, &confErr) || !strings.Contains(confErr.Message, "no_such_directive") {
+		t.Errorf("got %v, want a ConfError that names the directive", err)
 	}
 	expectFiles("refused", "b.pem", "c.pem")
 	// This configuration passes nginx -t but fails to load. The rollback needs the files of the previous configuration.
 	err = proxy.Apply(t.Context(), env.withFiles(env.conf("broken", `error("broken")`, ""), "f.pem"))
 	var reloadErr *ReloadError
 	if !errors.As(err, &reloadErr) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want a ReloadError", err)
 	}
 	env.eventually("the previous configuration", env.serves("three"))
 	expectFiles("rolled back", "c.pem")
@@ -100,7 +102,7 @@ func TestFiles(t *testing.T) {
 	env.apply(proxy, env.withFiles(env.conf("four", "", ""), "c.pem"))
 	expectFiles("repaired", "c.pem")
 	if text, err := os.ReadFile(filepath.Join(env.path("tls"), "c.pem")); err != nil || string(text) != "# c.pem\n" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("c.pem: got %q, %v; want its original content", text, err)
 	}
 }
 
@@ -121,7 +123,9 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 	cfg.PIDFile = env.path("nginx.pid")
 	testPIDFile := func(pid int) string { return fmt.Sprintf("%s.test-%d", cfg.PIDFile, pid) }
 	wantRemoved := []string{
-		env.path("nginx.conf.new"), filepath.Join(cfg.FilesDir, "b.pem"), filepath.Join(cfg.FilesDir, ".b.pem123"),
+		env.path("nginx.conf.new"),
+		filepath.Join(cfg.FilesDir, "b.pem"),
+		filepath.Join(cfg.FilesDir, ".b.pem123"), // the temporary file of an interrupted write
 		testPIDFile(exited.Process.Pid),
 	}
 	boot := env.withFiles(env.conf("boot", "", ""), "c.pem").Text // nginx's systemd unit is testing this configuration
@@ -129,7 +133,11 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantKept := []string{
-		filepath.Join(cfg.FilesDir, "a.pem"), filepath.Join(cfg.FilesDir, "c.pem"), testPIDFile(os.Getpid()), testPIDFile(0),
+		filepath.Join(cfg.FilesDir, "a.pem"),
+		filepath.Join(cfg.FilesDir, "c.pem"),
+		testPIDFile(os.Getpid()), // This process is still running.
+		// The last two names do not end in a valid PID.
+		testPIDFile(0),
 		cfg.PIDFile + ".test-x",
 	}
 	for _, path := range append(slices.Clone(wantRemoved), wantKept...) {
@@ -147,7 +155,7 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 	}
 	for _, path := range wantKept {
 		if _, err := os.Stat(path); err != nil {
-			t.Errorf("%v", err)
+			t.Errorf("%s should have been kept: %v", path, err)
 		}
 	}
 }
@@ -158,8 +166,9 @@ func TestFilesOutsideFilesDirAreRejected(t *testing.T) {
 	cfg.FilesDir = env.path("tls")
 	c := env.conf("one", "", "")
 	c.Files = []File{{Path: env.path("elsewhere"), Content: []byte("x")}}
-	if err := New(cfg).Apply(t.Context(), c); err == nil || !strings.Contains(err.Error(), "is not in") {
-		t.Errorf("%v", err)
+	err := New(cfg).Apply(t.Context(), c)
+	if err == nil || !strings.Contains(err.Error(), "is not in") {
+		t.Errorf("got %v, want an error saying that the file is not in FilesDir", err)
 	}
 	if _, err := os.Stat(env.path("elsewhere")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it was written: %v", err)

@@ -58,9 +58,11 @@ func TestDrainingGenerationsAreLimited(t *testing.T) {
 		pending = append(pending, env.startPendingRequest())
 	}
 	env.eventually("old workers end", func() bool { return countWorkers(proxy, workerTitle+" is shutting down") == maxDrainingGenerations })
-	if draining, limit := proxy.DrainingGenerations(); draining != maxDrainingGenerations || limit != maxDrainingGenerations {
-		t.Errorf("%d draining generations, with a limit of %d", draining, limit)
+	draining, limit := proxy.DrainingGenerations()
+	if draining != maxDrainingGenerations || limit != maxDrainingGenerations {
+		t.Errorf("%d draining generations, with a limit of %d; want %d for both", draining, limit, maxDrainingGenerations)
 	}
+	// Send the missing byte of each request, oldest first, and record which requests still get a response.
 	var served []bool
 	for _, conn := range pending {
 		_, err := io.WriteString(conn, "x")
@@ -71,7 +73,10 @@ func TestDrainingGenerationsAreLimited(t *testing.T) {
 		served = append(served, err == nil && string(statusLine) == "HTTP/1.1 200 OK")
 	}
 	terminated := generations - 1 - maxDrainingGenerations // the newest generation is active, so it does not count
-	want := slices.Concat(slices.Repeat([]bool{false}, terminated), slices.Repeat([]bool{true}, generations-terminated))
+	want := make([]bool, generations)
+	for n := terminated; n < generations; n++ {
+		want[n] = true
+	}
 	if !slices.Equal(served, want) {
 		t.Errorf("served %v, want %v", served, want)
 	}

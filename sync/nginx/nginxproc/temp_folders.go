@@ -45,7 +45,11 @@ func EntriesNotOwnedBy(dir string, uid int) ([]string, error) {
 	for _, e := range entries {
 		var stat unix.Stat_t
 		err := unix.Lstat(filepath.Join(dir, e.Name()), &stat)
-		if err == nil && int(stat.Uid) != uid && !strings.HasPrefix(e.Name(), swapPrefix) {
+		if err != nil {
+			continue
+		}
+		isScratch := strings.HasPrefix(e.Name(), swapPrefix)
+		if int(stat.Uid) != uid && !isScratch {
 			names = append(names, e.Name())
 		}
 	}
@@ -63,7 +67,8 @@ func replaceFolder(dir, name string) error {
 	err = unix.Renameat2(unix.AT_FDCWD, scratch, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
 	if errors.Is(err, unix.EINVAL) {
 		old := scratch + "-old"
-		if err = os.Rename(path, old); err == nil {
+		err = os.Rename(path, old)
+		if err == nil {
 			err = os.Rename(scratch, path)
 		}
 		scratch = old

@@ -32,7 +32,9 @@ func (b *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
 // newUnitProxy returns a Proxy for one command of nginx's systemd unit. Each command is a new process, so it knows no master yet.
 func (b *nginxTestEnv) newUnitProxy() *Proxy {
 	cfg := b.proxyConfig()
-	cfg.Mode, cfg.PIDFile, cfg.Candidate = External, b.path("nginx.pid"), b.path("nginx.conf.boot")
+	cfg.Mode = External
+	cfg.PIDFile = b.path("nginx.pid")
+	cfg.Candidate = b.path("nginx.conf.boot")
 	cfg.StopTimeout = 5 * time.Second
 	return New(cfg)
 }
@@ -140,32 +142,36 @@ func TestLaunchReportsAFailedStart(t *testing.T) {
 	}
 	var failure *ReloadError
 	if err := env.newUnitProxy().Launch(t.Context()); !errors.As(err, &failure) {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want a ReloadError", err)
 	}
 }
 
-// TestReplacingTheMasterLosesNoRequests replaces the master six times under load. Each step is either a function that kills the master
-// before a new launch, or nil for a binary upgrade.
+// TestReplacingTheMasterLosesNoRequests replaces the master six times under load. Each step either kills the master and launches a
+// new one, or upgrades the binary.
 func TestReplacingTheMasterLosesNoRequests(t *testing.T) {
 	env := newNginxTestEnv(t)
 	master := env.launch(env.daemonizedConf("one", ""))
 	stopTraffic := env.startTraffic()
-	for i, killMaster := range []func() error{
-		func() error { return master.signal(unix.SIGKILL) },
-		func() error { return env.newUnitProxy().KillMaster(t.Context()) },
-		nil, nil,
-		func() error { return env.newUnitProxy().KillMaster(t.Context()) },
-		nil,
+	for i, step := range []struct {
+		kill    func() error
+		upgrade bool
+	}{
+		{kill: func() error { return master.signal(unix.SIGKILL) }},
+		{kill: func() error { return env.newUnitProxy().KillMaster(t.Context()) }},
+		{upgrade: true},
+		{upgrade: true},
+		{kill: func() error { return env.newUnitProxy().KillMaster(t.Context()) }},
+		{upgrade: true},
 	} {
 		before := master
-		if killMaster == nil {
+		if step.upgrade {
 			p := env.newUnitProxy()
 			if _, err := p.Upgrade(t.Context()); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 			master = p.master
 		} else {
-			if err := killMaster(); err != nil {
+			if err := step.kill(); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 			env.eventually("the end of the master", func() bool { return !before.alive() })
@@ -190,10 +196,10 @@ func TestUpgradeAndReloadWithoutAMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := env.newUnitProxy().Upgrade(t.Context()); !errors.Is(err, ErrNotRunning) {
-		t.Errorf("error %v", err)
+		t.Errorf("Upgrade returned %v, want ErrNotRunning", err)
 	}
 	if err := env.newUnitProxy().CheckAndReload(t.Context()); !errors.Is(err, ErrNotRunning) {
-		t.Errorf("error %v", err)
+		t.Errorf("CheckAndReload returned %v, want ErrNotRunning", err)
 	}
 }
 
@@ -222,7 +228,7 @@ func TestCheckAndReload(t *testing.T) {
 	}
 	var refused *ConfError
 	if err := env.newUnitProxy().CheckAndReload(t.Context()); !errors.As(err, &refused) {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want a ConfError", err)
 	}
 	if err := env.newUnitProxy().Install(t.Context(), env.daemonizedConf("two", "")); err != nil {
 		t.Fatal(err)
@@ -247,9 +253,11 @@ func TestChangedBinaryNeedsARestart(t *testing.T) {
 	}
 	env.installation.Binary = other
 	_, upgradeErr := env.newUnitProxy().Upgrade(t.Context())
-	for _, err := range []error{env.newUnitProxy().CheckAndReload(t.Context()), upgradeErr} {
-		if err == nil || !strings.Contains(err.Error(), " runs (PID "+strconv.Itoa(master.pid)+"), but "+other+" should: run systemctl restart") {
-			t.Errorf("%v", err)
+	reloadErr := env.newUnitProxy().CheckAndReload(t.Context())
+	want := " runs (PID " + strconv.Itoa(master.pid) + "), but " + other + " should: run systemctl restart"
+	for _, err := range []error{reloadErr, upgradeErr} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error containing %q", err, want)
 		}
 	}
 	if now, ok := env.newUnitProxy().masterByPIDFile(); !ok || !now.same(master) {
@@ -265,8 +273,12 @@ func TestReloadFallsBackToSystemd(t *testing.T) {
 	env := newNginxTestEnv(t)
 	unitReloads := 0
 	cfg := env.proxyConfig()
-	cfg.Mode, cfg.PIDFile = External, env.path("nginx.pid")
-	cfg.ReloadUnit = func(context.Context) error { unitReloads++; return nil }
+	cfg.Mode = External
+	cfg.PIDFile = env.path("nginx.pid")
+	cfg.ReloadUnit = func(context.Context) error {
+		unitReloads++
+		return nil
+	}
 	p := New(cfg)
 	env.launch(env.daemonizedConf("one", ""))
 	if !p.Adopt(t.Context()) {
@@ -289,12 +301,16 @@ func TestReloadFallsBackToSystemd(t *testing.T) {
 		}()
 		return <-done
 	}
-	if err := runAsNobody(func() error { return p.triggerReload(t.Context()) }); err != nil || unitReloads != 1 {
-		t.Errorf("%v; the unit was asked %d times, want once", err, unitReloads)
+	reload := func() error { return p.triggerReload(t.Context()) }
+	if err := runAsNobody(reload); err != nil {
+		t.Errorf("the reload as another user failed: %v", err)
+	}
+	if unitReloads != 1 {
+		t.Errorf("the unit was asked %d times, want once", unitReloads)
 	}
 	p.cfg.ReloadUnit = nil
-	if err := runAsNobody(func() error { return p.triggerReload(t.Context()) }); !errors.Is(err, os.ErrPermission) {
-		t.Errorf("without ReloadUnit: %v", err)
+	if err := runAsNobody(reload); !errors.Is(err, os.ErrPermission) {
+		t.Errorf("without ReloadUnit: got %v, want a permission error", err)
 	}
 }
 
@@ -314,7 +330,10 @@ func TestClearSockets(t *testing.T) {
 	if err := socket.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := env.newUnitProxy().ClearSockets(t.Context()); err != nil || !isMissing(env.path("control.sock")) {
-		t.Errorf("a dead socket is still there, %v", err)
+	if err := env.newUnitProxy().ClearSockets(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if !isMissing(env.path("control.sock")) {
+		t.Error("a dead socket is still there")
 	}
 }

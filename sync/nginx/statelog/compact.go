@@ -39,7 +39,7 @@ func (l *Log) Run(ctx context.Context) error {
 
 // maintain compacts or fsyncs the file, if either is needed.
 func (l *Log) maintain() {
-	switch due := l.nextTask(); due {
+	switch l.nextTask() {
 	case dueCompaction:
 		if err := l.compact(); err != nil {
 			l.recordFailure(err)
@@ -155,13 +155,14 @@ func (l *Log) beginCompaction() (stateSnapshot, error) {
 		return stateSnapshot{}, err
 	}
 	l.tail = &tail{bodyOffsets: make(map[string]int64)}
-	return stateSnapshot{l.revision, maps.Clone(l.pointers), maps.Clone(l.bodies), l.file}, nil
+	return stateSnapshot{revision: l.revision, pointers: maps.Clone(l.pointers), bodies: maps.Clone(l.bodies), file: l.file}, nil
 }
 
 // writeSnapshot writes and syncs a new file at path. It returns the open file, the offset of each body by hash, and the file's size.
 func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[string]int64, int64, error) {
 	// Encode the file's magic bytes and one push: the schema version, all bodies, all pointers, and the commit record with the revision.
-	w := newWriter(magic, state.revision, int(liveBytes(state.pointers, state.bodies)), len(state.bodies))
+	expectedSize := int(liveBytes(state.pointers, state.bodies))
+	w := newWriter(magic, state.revision, expectedSize, len(state.bodies))
 	w.add(schemaRecord())
 	for _, hash := range slices.Sorted(maps.Keys(state.bodies)) {
 		data, err := state.bodies[hash].read(state.file)

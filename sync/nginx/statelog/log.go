@@ -156,7 +156,7 @@ func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery
 	return Recovery{FormatErr: incompatible}, l.createEmptyFile()
 }
 
-// truncateCorruptTail removes all bytes after the last complete push.
+// truncateCorruptTail removes all bytes after the last complete push. c.end is where that push ends, and c.total is the file's size.
 func (l *Log) truncateCorruptTail(c contents) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err
@@ -265,12 +265,12 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 				l.liveSize += pointerBytes(r.Key)
 			}
 			l.pointers[r.Key] = string(r.Value)
-		case luastate.OpDeletePointer: // removes a pointer
+		case luastate.OpDeletePointer:
 			if _, exists := l.pointers[r.Key]; exists {
 				l.liveSize -= pointerBytes(r.Key)
 			}
 			delete(l.pointers, r.Key)
-		case luastate.OpDeleteBody: // removes a body
+		case luastate.OpDeleteBody:
 			if p, exists := l.bodies[r.Key]; exists {
 				l.liveSize -= bodyBytes(r.Key, p.size)
 			}
