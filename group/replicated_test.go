@@ -29,7 +29,8 @@ type testHost struct {
 	// downloadTime is how long this host needs to fetch another host's copy.
 	downloadTime time.Duration
 
-	changes, downloads int
+	changes   int // how often the value has changed
+	downloads int // how often this host has fetched another host's copy
 }
 
 func newTestHost(name string) *testHost {
@@ -38,6 +39,7 @@ func newTestHost(name string) *testHost {
 	return h
 }
 
+// restart discards the value in memory and restores it from the simulated disk.
 func (h *testHost) restart() {
 	h.value = NewReplicated(ReplicatedConfig[setting]{
 		Merge: func(own, received *setting) *setting {
@@ -116,8 +118,12 @@ func TestTheLastWriterWinsAfterAPartition(t *testing.T) {
 		a.write("red")
 		a.write("blue")
 		b.write("green") // b has made fewer changes than a, but the latest one
-		if results := a.syncWith(t, b); results[0].Err == nil || a.value.HasSynced() {
+		results := a.syncWith(t, b)
+		if results[0].Err == nil {
 			t.Errorf("Sync succeeded across the partition: %+v", results)
+		}
+		if a.value.HasSynced() {
+			t.Error("HasSynced is true although no host has responded")
 		}
 		expectColor(t, "blue", a)
 
@@ -144,7 +150,7 @@ func TestAHostCatchesUpWithOneDownloadAndKeepsTheValueOverARestart(t *testing.T)
 }
 
 func TestANewVersionWinsAfterAClockStep(t *testing.T) {
-	const backToBefore1970 = -50 * 365 * 24 * time.Hour
+	const backToBefore1970 = -50 * 365 * 24 * time.Hour // synctest's clock starts in the year 2000
 	for _, step := range []time.Duration{time.Hour, -time.Second, -time.Hour, backToBefore1970} {
 		t.Run(step.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -30,7 +30,7 @@ type host struct {
 	mu      sync.Mutex
 	version string
 	state   map[string]string
-	edits   int
+	edits   int // counts the changes, so that the Comparer knows when to read the state again
 }
 
 // newPair starts two hosts with the same 1,000 items, named "host 0" to "host 999", and lets them compare their state.
@@ -77,7 +77,9 @@ func (h *host) readFacts() Facts {
 func (h *host) set(name, value string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.state[name], h.edits = value, h.edits+1; name == "version" {
+	h.state[name] = value
+	h.edits++
+	if name == "version" {
 		h.version = value
 	}
 }
@@ -85,7 +87,8 @@ func (h *host) set(name, value string) {
 func (h *host) Members(context.Context) ([]string, error) { return []string{h.other.cfg.Host}, nil }
 
 func (h *host) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
-	if h.other.requestsReceived.Add(1); h.other.older.Load() || h.older.Load() {
+	h.other.requestsReceived.Add(1)
+	if h.other.older.Load() || h.older.Load() {
 		return nil, gossip.ErrOlderRelease
 	}
 	if h.other.down.Load() || h.down.Load() {
@@ -99,8 +102,13 @@ func (h *host) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
 // requireDifferences checks the text of the differences that the host reports. An empty text means none.
 func (h *host) requireDifferences(t *testing.T, want string) {
 	t.Helper()
-	if compared, list := h.Differences(); compared != 1 || strings.Trim(fmt.Sprint(list), "[]") != want {
-		t.Fatalf("%s says of %d hosts %v, want %q", h.cfg.Host, compared, list, want)
+	compared, differences := h.Differences()
+	if compared != 1 {
+		t.Fatalf("%s has compared itself with %d hosts, want 1", h.cfg.Host, compared)
+	}
+	got := strings.Trim(fmt.Sprint(differences), "[]")
+	if got != want {
+		t.Fatalf("%s reports the differences %q, want %q", h.cfg.Host, got, want)
 	}
 }
 
@@ -109,8 +117,9 @@ func TestChangesThatSpreadAreNoDifference(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
 		before := b.requestsReceived.Load()
-		if advanceTime(time.Hour); b.requestsReceived.Load() != before {
-			t.Error("a quiet pair sends messages")
+		advanceTime(time.Hour)
+		if b.requestsReceived.Load() != before {
+			t.Error("the hosts exchange requests although nothing has changed")
 		}
 		for i := range 200 {
 			for _, h := range []*host{a, b} {

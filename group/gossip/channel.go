@@ -82,7 +82,8 @@ func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, err
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	conn := tls.Client(tcp, config)
-	if err = conn.HandshakeContext(ctx); err == nil {
+	err = conn.HandshakeContext(ctx)
+	if err == nil {
 		err = c.checkServer(conn.ConnectionState())
 	}
 	if err != nil {
@@ -92,6 +93,7 @@ func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, err
 	return conn, nil
 }
 
+// checkServer returns a *refusedError if the server is in another group, has retired the caller's key, or does not know the secret.
 func (c Caller) checkServer(state tls.ConnectionState) error {
 	them := greetingOf(state)
 	switch {

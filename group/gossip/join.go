@@ -21,12 +21,12 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 		for _, address := range g.missingPeers(ctx) {
 			g.join(ctx, address)
 		}
-		g.conditions.expire()
+		g.conditions.expire() // conditions are the problems with peers that the status reports
 		if ctx.Err() != nil {
 			return
 		}
 		if first {
-			close(g.joined)
+			close(g.joined) // signals that every peer has been tried once
 		}
 		if !retry.Sleep(ctx, tick.Until(g.cfg.JoinInterval)) {
 			return
@@ -105,14 +105,20 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 		return
 	}
 	if them.Host == g.cfg.Host {
+		// The peer has our host name. The instance ID tells whether it is this very process, or another one whose name clashes with ours.
 		if response.Instance != g.instance {
 			g.decideClash(clashParty{
-				address: peer, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused,
+				address:  peer,
+				instance: response.Instance,
+				age:      time.Duration(response.AgeMs) * time.Millisecond,
+				refused:  response.Refused,
 			})
 		}
-		return // the peer is this process itself, or another process with our name
+		return
 	}
-	if _, err := g.list.Join([]string{net.JoinHostPort(address.Addr().String(), strconv.Itoa(int(address.Port())))}); err != nil {
+	port := strconv.Itoa(int(address.Port()))
+	hostPort := net.JoinHostPort(address.Addr().String(), port)
+	if _, err := g.list.Join([]string{hostPort}); err != nil {
 		g.conditions.record(JoinFailed, peer, "join: "+err.Error())
 		return
 	}

@@ -125,15 +125,20 @@ func (g *Gossip) serveLegacy(conn net.Conn) {
 func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
 	var seal sealer
 	var r request
-	// The client proves that it knows the secret if its request can be decrypted. The callback also fills in seal and r.
+	// The client proves that it knows the secret if its request can be decrypted. The callback also sets the two variables above.
 	us := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
 		seal = newSealer(secret, serverRandom, e.Random)
-		return len(e.Random) == randomBytes && seal.open(fromClient, e, &r) == nil
+		if len(e.Random) != randomBytes {
+			return false
+		}
+		err := seal.open(fromClient, e, &r)
+		return err == nil
 	})
 	if us.Verdict != welcome {
 		return envelope{Greeting: us}
 	}
-	sealed, _ := seal.seal(fromServer, us, g.handleLegacy(peer, e.Greeting, r)) // encoding a response cannot fail
+	response := g.handleLegacy(peer, e.Greeting, r)
+	sealed, _ := seal.seal(fromServer, us, response) // encoding a response cannot fail
 	return envelope{Greeting: us, Sealed: sealed}
 }
 
@@ -167,7 +172,9 @@ func writeFrame(w io.Writer, e envelope) error {
 	if len(b) > maxFrameBytes {
 		return fmt.Errorf("a frame of %d bytes", len(b))
 	}
-	if _, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)); err != nil {
+	frame := binary.BigEndian.AppendUint16(nil, uint16(len(b)))
+	frame = append(frame, b...)
+	if _, err := w.Write(frame); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
 	return nil
@@ -207,7 +214,8 @@ const (
 )
 
 func newSealer(s Secret, server, client []byte) sealer {
-	block, err := aes.NewCipher(s.derive(slices.Concat(server, client), legacyLabel))
+	salt := slices.Concat(server, client)
+	block, err := aes.NewCipher(s.derive(salt, legacyLabel))
 	if err != nil {
 		panic(err) // cannot happen, because the derived key has a valid length
 	}

@@ -40,9 +40,10 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 	caller, r := g.prepareRequest(r) // caller holds this host's name and current key
 	if l.legacy {
 		them, response, err := l.sendLegacy(ctx, caller, r)
-		if !errors.Is(err, errSupportsTLS) { // otherwise the member was upgraded, and its new metadata is still on the way
+		if !errors.Is(err, errSupportsTLS) {
 			return them, response, err
 		}
+		// The member was upgraded, and its new metadata has not arrived yet. Continue with TLS.
 	}
 	if Topic(r.Op) == Connect {
 		// Use a new connection for this topic. `headgate doctor` checks firewalls with it, and an established connection would hide a port
@@ -68,7 +69,8 @@ func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeti
 		}
 	}
 	them, response, err := caller.exchangeLegacy(ctx, l.address, r)
-	l.legacyConfirmed.Store(err == nil && them.Verdict == welcome && them.Host == l.host)
+	authenticated := err == nil && them.Verdict == welcome
+	l.legacyConfirmed.Store(authenticated && them.Host == l.host)
 	return them, response, err
 }
 
@@ -94,7 +96,7 @@ func (l *link) close() {
 	}
 }
 
-// setLink keeps the existing link if it leads to the same process. The caller holds g.mu.
+// setLink creates the link to a member, unless the existing link already leads to the same process. The caller holds g.mu.
 func (g *Gossip) setLink(p process) {
 	if l := g.links[p.host]; l != nil && l.process == p {
 		return

@@ -143,8 +143,11 @@ func (t *transport) forwardStreams() {
 	}
 }
 
-// labelByte is the first byte of memberlist's label header. It is followed by one length byte and the label.
-const labelByte = 244
+// memberlist's label header consists of labelByte, one byte with the label's length, and the label.
+const (
+	labelByte   = 244
+	labelOffset = 2 // the position of the label in the header
+)
 
 // dispatch reads the first bytes of a stream, and passes it to the handler of its protocol.
 func (t *transport) dispatch(conn net.Conn) {
@@ -192,9 +195,12 @@ func readHeader(conn net.Conn) ([]byte, error) {
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}
-	// A label header has two bytes plus the label, whose length is in the second byte.
-	if rest := 2 + int(head[1]) - len(head); head[0] == labelByte && rest > 0 {
-		more := make([]byte, rest)
+	if head[0] != labelByte {
+		return head, nil
+	}
+	labelEnd := labelOffset + int(head[1])
+	if labelEnd > len(head) {
+		more := make([]byte, labelEnd-len(head))
 		if _, err := io.ReadFull(conn, more); err != nil {
 			return nil, fmt.Errorf("read: %w", err)
 		}
@@ -205,10 +211,14 @@ func readHeader(conn net.Conn) ([]byte, error) {
 
 // parseLabel returns the memberlist label at the start of head, or "" if there is none. A group name is never empty.
 func parseLabel(head []byte) string {
-	if len(head) < 2 || head[0] != labelByte || len(head) < 2+int(head[1]) {
+	if len(head) < labelOffset || head[0] != labelByte {
 		return ""
 	}
-	return string(head[2 : 2+int(head[1])])
+	labelEnd := labelOffset + int(head[1])
+	if len(head) < labelEnd {
+		return ""
+	}
+	return string(head[labelOffset:labelEnd])
 }
 
 // peekedConn is a connection whose first bytes have already been read into head. Read returns these bytes first.

@@ -80,7 +80,8 @@ func (c *Checker) Start(context.Context) error {
 
 // Run polls the other hosts until no file is missing. It returns when ctx ends.
 func (c *Checker) Run(ctx context.Context) error {
-	for started := time.Now(); !c.current().isMet(); {
+	started := time.Now()
+	for !c.current().isMet() {
 		pause := pollInterval
 		if c.current().AwaitsList && time.Since(started) < fastPollPeriod {
 			pause = fastPollInterval
@@ -135,11 +136,11 @@ func (c *Checker) refresh(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := c.expected
+	allResponded := responded > 0 && failed == 0
 	switch {
-	case responded == 0: // no new information
-	case next.AwaitsList:
+	case next.AwaitsList && responded > 0:
 		next = expectation{Files: peerFiles}
-	case failed == 0: // all hosts have responded, so peerFiles is complete
+	case allResponded: // peerFiles is complete
 		gone := without(next.Files, peerFiles) // the administrator has removed these from all other hosts
 		next.Files = without(next.Files, gone)
 	}
@@ -208,7 +209,8 @@ func (c *Checker) Handler() http.Handler {
 		}
 		listBytes := 0
 		for _, name := range installed {
-			if listBytes += len(name) + len(`"",`); listBytes <= maxListBytes {
+			listBytes += len(name) + len(`"",`) // JSON adds quotes and a comma
+			if listBytes <= maxListBytes {
 				response.Head.Files = append(response.Head.Files, name)
 			}
 		}

@@ -20,7 +20,7 @@ const (
 	kindTicketKey                    // a key for TLS session tickets
 	kindLogin                        // the state of a login session
 	kindBinding                      // the pod to which session affinity binds a client
-	kindCount
+	kindCount                        // the number of kinds
 
 	// The header is little-endian: kind (1 byte), key length (1), text length (2), a (4) and b (4). The key and the text follow it.
 	headerBytes = 12
@@ -42,25 +42,33 @@ type record struct {
 
 func (r *record) size() int { return headerBytes + len(r.key) + len(r.text) }
 
-func (r *record) appendTo(b []byte) []byte {
-	b = binary.LittleEndian.AppendUint16(append(b, byte(r.kind), byte(len(r.key))), uint16(len(r.text)))
-	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, r.a), r.b)
-	return append(append(b, r.key...), r.text...)
+func (r *record) appendTo(buf []byte) []byte {
+	buf = append(buf, byte(r.kind), byte(len(r.key)))
+	buf = binary.LittleEndian.AppendUint16(buf, uint16(len(r.text)))
+	buf = binary.LittleEndian.AppendUint32(buf, r.a)
+	buf = binary.LittleEndian.AppendUint32(buf, r.b)
+	buf = append(buf, r.key...)
+	return append(buf, r.text...)
 }
 
 // parseRecords decodes a sequence of records. It stops at a truncated record.
-func parseRecords(b []byte) (records []record) {
-	for len(b) >= headerBytes {
-		textStart := headerBytes + int(b[1])
-		end := textStart + int(binary.LittleEndian.Uint16(b[2:]))
-		if end > len(b) {
+func parseRecords(data []byte) (records []record) {
+	for len(data) >= headerBytes {
+		keyLength := int(data[1])
+		textLength := int(binary.LittleEndian.Uint16(data[2:]))
+		textStart := headerBytes + keyLength
+		end := textStart + textLength
+		if end > len(data) {
 			break
 		}
 		records = append(records, record{
-			recordKind(b[0]), string(b[headerBytes:textStart]), string(b[textStart:end]), binary.LittleEndian.Uint32(b[4:]),
-			binary.LittleEndian.Uint32(b[8:]),
+			kind: recordKind(data[0]),
+			a:    binary.LittleEndian.Uint32(data[4:]),
+			b:    binary.LittleEndian.Uint32(data[8:]),
+			key:  string(data[headerBytes:textStart]),
+			text: string(data[textStart:end]),
 		})
-		b = b[end:]
+		data = data[end:]
 	}
 	return records
 }
@@ -94,14 +102,17 @@ func (p *sendQueue) add(r record, now time.Time) bool {
 		}
 		p[r.kind][r.key] = queued
 	case r.kind == kindRate:
-		r.a = uint32(min(uint64(r.a)+uint64(queued.a), math.MaxUint32)) // add up the usage, without overflow
+		totalUsage := uint64(r.a) + uint64(queued.a)
+		r.a = uint32(min(totalUsage, math.MaxUint32))
 	case r.kind == kindQuota:
 		r.a = max(r.a, queued.a) // keep the higher count
 	}
 	queued.record = r
-	queued.urgency = queued.urgency + 1
 	if r.kind == kindRate {
-		queued.urgency = float64(r.a) / float64(max(1, r.b)) // the usage relative to the bucket's depth
+		usage, bucketDepth := r.a, max(1, r.b)
+		queued.urgency = float64(usage) / float64(bucketDepth)
+	} else {
+		queued.urgency++
 	}
 	return true
 }
@@ -115,16 +126,19 @@ func (p *sendQueue) empty() bool {
 //
 // It first drops the rate records that have waited longer than the depth of their bucket, because that usage has already expired.
 func (p *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dropped int) {
-	dropped = len(p[kindRate])
+	ratesBefore := len(p[kindRate])
 	maps.DeleteFunc(p[kindRate], func(_ string, queued *queuedRecord) bool {
-		return now.Sub(queued.queuedAt) > time.Duration(queued.b)*time.Millisecond
+		bucketDepth := time.Duration(queued.b) * time.Millisecond
+		return now.Sub(queued.queuedAt) > bucketDepth
 	})
-	dropped -= len(p[kindRate])
+	dropped = ratesBefore - len(p[kindRate])
 	// Kinds with queued records take their turns in this order. Space that one kind does not need goes to the following kinds.
 	order := slices.DeleteFunc([]recordKind{kindTicketKey, kindLogin, kindBinding, kindQuota, kindRate},
 		func(k recordKind) bool { return len(p[k]) == 0 })
 	for i, k := range order {
-		shareEnd := len(message) + (maxBytes-len(message))/(len(order)-i)
+		freeBytes := maxBytes - len(message)
+		kindsLeft := len(order) - i
+		shareEnd := len(message) + freeBytes/kindsLeft
 		// Equally urgent records are sorted by text, so that the records of one quota file are adjacent.
 		byUrgency := slices.SortedFunc(maps.Values(p[k]), func(a, b *queuedRecord) int {
 			return cmp.Or(cmp.Compare(b.urgency, a.urgency), cmp.Compare(a.text, b.text))
