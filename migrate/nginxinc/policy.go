@@ -15,8 +15,11 @@ import (
 )
 
 // This file converts the Policy resources of the NGINX Ingress Controller into filters and EdgePolicies (headgate's policy resource).
-// Reading an input field marks it as converted. An unread field that might restrict access makes its routes fail closed, as does an
-// explicit Close. Differs and Note only add a finding to the migration report.
+// A location stands for one nginx location block, and builds one rule of an HTTPRoute.
+//
+// Reading an input field marks it as converted. Use, AcceptText and AcceptBool mark a field whose value is not needed. An unread field
+// that might restrict access makes its routes fail closed, as does an explicit Close. Differs and Note only add a finding to the
+// migration report. dependOn(field) makes the findings about that field apply to the location, and returns the field.
 
 const (
 	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; " +
@@ -71,8 +74,9 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 		l.convertIPLists(specs)
 	case "rateLimit":
 		for _, limit := range specs {
+			l.dependOn(limit)
 			l.convertRateLimit(limit.Object().Name, rateLimit{
-				rate: l.dependOn(limit).Get("rate"), key: limit.Get("key"), burst: limit.Get("burst"), dryRun: limit.Get("dryRun"),
+				rate: limit.Get("rate"), key: limit.Get("key"), burst: limit.Get("burst"), dryRun: limit.Get("dryRun"),
 				status: limit.Get("rejectCode"), condition: limit.Get("condition"),
 				scale:   limit.Get("scale"),
 				ignored: []framework.Field{limit.Get("zoneSize"), limit.Get("logLevel"), limit.Get("noDelay"), limit.Get("delay")},
@@ -113,7 +117,9 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 func (l *location) convertIPLists(specs []framework.Field) {
 	var allow, deny []string
 	for _, spec := range specs {
-		allow, deny = append(allow, l.dependOn(spec).Get("allow").Texts()...), append(deny, spec.Get("deny").Texts()...)
+		l.dependOn(spec)
+		allow = append(allow, spec.Get("allow").Texts()...)
+		deny = append(deny, spec.Get("deny").Texts()...)
 	}
 	if allow != nil {
 		l.addPolicy(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"allow": allow}})
@@ -216,13 +222,14 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 	if depth := spec.Get("verifyDepth"); depth.Exists() {
 		depth.Note("chains of any length are accepted")
 	}
-	switch mode {
-	case "off":
-	case "optional", "optional_no_ca":
-		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"),
-			gatewayv1.AllowInsecureFallback
-	default:
-		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowValidOnly
+	if mode == "off" {
+		return
+	}
+	l.clientCA = l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt")
+	l.clientCertPolicy = spec
+	l.clientCertMode = gatewayv1.AllowValidOnly
+	if mode == "optional" || mode == "optional_no_ca" {
+		l.clientCertMode = gatewayv1.AllowInsecureFallback
 	}
 }
 
@@ -258,7 +265,9 @@ type rateLimit struct {
 }
 
 var (
-	ratePattern        = regexp.MustCompile(`^(\d{1,9})r/([sm])$`)
+	// ratePattern captures the number and the unit in a rate such as "10r/s" or "600r/m".
+	ratePattern = regexp.MustCompile(`^(\d{1,9})r/([sm])$`)
+	// clientIPKeyPattern matches the keys that count requests by client IP: $remote_addr, $binary_remote_addr, or no key.
 	clientIPKeyPattern = regexp.MustCompile(`^(\$\{?(binary_)?remote_addr\}?)?$`)
 )
 
@@ -293,7 +302,11 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 	if status != 0 && status != 429 {
 		limit.status.Differs("requests over the limit get 429")
 	}
-	entry := framework.Map{"requests": requests, "per": map[string]string{"s": "second", "m": "minute"}[parts[2]]}
+	period := "second"
+	if parts[2] == "m" {
+		period = "minute"
+	}
+	entry := framework.Map{"requests": requests, "per": period}
 	if limit.scale.Bool() { // The controller's pods shared the rate, so the edge hosts share it too.
 		entry["scope"] = "group"
 	}

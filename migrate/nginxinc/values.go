@@ -23,7 +23,7 @@ func parseReference(defaultNamespace, text string) (inNamespace, name string) {
 
 var (
 	sizePattern = regexp.MustCompile(`^(\d{1,9})([kmg]?)$`)
-	// timePattern captures the days, the part that time.ParseDuration understands, and a final number of seconds without a unit.
+	// timePattern splits "1d2h30" into the days ("1"), the part that time.ParseDuration understands ("2h"), and bare seconds ("30").
 	timePattern = regexp.MustCompile(`^(?:(\d{1,4})d)?((?:\d{1,9}(?:h|ms|m|s))*)(\d{0,9})$`)
 )
 
@@ -33,8 +33,9 @@ func parseSize(text string) (bytes int64, ok bool) {
 	if parts == nil {
 		return 0, false
 	}
-	bytes, _ = strconv.ParseInt(parts[1], 10, 64) // The pattern allows at most nine digits, so this cannot fail.
-	return bytes << map[string]int{"k": 10, "m": 20, "g": 30}[parts[2]], true
+	number, _ := strconv.ParseInt(parts[1], 10, 64) // The pattern allows at most nine digits, so this cannot fail.
+	bytesPerUnit := map[string]int64{"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
+	return number * bytesPerUnit[parts[2]], true
 }
 
 // parseTime parses an nginx duration, such as "1d 2h" or "500ms". A number without a unit means seconds.
@@ -43,8 +44,10 @@ func parseTime(text string) (d time.Duration, ok bool) {
 	if parts == nil || parts[0] == "" {
 		return 0, false
 	}
-	days, _ := strconv.Atoi(parts[1])                             // An empty string gives 0.
-	d, err := time.ParseDuration(parts[2] + "0" + parts[3] + "s") // The "0" keeps the text valid if parts[3] is empty.
+	days, _ := strconv.Atoi(parts[1]) // An empty string gives 0.
+	withUnits := parts[2]
+	seconds := "0" + parts[3] + "s" // The leading zero keeps the text valid if there are no bare seconds.
+	d, err := time.ParseDuration(withUnits + seconds)
 	return d + time.Duration(days)*24*time.Hour, err == nil
 }
 
@@ -70,9 +73,9 @@ func balancingAlgorithm(field framework.Field) string {
 	case method == "round_robin" || method == "least_conn" || method == "random":
 		return method
 	case strings.Contains(method, "least_time"):
-		return "ewma"
+		return "ewma" // prefers backends with a low average latency
 	case strings.HasPrefix(method, "random two"):
-		return "p2c"
+		return "p2c" // the power of two random choices
 	}
 	return ""
 }

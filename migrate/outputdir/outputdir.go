@@ -134,7 +134,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		}
 		var backup string
 		// headgate.yaml is the first name, and writing it with WriteWithBackup also creates the folder.
-		if _, edited := last.editedContent(folder, name); edited || name == "headgate.yaml" {
+		_, edited := last.editedContent(folder, name)
+		if edited || name == "headgate.yaml" {
 			backup, err = setup.WriteWithBackup(path, files[name], mode)
 		} else {
 			err = statefile.Write(path, files[name], mode)

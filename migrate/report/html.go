@@ -68,6 +68,8 @@ func (r *Page) HTML() ([]byte, error) {
 	return append(b.Bytes(), '\n'), nil
 }
 
+// htmlBody renders the summary and the sections. r.From names the old gateway. A route is "alike" if headgate serves it as the old
+// gateway did, and "closed" if headgate rejects its requests because its access control could not be converted.
 func (r *Page) htmlBody() *html.Node {
 	count := func(level Level, n int, caption string) *html.Node {
 		return element("div", element("b", cssClass(string(level)), n), caption)
@@ -97,16 +99,25 @@ func (r *Page) htmlBody() *html.Node {
 	// A cause is one finding together with all routes that it affects.
 	causes := Causes(r.Routes)
 	// Causes that make routes fail closed are sorted first, so their count splits the list.
-	closedCount := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed }))
-	addSection("closed", "Closed, so that nothing opens", closedCount, renderEach(causes[:closedCount], Cause.htmlNodeWithRoutes))
+	closedCount := 0
+	for _, cause := range causes {
+		if cause.Level == Closed {
+			closedCount++
+		}
+	}
+	closingCauses, otherCauses := causes[:closedCount], causes[closedCount:]
+	annotationTable := table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
+		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} })
+	settingsTable := table(r.Settings, []string{"key", "value", "origin"},
+		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} })
+	routesTitle := r.Noun // such as "Ingresses"
+
+	addSection("closed", "Closed, so that nothing opens", len(closingCauses), renderEach(closingCauses, Cause.htmlNodeWithRoutes))
 	addSection("installation", "The installation", len(r.Findings), renderEach(r.Findings, Finding.htmlNode))
-	addSection("causes", "Differences and notes", len(causes)-closedCount, renderEach(causes[closedCount:], Cause.htmlNodeWithRoutes))
-	addSection(strings.ToLower(r.Noun), r.Noun, len(r.Routes), renderEach(r.Routes, Route.htmlNode))
-	addSection("annotations", "Annotations in use", len(r.Annotations),
-		table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
-			func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} }))
-	addSection("settings", "headgate.yaml", len(r.Settings), table(r.Settings, []string{"key", "value", "origin"},
-		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} }))
+	addSection("causes", "Differences and notes", len(otherCauses), renderEach(otherCauses, Cause.htmlNodeWithRoutes))
+	addSection(strings.ToLower(routesTitle), routesTitle, len(r.Routes), renderEach(r.Routes, Route.htmlNode))
+	addSection("annotations", "Annotations in use", len(r.Annotations), annotationTable)
+	addSection("settings", "headgate.yaml", len(r.Settings), settingsTable)
 	addSection("plan", "The plan", len(r.Plan), element("ol", renderEach(r.Plan, Step.htmlNode)))
 	addSection("back", rollbackHeading, len(r.WayBack), element("ol", renderEach(r.WayBack, Step.htmlNode)))
 	return body

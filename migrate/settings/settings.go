@@ -38,7 +38,10 @@ func New() File { return File{Config: config.Default()} }
 // returns false.
 func (f *File) Derive(key, origin string, values ...string) bool {
 	candidate := f.Config
-	if err := candidate.Set(key, values...); err != nil || candidate.Check() != nil {
+	if err := candidate.Set(key, values...); err != nil {
+		return false
+	}
+	if err := candidate.Check(); err != nil {
 		return false
 	}
 	f.Config = candidate
@@ -117,7 +120,8 @@ func (f *File) Override(pairs []string) error {
 func SplitList(text string) []string {
 	var entries []string
 	for entry := range strings.SplitSeq(text, ",") {
-		if entry = strings.TrimSpace(entry); entry != "" {
+		entry = strings.TrimSpace(entry)
+		if entry != "" {
 			entries = append(entries, entry)
 		}
 	}
@@ -148,14 +152,17 @@ func (f *File) Text(generator string) ([]byte, error) {
 		return nil, fmt.Errorf("write headgate.yaml: %w", err)
 	}
 	// The migration cannot discover the addresses of headgate's hosts. If none were given, append an example for the user to fill in.
-	hasHosts := len(f.VIP.Addresses)+len(f.Publish.Addresses)+len(f.Gossip.Peers) > 0
-	if addresses := f.classAddresses(); !hasHosts && len(addresses) > 0 {
+	hasHosts := len(f.VIP.Addresses) > 0 || len(f.Publish.Addresses) > 0 || len(f.Gossip.Peers) > 0
+	if hasHosts {
+		return b.Bytes(), nil
+	}
+	if addresses := f.classAddresses(); len(addresses) > 0 { // an Ingress class may have its own addresses
 		fmt.Fprintf(&b, `
 # Only you know the edge hosts. The addresses of the classes must be among their VIPs:
 # gossip: {members: [192.0.2.11, 192.0.2.12]}
 # vip: {interface: eth0, addresses: %s}
 `, config.QuoteList(addresses))
-	} else if !hasHosts {
+	} else {
 		b.WriteString(`
 # Only you know the edge hosts and the address that they share:
 # gossip: {members: [192.0.2.11, 192.0.2.12]}

@@ -106,7 +106,7 @@ func conversionTable() []framework.Row {
 type translation struct {
 	*framework.Conversion
 	installations []*installation
-	// steps caches the converted middlewares, by installation, namespace and name.
+	// middlewareSteps caches the converted middlewares, by installation, namespace and name.
 	steps        map[string][]*step
 	certificates []certificate // all TLS Secrets that the input references
 	// dnsNames caches the DNS names of each certificate Secret.
@@ -142,7 +142,10 @@ func (t *translation) addSettingValues(from framework.Field, key string, values 
 	if t.pendingSettings[key] == nil {
 		t.pendingSettings[key] = &pendingSetting{from: from}
 	}
-	t.pendingSettings[key].values = slices.Compact(slices.Sorted(slices.Values(append(t.pendingSettings[key].values, values...))))
+	setting := t.pendingSettings[key]
+	setting.values = append(setting.values, values...)
+	slices.Sort(setting.values)
+	setting.values = slices.Compact(setting.values)
 }
 
 func convert(c *framework.Conversion) {
@@ -173,10 +176,11 @@ func convert(c *framework.Conversion) {
 	}
 	t.chooseClientIPSource()
 	t.addRoutes()
-	t.registerEquivalents()
-	t.reportIdle()
+	t.registerEquivalents() // records which policies replace each middleware
+	t.reportIdle()          // reports the routers that receive no requests
 	t.applyMinTLSVersion()
 	if t.pendingSettings[readTimeoutKey] == nil {
+		// Add a step to the migration plan that the user reads.
 		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
 			" in headgate.yaml, or give its rule timeouts.")
 	}

@@ -28,7 +28,8 @@ import (
 )
 
 // parts lists the files of a support bundle in reading order. Each has a name, a function that collects its content, and a function
-// that removes secrets from it.
+// that removes secrets from it. The first function returns errNotApplicable if this host has no such data. indentedJSON(value, err)
+// formats the value, or passes on the error.
 func parts() []part {
 	return []part{
 		{"version.json", func(_ context.Context, g *collector) ([]byte, error) { return indentedJSON(g.Version, nil) }, (*scrubber).scrubText},

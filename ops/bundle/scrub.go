@@ -38,14 +38,24 @@ const minSecretLength = 6
 // or indentation.
 func (s *scrubber) learn(secret string) {
 	secret = strings.TrimSpace(secret)
+	userInfo := url.UserPassword("", secret).String() // ":password", escaped as in a URL
 	forms := []string{
-		secret, base64.StdEncoding.EncodeToString([]byte(secret)), base64.RawURLEncoding.EncodeToString([]byte(secret)),
-		hex.EncodeToString([]byte(secret)), jsonEscaped(secret), strings.Trim(strconv.Quote(secret), `"`),
+		secret,
+		base64.StdEncoding.EncodeToString([]byte(secret)),
+		base64.RawURLEncoding.EncodeToString([]byte(secret)),
+		hex.EncodeToString([]byte(secret)),
+		jsonEscaped(secret),
+		strings.Trim(strconv.Quote(secret), `"`),
 		strings.Trim(strconv.QuoteToASCII(secret), `"`),
-		url.UserPassword("", secret).String()[1:], url.PathEscape(secret), url.QueryEscape(secret),
+		strings.TrimPrefix(userInfo, ":"),
+		url.PathEscape(secret),
+		url.QueryEscape(secret),
 	}
+	const minLineLength = 16
 	for line := range strings.Lines(secret) {
-		if line = strings.TrimSpace(line); len(line) >= 16 && !strings.HasPrefix(line, "-----") {
+		line = strings.TrimSpace(line)
+		isPEMBoundary := strings.HasPrefix(line, "-----")
+		if len(line) >= minLineLength && !isPEMBoundary {
 			forms = append(forms, line)
 		}
 	}
@@ -79,15 +89,15 @@ func (s *scrubber) hash(secret string) string {
 var (
 	pemKey           = regexp.MustCompile(`(?s)-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|\z)`)
 	webToken         = regexp.MustCompile(`\beyJ[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]*`)
-	credentials      = regexp.MustCompile(`(?i)\b((?:bearer|basic|digest) +)([A-Za-z0-9+/._~=-]{8,})`)
-	passwordInURL    = regexp.MustCompile(`(://[^/@\s:"']*:)([^/@\s"']+)(@)`)
-	userInURL        = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`) // Some servers accept a token as the user name.
-	cookie           = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)
+	credentials      = regexp.MustCompile(`(?i)\b((?:bearer|basic|digest) +)([A-Za-z0-9+/._~=-]{8,})`) // Bearer SECRET
+	passwordInURL    = regexp.MustCompile(`(://[^/@\s:"']*:)([^/@\s"']+)(@)`)                          // https://user:SECRET@host
+	userInURL        = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`)                                   // https://SECRET@host
+	cookie           = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)              // Cookie: SECRET
 	secretAssignment = regexp.MustCompile(
 		`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
-	joinToken = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`)
-	userList  = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // A user list's name is a hash of its passwords.
-	query     = regexp.MustCompile(`(\?)([^\s"'<>]+)`)
+	joinToken = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`) // the token for `headgate join`
+	userList  = regexp.MustCompile(`\busers-[0-9a-f]{16,}`)                           // the ID of a basic-auth user list, which is a hash of its passwords
+	query     = regexp.MustCompile(`(\?)([^\s"'<>]+)`)                                // /path?SECRET
 )
 
 // scrubText replaces all known and suspected secrets in a file.
@@ -116,15 +126,16 @@ func (s *scrubber) scrubLog(in []byte) []byte {
 func (s *scrubber) hashSecondGroup(pattern *regexp.Regexp, text string) string {
 	var out bytes.Buffer
 	last := 0
-	// m[4] and m[5] are the start and the end of the second group.
-	for _, m := range pattern.FindAllStringSubmatchIndex(text, -1) {
-		out.WriteString(text[last:m[4]])
-		if value := text[m[4]:m[5]]; strings.HasPrefix(value, "[secret ") || strings.HasPrefix(value, "[redacted") {
+	for _, indexes := range pattern.FindAllStringSubmatchIndex(text, -1) {
+		start, end := indexes[4], indexes[5] // the bounds of the second group
+		out.WriteString(text[last:start])
+		value := text[start:end]
+		if strings.HasPrefix(value, "[secret ") || strings.HasPrefix(value, "[redacted") {
 			out.WriteString(value)
 		} else {
 			out.WriteString(s.hash(value))
 		}
-		last = m[5]
+		last = end
 	}
 	out.WriteString(text[last:])
 	return out.String()

@@ -40,7 +40,7 @@ func learnSecrets(s *scrubber, c config.Config) {
 	}, c.RuntimeDir, c.StateDir)
 	for _, command := range [][]string{c.VIP.Notify, c.VIP.Hook} {
 		for n, argument := range command {
-			if n > 0 && len(argument) >= minSecretArgument {
+			if n > 0 && len(argument) >= minSecretArgument { // index 0 is the program itself
 				s.learn(argument)
 			}
 		}

@@ -45,7 +45,8 @@ type Found struct {
 func Read(paths []string, stdin io.Reader) []Found {
 	s := &search{}
 	for _, path := range paths {
-		switch info, err := os.Stat(path); {
+		info, err := os.Stat(path)
+		switch {
 		case path == Stdin:
 			s.readNamed("standard input", stdin)
 		case err != nil:
@@ -93,11 +94,12 @@ func (s *search) open(path string, read func(source string, r io.Reader)) {
 var errUnknownFormat = errors.New("it is neither Traefik's acme.json nor a certificate or key in PEM; " +
 	"convert other formats first, with openssl pkcs12 -nodes or openssl x509 -inform der")
 
-// readNamed reads a file that the user has named explicitly, so an unusable file is an error. A CA bundle is only marked here, because
-// a later file may need it.
+// readNamed reads a file that the user has named explicitly, so an unusable file is an error. The exception is a file with only CA
+// certificates, which may complete the chain of a certificate in a later file.
 func (s *search) readNamed(source string, r io.Reader) {
-	if err := s.read(source, r); errors.Is(err, errOnlyAuthorities) {
-		s.bundles[len(s.bundles)-1].named = true
+	err := s.read(source, r)
+	if errors.Is(err, errOnlyAuthorities) {
+		s.bundles[len(s.bundles)-1].named = true // read has just appended this file to the CA bundles
 	} else if err != nil {
 		s.fail(source, err)
 	}
@@ -105,7 +107,9 @@ func (s *search) readNamed(source string, r io.Reader) {
 
 // readInFolder reads a file that was found in a folder. It silently skips unrelated files, such as signing requests.
 func (s *search) readInFolder(source string, r io.Reader) {
-	if err := s.read(source, r); err != nil && !errors.Is(err, errUnknownFormat) && !errors.Is(err, errOnlyAuthorities) {
+	err := s.read(source, r)
+	isUnrelated := errors.Is(err, errUnknownFormat) || errors.Is(err, errOnlyAuthorities)
+	if err != nil && !isUnrelated {
 		s.fail(source, err)
 	}
 }
@@ -152,13 +156,14 @@ func (s *search) walk(folder string, depth int) {
 	for _, entry := range entries {
 		path := filepath.Join(folder, entry.Name())
 		info, err := os.Stat(path)
+		hasKnownExtension := slices.Contains([]string{".pem", ".crt", ".cer", ".key", ".ca-bundle"}, filepath.Ext(path))
 		switch {
 		case err == nil && info.IsDir():
 			if depth > 0 && !strings.HasPrefix(entry.Name(), ".") {
 				s.walk(path, depth-1)
 			}
-		// Skip files with other names.
-		case entry.Name() != "acme.json" && !slices.Contains([]string{".pem", ".crt", ".cer", ".key", ".ca-bundle"}, filepath.Ext(path)):
+		case entry.Name() != "acme.json" && !hasKnownExtension:
+			continue
 		case errors.Is(err, fs.ErrNotExist):
 			s.fail(path, errors.New("it is a link to a file that does not exist; copy the folder with cp -rL, or copy all of /etc/letsencrypt"))
 		case err != nil:

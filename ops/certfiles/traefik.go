@@ -33,7 +33,7 @@ func (s *search) readTraefik(source string, text []byte) error {
 	entries := 0
 	for _, name := range slices.Sorted(maps.Keys(top)) {
 		var resolver struct{ Certificates []traefikEntry }
-		if json.Unmarshal(top[name], &resolver) != nil {
+		if err := json.Unmarshal(top[name], &resolver); err != nil {
 			return errors.New("it is JSON, but not an acme.json of Traefik 2 or 3; name the file that the option acme.storage points to")
 		}
 		for _, entry := range resolver.Certificates {

@@ -8,7 +8,8 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// ToGatewayAPI converts the match to an HTTPRouteMatch. The host is left out, because Gateway API sets hostnames on the route.
+// ToGatewayAPI converts the conditions of a Traefik rule to an HTTPRouteMatch. The host is left out, because Gateway API sets
+// hostnames on the route.
 func (m Match) ToGatewayAPI() gatewayv1.HTTPRouteMatch {
 	kind, path := m.Path.ToGatewayAPI()
 	pathType := map[Kind]gatewayv1.PathMatchType{
@@ -39,10 +40,19 @@ func (m Match) ToGatewayAPI() gatewayv1.HTTPRouteMatch {
 // FromGatewayAPI converts an HTTPRouteMatch, applying Gateway API's defaults for unset fields. It returns an error if the path is an
 // invalid regular expression.
 func FromGatewayAPI(routeMatch gatewayv1.HTTPRouteMatch) (Match, error) {
-	// *cmp.Or(pointer, new(default)) reads an optional field.
-	m := Match{Method: string(*cmp.Or(routeMatch.Method, new(gatewayv1.HTTPMethod)))}
-	path := cmp.Or(routeMatch.Path, &gatewayv1.HTTPPathMatch{})
-	switch text := *cmp.Or(path.Value, new("/")); *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)) {
+	var m Match
+	if routeMatch.Method != nil {
+		m.Method = string(*routeMatch.Method)
+	}
+	text := "/"
+	if routeMatch.Path != nil && routeMatch.Path.Value != nil {
+		text = *routeMatch.Path.Value
+	}
+	pathType := gatewayv1.PathMatchPathPrefix
+	if routeMatch.Path != nil && routeMatch.Path.Type != nil {
+		pathType = *routeMatch.Path.Type
+	}
+	switch pathType {
 	case gatewayv1.PathMatchExact:
 		m.Path = NewPath(Exact, text)
 	case gatewayv1.PathMatchRegularExpression:

@@ -8,7 +8,7 @@ import (
 // Widen returns matches that include every request that a Traefik rule could mean, even if the rule has a syntax error. The converter
 // uses them to fail closed when an invalid rule has access checks.
 // An unparsable part of the rule matches all requests for the hosts that it names. If it names none, or contains a negation, it
-// matches everything.
+// matches everything. For example, "Host(`a.test`) && Paht(`/admin`)" gives all requests for a.test.
 func Widen(text string) (all []Match) {
 	text = strings.TrimSpace(text)
 	if matches, err := Parse(text); err == nil {
@@ -27,8 +27,10 @@ func Widen(text string) (all []Match) {
 	if inner, found := strings.CutPrefix(text, "("); found {
 		return Widen(strings.TrimSuffix(inner, ")"))
 	}
+	isSeparator := func(r rune) bool { return strings.ContainsRune("`'\", ", r) }
 	for _, call := range hostCall.FindAllStringSubmatch(text, -1) {
-		for _, name := range strings.FieldsFunc(call[1], func(r rune) bool { return strings.ContainsRune("`'\", ", r) }) {
+		arguments := call[1]
+		for _, name := range strings.FieldsFunc(arguments, isSeparator) {
 			all = append(all, parseHost(name)...)
 		}
 	}
@@ -38,7 +40,8 @@ func Widen(text string) (all []Match) {
 	return all
 }
 
-// hostCall finds Host matchers leniently: it accepts any kind of quotes, and a missing closing parenthesis.
+// hostCall captures the arguments of Host, HostHeader or HostSNI, as in Host(`a.test`, `b.test`). It is lenient: it accepts any kind
+// of quotes, and a missing closing parenthesis.
 var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+)(?:\\)|$|&)")
 
 // cutAtTopLevel splits text at the first occurrence of an operator outside quotes and parentheses.
