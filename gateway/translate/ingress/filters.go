@@ -1,7 +1,6 @@
 package ingress
 
 import (
-	"cmp"
 	"slices"
 
 	"headgate/gateway/claim"
