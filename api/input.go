@@ -69,8 +69,8 @@ func inputOf(t reflect.Type) Input {
 	return input
 }
 
-// Raw reports whether the body is of type YAML.
-func (i Input) Raw() bool { return i.Body == reflect.TypeFor[YAML]() }
+// HasYAMLBody reports whether the body is of type YAML.
+func (i Input) HasYAMLBody() bool { return i.Body == reflect.TypeFor[YAML]() }
 
 // parseParameters fills the parameter fields of the struct target. Unknown query parameters are rejected, because otherwise a request
 // with a misspelled dryRun would really be applied.
@@ -141,7 +141,7 @@ func (i Input) readBody(w http.ResponseWriter, r *http.Request, target reflect.V
 	switch {
 	case err != nil:
 		return badRequest("the body cannot be read: %v", err)
-	case i.Raw():
+	case i.HasYAMLBody():
 		target.FieldByName(bodyFieldName).SetBytes(body)
 	case len(body) > 0:
 		decoder := json.NewDecoder(bytes.NewReader(body))
@@ -179,7 +179,7 @@ func (i Input) formatForAudit(target reflect.Value) string {
 
 // mayAuditBody reports whether the operation has a body that cannot hold secrets. YAML manifests and Confidential types can hold them.
 func (i Input) mayAuditBody() bool {
-	if i.Body == nil || i.Raw() {
+	if i.Body == nil || i.HasYAMLBody() {
 		return false
 	}
 	return !i.Body.Implements(reflect.TypeFor[Confidential]())

@@ -109,10 +109,10 @@ func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in
 // authorizeAndParse checks the caller's role, and parses the parameters into the struct in.
 // A missing permission is reported in preference to an invalid parameter.
 func (o Operation) authorizeAndParse(r *http.Request, caller Caller, in reflect.Value) error {
-	err := o.Input.parseParameters(r, in)
+	parseErr := o.Input.parseParameters(r, in)
 	switch {
 	case caller.Role.includes(o.RequiredRole):
-		return err
+		return parseErr
 	case caller.Role == Anonymous:
 		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, "+
 			"or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")

@@ -55,18 +55,18 @@ var (
 	fingerprintPattern = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
 )
 
-// validateGateways checks the gateways list. v.fail records an error for a configuration key.
-func (v *checker) validateGateways(c *Config) {
+// validateGateways checks the gateways list. checker.fail records an error for a configuration key.
+func (checker *checker) validateGateways(c *Config) {
 	var names []string
 	for i, g := range c.Gateways {
 		key := fmt.Sprintf("gateways[%d]", i)
-		v.requireMatch(key+".name", g.Name, objectKey, "the name of a Gateway: write namespace/name")
+		checker.requireMatch(key+".name", g.Name, objectKey, "the name of a Gateway: write namespace/name")
 		if slices.Contains(names, g.Name) {
-			v.fail(key+".name", "%q is listed twice: keep one entry", g.Name)
+			checker.fail(key+".name", "%q is listed twice: keep one entry", g.Name)
 		}
 		names = append(names, g.Name)
 		if len(g.Addresses) == 0 {
-			v.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
+			checker.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
 		}
 		for k, address := range g.Addresses {
 			addressKey := fmt.Sprintf("%s.addresses[%d]", key, k)
@@ -74,16 +74,16 @@ func (v *checker) validateGateways(c *Config) {
 			hasAddressExclusively := func(other Gateway) bool { return other.Exclusive && slices.Contains(other.Addresses, address) }
 			switch {
 			case slices.ContainsFunc(c.IngressClasses, classHasAddress):
-				v.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
+				checker.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
 			case g.Exclusive && c.Publishes(address):
-				v.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", address)
+				checker.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", address)
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
-				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
+				checker.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // valid
 			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
 			// status, which headgate does not write in shadow mode.
 			case g.Shadow || !c.LoadBalancer.Enabled():
-				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", address)
+				checker.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", address)
 			}
 		}
 	}
@@ -116,46 +116,46 @@ func (c Config) isOwnAddress(a netip.Addr) bool {
 }
 
 // validatePolicyAttachments validates the fields targets and replaces of each policy in the list at listKey.
-func (v *checker) validatePolicyAttachments(c *Config, listKey string, list []DefaultPolicy) {
+func (checker *checker) validatePolicyAttachments(c *Config, listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		switch {
 		case p.Targets == nil: // the key is absent, which is valid
 		case listKey != "policies": // the list belongs to an entry of ingressClasses
-			v.fail(key+".targets", "a policy of a class applies to the whole class: move the entry to the top-level key policies")
+			checker.fail(key+".targets", "a policy of a class applies to the whole class: move the entry to the top-level key policies")
 		case len(p.Targets) == 0:
-			v.fail(key+".targets", "the list is empty: name an object, or remove the entry")
+			checker.fail(key+".targets", "the list is empty: name an object, or remove the entry")
 		case len(p.Namespaces) > 0:
-			v.fail(key+".targets", "targets and namespaces cannot be combined: write two entries")
+			checker.fail(key+".targets", "targets and namespaces cannot be combined: write two entries")
 		}
-		v.requireEachMatches(key+".targets", p.Targets, targetPattern,
+		checker.requireEachMatches(key+".targets", p.Targets, targetPattern,
 			"a target: write Kind/namespace/name for an Ingress, Service, HTTPRoute, GRPCRoute, "+
 				"Gateway or ListenerSet (the last four may end in #section), or GatewayClass/name; for an Ingress class, use ingressClasses")
 		for k, r := range p.Replaces {
-			v.validateReplaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
+			checker.validateReplaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
 		}
 	}
 }
 
-func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
-	v.requireMatch(key+".fingerprint", r.Fingerprint, fingerprintPattern,
+func (checker *checker) validateReplaced(c *Config, key string, r Replaced) {
+	checker.requireMatch(key+".fingerprint", r.Fingerprint, fingerprintPattern,
 		"a fingerprint: copy it from 'headgate status', or write "+foreign.Unchecked)
 	switch {
 	case (r.Object == "") == (r.Annotation == ""): // both or neither
-		v.fail(key, "write either object, such as Middleware/shop/auth, or annotation, such as haproxy.org/allow-list")
+		checker.fail(key, "write either object, such as Middleware/shop/auth, or annotation, such as haproxy.org/allow-list")
 	case r.Object != "":
-		v.validateReplacedObject(c, key, r)
+		checker.validateReplacedObject(c, key, r)
 	case foreign.ReferredKind(r.Annotation) != "": // the annotation lists objects, such as Traefik Middlewares
-		v.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
+		checker.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
 			r.Annotation, foreign.ReferredKind(r.Annotation))
 	default:
-		v.requireMatch(key+".annotation", r.Annotation, annotationName, "the name of an annotation: write one such as haproxy.org/allow-list")
+		checker.requireMatch(key+".annotation", r.Annotation, annotationName, "the name of an annotation: write one such as haproxy.org/allow-list")
 	}
 }
 
 // validateReplacedObject rejects an object that headgate cannot read, unless its fingerprint check is turned off. Such an object would
 // look deleted, so the replacement would stay in force however the object changes.
-func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
+func (checker *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")
@@ -163,14 +163,14 @@ func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	isWatched := len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, object.Namespace) // an empty list means all namespaces
 	switch {
 	case !foreign.ValidObject(r.Object) || needsNamespace != hasNamespace:
-		v.fail(key+".object", "%q does not name an object: write Kind/namespace/name, KongClusterPlugin/name, or Middleware/name@file",
+		checker.fail(key+".object", "%q does not name an object: write Kind/namespace/name, KongClusterPlugin/name, or Middleware/name@file",
 			r.Object)
 	case r.Fingerprint == foreign.Unchecked: // valid: the check is turned off
 	case !foreign.Readable(object):
-		v.fail(key+".object", "headgate cannot read %s, so it would not notice a change: correct the kind, or write fingerprint: %s",
+		checker.fail(key+".object", "headgate cannot read %s, so it would not notice a change: correct the kind, or write fingerprint: %s",
 			r.Object, foreign.Unchecked)
 	case needsNamespace && !isWatched:
-		v.fail(key+".object", "the namespace of %s is not watched, so headgate would not notice a change: add it to namespaces, "+
+		checker.fail(key+".object", "the namespace of %s is not watched, so headgate would not notice a change: add it to namespaces, "+
 			"or write fingerprint: %s", r.Object, foreign.Unchecked)
 	}
 }

@@ -85,13 +85,13 @@ func (g *GlobalAuth) Annotations() map[string]string {
 }
 
 // validateGlobalAuth validates globalAuth with the annotation parser, and the list of paths that are exempt from authentication.
-func (v *checker) validateGlobalAuth(c *Config) {
+func (checker *checker) validateGlobalAuth(c *Config) {
 	// Package all combines the parsers of all annotations. errs has the errors by annotation name.
 	_, errs := all.NewReader("").Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {
 		if err := errs[s.annotation]; err != nil {
-			v.fail("globalAuth."+s.key, "%v", err)
+			checker.fail("globalAuth."+s.key, "%v", err)
 		}
 	}
-	v.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
+	checker.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
 }

@@ -203,28 +203,28 @@ const (
 	maxListBytes = 32 << 10
 )
 
-func (v *checker) validateHTTPSettings(c *Config) {
+func (checker *checker) validateHTTPSettings(c *Config) {
 	const maxRequests = 1<<31 - 1
-	requireInRange(v, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, maxRequests)
-	requireInRange(v, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, maxRequests)
-	v.validateGlobalHeaders(&c.Headers)
-	v.validateTLS(&c.TLS)
-	v.validateList("gzip.types", c.Gzip.Types, model.CheckMediaType)
-	v.validateList("brotli.types", c.Brotli.Types, model.CheckMediaType)
-	v.validateNetworkCount("block.cidrs", c.Block.CIDRs)
-	v.validateList("block.userAgents", c.Block.UserAgents, validatorFor(model.ParseTextPattern))
-	v.validateList("block.referers", c.Block.Referers, validatorFor(model.ParseTextPattern))
-	v.validateList("accessLog.skip", c.AccessLog.Skip, validatorFor(model.ParseTextPattern))
+	requireInRange(checker, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, maxRequests)
+	requireInRange(checker, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, maxRequests)
+	checker.validateGlobalHeaders(&c.Headers)
+	checker.validateTLS(&c.TLS)
+	checker.validateList("gzip.types", c.Gzip.Types, model.CheckMediaType)
+	checker.validateList("brotli.types", c.Brotli.Types, model.CheckMediaType)
+	checker.validateNetworkCount("block.cidrs", c.Block.CIDRs)
+	checker.validateList("block.userAgents", c.Block.UserAgents, validatorFor(model.ParseTextPattern))
+	checker.validateList("block.referers", c.Block.Referers, validatorFor(model.ParseTextPattern))
+	checker.validateList("accessLog.skip", c.AccessLog.Skip, validatorFor(model.ParseTextPattern))
 	_, templateErr := model.ParseLogFormat(c.AccessLog.Template)
-	v.failOnError("accessLog.template", templateErr)
-	v.validateIngressDefaults(&c.IngressDefaults)
+	checker.failOnError("accessLog.template", templateErr)
+	checker.validateIngressDefaults(&c.IngressDefaults)
 }
 
-func (v *checker) validateGlobalHeaders(h *Headers) {
-	v.validateList("headers.request", h.Request, checkRequestHeader)
-	v.validateList("headers.response", h.Response, validatorFor(model.ParseFormatHeader))
-	v.validateList("headers.hide", h.Hide, checkHeaderName)
-	v.failOnError("headers.forwardedFor", checkHeaderName(h.ForwardedFor))
+func (checker *checker) validateGlobalHeaders(h *Headers) {
+	checker.validateList("headers.request", h.Request, checkRequestHeader)
+	checker.validateList("headers.response", h.Response, validatorFor(model.ParseFormatHeader))
+	checker.validateList("headers.hide", h.Hide, checkHeaderName)
+	checker.failOnError("headers.forwardedFor", checkHeaderName(h.ForwardedFor))
 }
 
 func checkHeaderName(name string) error {
@@ -255,36 +255,36 @@ func checkRequestHeader(line string) error {
 	return checkHeaderName(h.Name)
 }
 
-func (v *checker) validateTLS(t *TLS) {
+func (checker *checker) validateTLS(t *TLS) {
 	if len(t.Protocols) == 0 {
-		v.fail("tls.protocols", "the list is empty: write [TLSv1.2, TLSv1.3]")
+		checker.fail("tls.protocols", "the list is empty: write [TLSv1.2, TLSv1.3]")
 	}
 	for i, p := range t.Protocols {
-		requireOneOf(v, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
+		requireOneOf(checker, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
 	}
 	_, ciphersErr := model.ParseCiphers(t.Ciphers)
-	v.failOnError("tls.ciphers", ciphersErr)
-	v.failOnError("tls.curves", model.CheckCurves(t.Curves))
+	checker.failOnError("tls.ciphers", ciphersErr)
+	checker.failOnError("tls.curves", model.CheckCurves(t.Curves))
 }
 
-func (v *checker) validateNetworkCount(key string, list []netip.Prefix) {
+func (checker *checker) validateNetworkCount(key string, list []netip.Prefix) {
 	if len(list) > maxNetworks {
-		v.fail(key, "the list has %d entries: write at most %d, with larger networks", len(list), maxNetworks)
+		checker.fail(key, "the list has %d entries: write at most %d, with larger networks", len(list), maxNetworks)
 	}
 }
 
-func (v *checker) validateList(key string, list []string, check func(string) error) {
+func (checker *checker) validateList(key string, list []string, check func(string) error) {
 	if size := len(strings.Join(list, ", ")); size > maxListBytes {
-		v.fail(key, "the list has %d bytes: write at most %d", size, maxListBytes)
+		checker.fail(key, "the list has %d bytes: write at most %d", size, maxListBytes)
 	}
 	for i, entry := range list {
-		v.failOnError(fmt.Sprintf("%s[%d]", key, i), check(entry))
+		checker.failOnError(fmt.Sprintf("%s[%d]", key, i), check(entry))
 	}
 }
 
-func (v *checker) failOnError(key string, err error) {
+func (checker *checker) failOnError(key string, err error) {
 	if err != nil {
-		v.fail(key, "%v", err)
+		checker.fail(key, "%v", err)
 	}
 }
 

@@ -130,8 +130,8 @@ type classChecker struct {
 	reservedBy map[string]string
 }
 
-func (v *checker) validateIngressClassList(c *Config) {
-	classes := classChecker{checker: v, config: c, reservedBy: map[string]string{}}
+func (checker *checker) validateIngressClassList(c *Config) {
+	classes := classChecker{checker: checker, config: c, reservedBy: map[string]string{}}
 	// The global settings come first: they reserve their ConfigMaps of ports, and the Ingresses without a class.
 	classes.reservedBy["ports "+c.Compat.IngressNginx.TCPServices] = "compat.ingressNginx.tcpServices"
 	classes.reservedBy["ports "+c.Compat.IngressNginx.UDPServices] = "compat.ingressNginx.udpServices"
@@ -141,29 +141,29 @@ func (v *checker) validateIngressClassList(c *Config) {
 	for i, class := range c.IngressClasses {
 		key := fmt.Sprintf("ingressClasses[%d]", i)
 		classes.validateClassNames(key, class)
-		v.requireEachMatches(key+".except", class.Except, objectKey, "the name of an Ingress: write namespace/name")
+		checker.requireEachMatches(key+".except", class.Except, objectKey, "the name of an Ingress: write namespace/name")
 		classes.validateClassAddresses(key, class)
 		classes.validateClassReferences(key, class)
-		v.validatePublishedAddresses(key+".publishAddresses", class.PublishAddresses)
-		v.validatePolicyList(key+".policies", class.Policies)
-		v.validatePolicyAttachments(c, key+".policies", class.Policies)
+		checker.validatePublishedAddresses(key+".publishAddresses", class.PublishAddresses)
+		checker.validatePolicyList(key+".policies", class.Policies)
+		checker.validatePolicyAttachments(c, key+".policies", class.Policies)
 	}
 }
 
 // reserve reserves a resource for key. If the resource is already reserved, it returns the earlier key instead of "".
-func (v classChecker) reserve(resource, key string) string {
-	earlier := v.reservedBy[resource]
+func (c classChecker) reserve(resource, key string) string {
+	earlier := c.reservedBy[resource]
 	if earlier == "" {
-		v.reservedBy[resource] = key
+		c.reservedBy[resource] = key
 	}
 	return earlier
 }
 
-func (v classChecker) validateClassNames(key string, class IngressClass) {
+func (c classChecker) validateClassNames(key string, class IngressClass) {
 	check := func(fieldKey, name string) {
-		v.requireMatch(fieldKey, name, className, "a class name: write letters, digits, '-', '_' and '.', such as internal")
-		if earlier := v.reserve("name "+name, fieldKey); earlier != "" {
-			v.fail(fieldKey, "%q is already in %s: keep one", name, earlier)
+		c.requireMatch(fieldKey, name, className, "a class name: write letters, digits, '-', '_' and '.', such as internal")
+		if earlier := c.reserve("name "+name, fieldKey); earlier != "" {
+			c.fail(fieldKey, "%q is already in %s: keep one", name, earlier)
 		}
 	}
 	check(key+".name", class.Name)
@@ -172,14 +172,14 @@ func (v classChecker) validateClassNames(key string, class IngressClass) {
 	}
 	if class.WatchIngressWithoutClass {
 		fieldKey := key + ".watchIngressWithoutClass"
-		if earlier := v.reserve("classless", fieldKey); earlier != "" {
-			v.fail(fieldKey, "%s already takes the Ingresses without a class: keep one of the two", earlier)
+		if earlier := c.reserve("classless", fieldKey); earlier != "" {
+			c.fail(fieldKey, "%s already takes the Ingresses without a class: keep one of the two", earlier)
 		}
 	}
 }
 
-func (v classChecker) validateClassAddresses(key string, class IngressClass) {
-	listeners := slices.Concat(v.config.Listeners.HTTP, v.config.Listeners.HTTPS)
+func (c classChecker) validateClassAddresses(key string, class IngressClass) {
+	listeners := slices.Concat(c.config.Listeners.HTTP, c.config.Listeners.HTTPS)
 	for i, a := range class.Addresses {
 		fieldKey := fmt.Sprintf("%s.addresses[%d]", key, i)
 		accepts := func(l netip.AddrPort) bool {
@@ -187,19 +187,19 @@ func (v classChecker) validateClassAddresses(key string, class IngressClass) {
 			return l.Addr() == a || coversWholeFamily
 		}
 		isUnicast := a.IsValid() && !a.IsUnspecified() && !a.IsMulticast()
-		earlier := v.reserve("address "+a.String(), fieldKey)
+		earlier := c.reserve("address "+a.String(), fieldKey)
 		switch {
 		case !isUnicast || a.Zone() != "" || a.Is4In6():
-			v.fail(fieldKey, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
+			c.fail(fieldKey, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
 		case earlier != "":
-			v.fail(fieldKey, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
+			c.fail(fieldKey, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
 		case !slices.ContainsFunc(listeners, accepts):
-			v.fail(fieldKey, "no listener accepts connections on %s: add it to listeners.http and listeners.https", a)
+			c.fail(fieldKey, "no listener accepts connections on %s: add it to listeners.http and listeners.https", a)
 		}
 	}
 }
 
-func (v classChecker) validateClassReferences(key string, class IngressClass) {
+func (c classChecker) validateClassReferences(key string, class IngressClass) {
 	for _, field := range []struct{ name, kind, value string }{
 		{"defaultCertificate", "Secret", class.DefaultCertificate}, {"configMap", "ConfigMap", class.ConfigMap},
 		{"tcpServices", "ConfigMap", class.TCPServices}, {"udpServices", "ConfigMap", class.UDPServices},
@@ -211,12 +211,12 @@ func (v classChecker) validateClassReferences(key string, class IngressClass) {
 		_, valid := ParseKey(field.value)
 		switch {
 		case !valid:
-			v.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
+			c.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
 		case len(class.Addresses) == 0:
-			v.fail(fieldKey, "only a class with addresses of its own can have this key: add addresses, or remove the key")
+			c.fail(fieldKey, "only a class with addresses of its own can have this key: add addresses, or remove the key")
 		case strings.HasSuffix(field.name, "Services"): // tcpServices and udpServices
-			if earlier := v.reserve("ports "+field.value, fieldKey); earlier != "" {
-				v.fail(fieldKey, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
+			if earlier := c.reserve("ports "+field.value, fieldKey); earlier != "" {
+				c.fail(fieldKey, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
 			}
 		}
 	}

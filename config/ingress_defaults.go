@@ -104,14 +104,14 @@ func describeAnnotationType(field reflect.Type) string {
 }
 
 // validateIngressDefaults validates each changed value with the parser of its annotation.
-func (v *checker) validateIngressDefaults(d *IngressDefaults) {
+func (checker *checker) validateIngressDefaults(d *IngressDefaults) {
 	// reader knows the parsers of all annotations. It writes into a throwaway value, because only its error matters.
 	changed, reader := d.Annotations().Values, all.NewReader("")
 	d.forEachField(func(key, name string, value any) {
 		if list, isIPList := value.([]netip.Prefix); isIPList {
-			v.validateNetworkCount(key, list)
+			checker.validateNetworkCount(key, list)
 		} else if text, set := changed[name]; set {
-			v.failOnError(key, reader.Set(name, text, &annotations.Values{}))
+			checker.failOnError(key, reader.Set(name, text, &annotations.Values{}))
 		}
 	})
 }

@@ -98,9 +98,9 @@ func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 		return key + "."
 	}
 	return slices.DeleteFunc(slices.Clone(errs), func(e *FieldError) bool {
-		return e.Key == "" || slices.ContainsFunc(reported, func(t *FieldError) bool {
+		return e.Key == "" || slices.ContainsFunc(reported, func(earlier *FieldError) bool {
 			a := keyPrefix(e.Key)
-			b := keyPrefix(t.Key)
+			b := keyPrefix(earlier.Key)
 			return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 		})
 	})
@@ -108,10 +108,10 @@ func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 
 // loader holds the state of one Load. It tracks where each key was set, for error messages.
 type loader struct {
-	file      string
-	missing   bool
-	overrides []Override
-	lines     map[string]int // key, or key[index], in lower case → line of the file
+	file               string
+	defaultFileMissing bool
+	overrides          []Override
+	lines              map[string]int // key, or key[index], in lower case → line of the file
 	// hasDuplicate is set if a key is written twice, which is invalid YAML.
 	hasDuplicate bool
 }
@@ -131,7 +131,7 @@ func (l *loader) read() ([]byte, error) {
 		}
 		return text, err
 	case errors.Is(err, fs.ErrNotExist) && !named:
-		l.missing = true
+		l.defaultFileMissing = true
 		return nil, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%s: the file does not exist: create it, or leave out --config to use %s", l.file, DefaultFile)
@@ -263,7 +263,7 @@ func (l *loader) checkSource(c *Config) []*FieldError {
 			originOrDefault(l.originOf("kubeconfig")) + ") or manifests (" + originOrDefault(l.originOf("manifests")) + ")"}}
 	case len(c.Manifests) > 0 && len(c.Namespaces) > 0:
 		return []*FieldError{{Key: "namespaces", Message: "it filters what is read from a cluster, and manifests is set: remove it"}}
-	case c.Kubeconfig == "" && len(c.Manifests) == 0 && l.missing:
+	case c.Kubeconfig == "" && len(c.Manifests) == 0 && l.defaultFileMissing:
 		return []*FieldError{{Key: "kubeconfig", Message: "no source of objects, and " + l.file +
 			" does not exist: give --kubeconfig FILE for a cluster or --manifests DIR for a folder, or --standalone for headgate apply alone"}}
 	case c.Kubeconfig == "" && len(c.Manifests) == 0:

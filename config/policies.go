@@ -19,15 +19,17 @@ type DefaultPolicy struct {
 
 var namespacePattern = regexp.MustCompile(`^[a-z0-9*-]{1,63}$`)
 
-func (v *checker) validatePolicies(list []DefaultPolicy) { v.validatePolicyList("policies", list) }
+func (checker *checker) validatePolicies(list []DefaultPolicy) {
+	checker.validatePolicyList("policies", list)
+}
 
-func (v *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
+func (checker *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		// Use may be empty in an entry with Replaces. In all other cases, it must name a policy.
 		if p.Use != "" || len(p.Replaces) == 0 {
-			v.requireMatch(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
+			checker.requireMatch(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
 		}
-		v.requireEachMatches(key+".namespaces", p.Namespaces, namespacePattern, "a namespace: write its name, or a pattern such as team-*")
+		checker.requireEachMatches(key+".namespaces", p.Namespaces, namespacePattern, "a namespace: write its name, or a pattern such as team-*")
 	}
 }

@@ -255,12 +255,12 @@ const (
 	maxVIPAddresses = 2000 // total over all groups
 )
 
-func (v *checker) validateGossip(g *Gossip) {
-	v.requireMatch("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
+func (checker *checker) validateGossip(g *Gossip) {
+	checker.requireMatch("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
 	if g.Host != "" {
-		v.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
+		checker.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
 	}
-	v.requirePort("gossip.listen", g.Listen, 7946)
+	checker.requirePort("gossip.listen", g.Listen, 7946)
 	for i, member := range g.Peers {
 		key := fmt.Sprintf("gossip.members[%d]", i)
 		host, port, err := net.SplitHostPort(member)
@@ -269,69 +269,69 @@ func (v *checker) validateGossip(g *Gossip) {
 		} else {
 			number, parseErr := strconv.Atoi(port)
 			if parseErr != nil || number < 1 || number > 65535 {
-				v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
+				checker.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
 				continue
 			}
 		}
 		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err != nil && !dnsName.MatchString(host) {
-			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
+			checker.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
 		}
 		if slices.Index(g.Peers, member) < i {
-			v.fail(key, "%q is listed twice: keep one", member)
+			checker.fail(key, "%q is listed twice: keep one", member)
 		}
 	}
-	v.requireMatch("gossip.keyFile", g.KeyFile, safePath,
+	checker.requireMatch("gossip.keyFile", g.KeyFile, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
 }
 
-func (v *checker) requirePort(key string, a netip.AddrPort, suggestedPort uint16) {
+func (checker *checker) requirePort(key string, a netip.AddrPort, suggestedPort uint16) {
 	if a.Port() == 0 {
-		v.fail(key, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), suggestedPort))
+		checker.fail(key, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), suggestedPort))
 	}
 }
 
-func (v *checker) validateVIP(c *Config) {
+func (checker *checker) validateVIP(c *Config) {
 	section := &c.VIP
-	v.requirePort("vip.listen", section.Listen, 7947)
+	checker.requirePort("vip.listen", section.Listen, 7947)
 	if section.Listen == c.Gossip.Listen {
-		v.fail("vip.listen", "%s is gossip.listen already: write another port", section.Listen)
+		checker.fail("vip.listen", "%s is gossip.listen already: write another port", section.Listen)
 	}
 	if section.Heartbeat != 0 {
-		requireInRange(v, "vip.heartbeat", section.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
+		requireInRange(checker, "vip.heartbeat", section.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
 	}
 	if !slices.Contains([]string{SNATAuto, SNATVIP, SNATHost}, section.SNAT) {
-		v.fail("vip.snat", "%q is unknown: write auto, vip or host", section.SNAT)
+		checker.fail("vip.snat", "%q is unknown: write auto, vip or host", section.SNAT)
 	}
 	if len(section.Notify) > 0 {
-		v.requireMatch("vip.notify[0]", section.Notify[0], safePath,
+		checker.requireMatch("vip.notify[0]", section.Notify[0], safePath,
 			"an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
 	}
-	v.validateVIPHook(c)
-	v.requireLoopback("vip.metricsListen", section.MetricsListen, 9791)
-	v.validateVIPGroups(section)
-	v.validateAllVIPs(section, c.BGPPlan())
-	v.validateRoutedBlocks(section)
-	v.rejectVIPsAsHostAddresses(c)
-	v.validateControlPlane(c)
+	checker.validateVIPHook(c)
+	checker.requireLoopback("vip.metricsListen", section.MetricsListen, 9791)
+	checker.validateVIPGroups(section)
+	checker.validateAllVIPs(section, c.BGPPlan())
+	checker.validateRoutedBlocks(section)
+	checker.rejectVIPsAsHostAddresses(c)
+	checker.validateControlPlane(c)
 }
 
 // minKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
 const minKeepFlowsWithHook = Duration(10 * time.Second)
 
-func (v *checker) validateVIPHook(c *Config) {
+func (checker *checker) validateVIPHook(c *Config) {
 	if len(c.VIP.Hook) == 0 {
 		return
 	}
-	v.requireMatch("vip.hook[0]", c.VIP.Hook[0], safePath,
+	checker.requireMatch("vip.hook[0]", c.VIP.Hook[0], safePath,
 		"an absolute path of letters, digits and ._+-: write the program first, such as /etc/headgate/assign-ip")
 	if c.VIP.KeepFlows < minKeepFlowsWithHook {
-		v.fail("vip.keepFlows", "%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
+		checker.fail("vip.keepFlows", "%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
 			"write %s or more", c.VIP.KeepFlows, minKeepFlowsWithHook)
 	}
 }
 
 // rejectVIPsAsHostAddresses checks the keys that must identify one specific host. A VIP would lead to whichever host owns it.
-func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
+func (checker *checker) rejectVIPsAsHostAddresses(c *Config) {
 	vips := map[netip.Addr]bool{}
 	for _, g := range c.VIP.All() {
 		for _, text := range g.Addresses {
@@ -342,7 +342,7 @@ func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
 	}
 	refuse := func(key string, a netip.Addr) {
 		if vips[a.Unmap()] {
-			v.fail(key, "%s is a VIP: write an address that one host has all the time", a)
+			checker.fail(key, "%s is a VIP: write an address that one host has all the time", a)
 		}
 	}
 	refuse("gossip.listen", c.Gossip.Listen.Addr())
@@ -354,37 +354,37 @@ func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
 }
 
 // requireLoopback checks that a metrics listener is either off or on a loopback address, because it has no authentication.
-func (v *checker) requireLoopback(key, listen string, suggestedPort int) {
+func (checker *checker) requireLoopback(key, listen string, suggestedPort int) {
 	if listen == "" {
 		return
 	}
 	a, err := netip.ParseAddrPort(listen)
 	if err != nil || a.Port() == 0 {
-		v.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, suggestedPort)
+		checker.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, suggestedPort)
 	} else if !a.Addr().IsLoopback() {
-		v.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen", listen, a.Port())
+		checker.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen", listen, a.Port())
 	}
 }
 
-func (v *checker) validateVIPGroups(section *VIP) {
+func (checker *checker) validateVIPGroups(section *VIP) {
 	for i, g := range section.Groups {
 		key := fmt.Sprintf("vip.groups[%d]", i)
-		v.requireMatch(key+".name", g.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
+		checker.requireMatch(key+".name", g.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
 		if g.Priority != 0 {
-			requireInRange(v, key+".priority", g.Priority, 1, 254)
+			requireInRange(checker, key+".priority", g.Priority, 1, 254)
 		}
-		requireInRange(v, key+".preemptDelay", g.PreemptDelay, 0, Duration(time.Hour))
+		requireInRange(checker, key+".preemptDelay", g.PreemptDelay, 0, Duration(time.Hour))
 		if len(g.Addresses) == 0 {
-			v.fail(key+".addresses", "the list is empty: write the addresses that move together, such as [192.0.2.11]")
+			checker.fail(key+".addresses", "the list is empty: write the addresses that move together, such as [192.0.2.11]")
 		}
 	}
 }
 
 // validateAllVIPs checks the interface and the addresses of each VIP, and that no name or address is used twice.
-func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
+func (checker *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	all := section.All()
 	if len(all) > maxVIPs {
-		v.fail("vip.addresses",
+		checker.fail("vip.addresses",
 			"%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups",
 			len(all), maxVIPs)
 	}
@@ -404,30 +404,30 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 			interfaceKey = key + ".interface"
 		}
 		if g.Interface != "" {
-			v.requireMatch(interfaceKey, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+			checker.requireMatch(interfaceKey, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 		} else if g.Mode(plan) == bgpconfig.ARP {
-			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
+			checker.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
 		}
 		if other, found := keyByName[g.Name]; found {
-			v.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)
+			checker.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)
 		}
 		keyByName[g.Name] = key
-		v.validateVIPAddresses(g.Addresses, addressKey, keyByAddress)
+		checker.validateVIPAddresses(g.Addresses, addressKey, keyByAddress)
 	}
 	if len(keyByAddress) > maxVIPAddresses {
-		v.fail("vip.groups", "%d addresses are too many: at most %d", len(keyByAddress), maxVIPAddresses)
+		checker.fail("vip.groups", "%d addresses are too many: at most %d", len(keyByAddress), maxVIPAddresses)
 	}
 }
 
-func (v *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
+func (checker *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
 	for j, text := range list {
 		a, err := ParseVIP(text)
 		if err != nil {
-			v.fail(addressKey(j), "%v", err)
+			checker.fail(addressKey(j), "%v", err)
 			continue
 		}
 		if other, found := keyByAddress[a.Addr()]; found {
-			v.fail(addressKey(j), "%s is already in %s: keep one", a.Addr(), other)
+			checker.fail(addressKey(j), "%s is already in %s: keep one", a.Addr(), other)
 		}
 		keyByAddress[a.Addr()] = addressKey(j)
 	}

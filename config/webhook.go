@@ -41,13 +41,13 @@ func (w Webhook) WatchedSecret() string {
 	return w.Secret
 }
 
-func (v *checker) validateWebhook(c *Config) {
+func (checker *checker) validateWebhook(c *Config) {
 	w := c.Webhook
 	if _, ok := ParseKey(w.Secret); !ok {
-		v.fail("webhook.secret", "%q is not namespace/name: write one such as headgate-system/headgate-webhook", w.Secret)
+		checker.fail("webhook.secret", "%q is not namespace/name: write one such as headgate-system/headgate-webhook", w.Secret)
 	}
 	if w.ClientCA != "" && !filepath.IsAbs(w.ClientCA) {
-		v.fail("webhook.clientCA", "%q is not an absolute path: write one such as /etc/headgate/webhook-clients.crt", w.ClientCA)
+		checker.fail("webhook.clientCA", "%q is not an absolute path: write one such as /etc/headgate/webhook-clients.crt", w.ClientCA)
 	}
 	if w.Listen == "" {
 		return
@@ -56,9 +56,9 @@ func (v *checker) validateWebhook(c *Config) {
 	samePort := func(l netip.AddrPort) bool { return l.Port() == a.Port() }
 	switch {
 	case !ok || a.Port() == 0:
-		v.fail("webhook.listen", "%q is not address:port: write a VIP and a port, such as 192.0.2.10:9443, or \"\" to turn the webhook off",
+		checker.fail("webhook.listen", "%q is not address:port: write a VIP and a port, such as 192.0.2.10:9443, or \"\" to turn the webhook off",
 			w.Listen)
 	case slices.ContainsFunc(slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS), samePort):
-		v.fail("webhook.listen", "the proxy listens on port %d: write another port, such as 9443", a.Port())
+		checker.fail("webhook.listen", "the proxy listens on port %d: write another port, such as 9443", a.Port())
 	}
 }

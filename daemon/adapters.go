@@ -93,18 +93,18 @@ func (dp *dataPlane) validator() nginxValidator {
 const privateTestPort = 61080
 
 // Refused tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
-func (p nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
-	active := p.env.active.Load()
+func (v nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
+	active := v.env.active.Load()
 	layout := active.layout
 	candidate := *m
 	// Render the public server blocks even in a private gateway, because they contain the settings to test.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
 	// Only a private gateway replaces the addresses.
-	for i := 0; p.env.private && i < len(candidate.Listeners); i++ {
+	for i := 0; v.env.private && i < len(candidate.Listeners); i++ {
 		candidate.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
 	}
-	return reconcile.FindRejected(ctx, &candidate, layout, p.process.Test)
+	return reconcile.FindRejected(ctx, &candidate, layout, v.process.Test)
 }
 
 // timedControl reports the duration of each successful configuration push to nginx.

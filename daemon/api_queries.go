@@ -105,7 +105,7 @@ func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.Upst
 
 func (srv *apiServer) explainRequest(ctx context.Context, in struct{ Body explain.Query }) (explain.Explanation, error) {
 	e, err := srv.explain.explainRequest(ctx, in.Body)
-	if errors.Is(err, explain.ErrQuestion) {
+	if errors.Is(err, explain.ErrInvalidQuery) {
 		return e, withStatus(http.StatusBadRequest, err)
 	}
 	return e, withStatus(http.StatusBadGateway, err)

@@ -38,12 +38,12 @@ type configMapState struct {
 }
 
 // addToBuild adds the ConfigMap's problems, and the ConfigMaps that must be watched, to a build's result.
-func (o configMapState) addToBuild(r *compose.Result) *compose.Result {
-	if len(o.wanted) == 0 {
+func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
+	if len(s.wanted) == 0 {
 		return r
 	}
-	out := *assemble.WithProblems(r, o.Problems)
-	keys := slices.Concat(r.ConfigMaps, o.wanted)
+	out := *assemble.WithProblems(r, s.Problems)
+	keys := slices.Concat(r.ConfigMaps, s.wanted)
 	slices.SortFunc(keys, snapshot.Key.Compare)
 	out.ConfigMaps = slices.Compact(keys)
 	return &out
@@ -166,7 +166,7 @@ func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.C
 		regexes = snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}.Patterns()
 	}
 	for _, pattern := range slices.Concat(c.Block.UserAgents, c.Block.Referers, c.AccessLog.Skip) {
-		if regex, is := model.TextPattern(pattern).Regex(); is {
+		if regex, isRegex := model.TextPattern(pattern).Regex(); isRegex {
 			regexes = append(regexes, regex)
 		}
 	}

@@ -118,14 +118,14 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 		CurrentConfig:    func() *config.Config { return &env.active.Load().config },
 		CurrentOptions:   func() *compose.Options { return &env.active.Load().options },
 		CurrentIncludes:  func() []nginxconf.Include { return env.active.Load().included.LastGood },
-		SavedObjectNames: d.plane.loggedPointers, // lists the objects in nginx's state log on disk
+		SavedObjectNames: d.plane.loggedObjectKeys, // lists the objects in nginx's state log on disk
 		LoopStatus:       d.loopStatus,
 		NewestObjects:    func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // a closure, because d.syncer is still nil
 		Manifests:        d.inputs.manifests,
 		Cluster:          d.inputs.source.cluster,
 		Proxy:            d.plane.control,
 		ProxyProcess:     func() *nginxproc.Proxy { return d.plane.proxy },
-		ForwardingStats:  d.plane.kernel.Figures, // fetches the kernel's TCP and UDP counters
+		ForwardingStats:  d.plane.kernel.FetchStats, // fetches the kernel's TCP and UDP counters
 		Validator:        d.plane.validator(),
 		Traffic:          &d.telemetry.traffic,
 		Metrics:          d.telemetry.metrics,

@@ -110,8 +110,8 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 	return c
 }
 
-// loggedPointers returns the keys of all objects in the state log.
-func (dp *dataPlane) loggedPointers() []string {
+// loggedObjectKeys returns the keys of all objects in the state log.
+func (dp *dataPlane) loggedObjectKeys() []string {
 	hashByKey, _ := dp.stateLog.Held()
 	return slices.Collect(maps.Keys(hashByKey))
 }

@@ -44,25 +44,25 @@ func newEnvironment(c config.Config, version string, log *slog.Logger) *environm
 
 // prepareMachine finds the nginx binary, and creates the files that nginx needs to start. The second result is the binary's path.
 func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, string, error) {
-	var m assemble.Machine
+	var machine assemble.Machine
 	if err := assemble.CheckBinary(env.config.Proxy.Binary); err != nil {
-		return m, "", err
+		return machine, "", err
 	}
 	search := assemble.NginxSearch(env.config)
 	search.RunAs = env.nginxAs
 	found, err := nginxproc.Detect(ctx, search)
 	if err != nil {
-		return m, "", err
+		return machine, "", err
 	}
-	m, err = assemble.Prepare(env.config, env.paths, found, time.Now())
+	machine, err = assemble.Prepare(env.config, env.paths, found, time.Now())
 	if err != nil {
-		return m, "", err
+		return machine, "", err
 	}
-	if refused := m.Certificate.SetAsideErr; refused != nil {
+	if refused := machine.Certificate.SetAsideErr; refused != nil {
 		env.log.Warn("a new default certificate was made: the one that was there cannot be used", "err", refused)
 	}
-	env.base.Certificates = []admin.Certificate{{ID: "default", NotAfter: m.Certificate.NotAfter}}
-	return m, found.Binary, nil
+	env.base.Certificates = []admin.Certificate{{ID: "default", NotAfter: machine.Certificate.NotAfter}}
+	return machine, found.Binary, nil
 }
 
 func (env *environment) hostName() string {

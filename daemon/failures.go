@@ -42,7 +42,7 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 
 // withFailures returns the status for display, extended by the failed requests of all gateway hosts in the group. A standby host has
 // no traffic, and would otherwise show none. Metrics use the plain status, so that a failing route only raises an alert on one host.
-func (rp *reporter) withFailures(ctx context.Context, status func(context.Context) admin.Status) admin.Status {
+func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.Context) admin.Status) admin.Status {
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
 	// Query the other hosts while the local status is computed. The temporary ("private") gateway of a command has no group.
@@ -51,14 +51,14 @@ func (rp *reporter) withFailures(ctx context.Context, status func(context.Contex
 			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // This can only fail if a host name is given.
 		})
 	}
-	s := status(ctx)
+	s := localStatus(ctx)
 	fetching.Wait()
 	if groupTraffic != nil {
 		s.FailedRequests = groupTraffic.Failures
 		// Add a health condition for each failing route, unless this host reports it already. whyClosed explains routes that fail closed.
-		for _, c := range symptoms.FailingRoutes(groupTraffic.Failing, groupTraffic.Failures, rp.whyClosed) {
-			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameCondition(own, c) }) {
-				s.Conditions = append(s.Conditions, c)
+		for _, condition := range symptoms.FailingRoutes(groupTraffic.Failing, groupTraffic.Failures, rp.whyClosed) {
+			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameCondition(own, condition) }) {
+				s.Conditions = append(s.Conditions, condition)
 			}
 		}
 	} else {

@@ -51,27 +51,27 @@ func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment
 		return ofVIPProcess
 	}
 	// Without that assessment, take the daemon's own, and lower it for the processes that do not respond.
-	a := s.Grade
+	assessment := s.Grade
 	if !s.Proxy.Reachable {
-		a = a.With(grade.Proxy, "")
+		assessment = assessment.With(grade.Proxy, "")
 	}
 	vipProcessFails := s.VIPProcess != nil && s.VIPProcess.Error != ""
 	if vipProcessFails && rp.env.active.Load().config.SharesAddresses() { // That matters only if this host can have VIPs.
-		a = a.With(grade.Unheard, "its VIP process does not answer")
+		assessment = assessment.With(grade.Unheard, "its VIP process does not answer")
 	}
-	return a
+	return assessment
 }
 
 // healthSample holds the facts that are urgent and cheap to read. Any change to them triggers a full assessment immediately.
 type healthSample struct {
 	sourceFails, starting, openingPorts bool
-	finding                             served.Finding // result of comparing this host's routes with other hosts
+	groupComparison                     served.Finding // result of comparing this host's routes with other hosts
 }
 
 func (rp *reporter) sampleHealth(loop reconcile.Status, finding served.Finding) healthSample {
 	return healthSample{
 		sourceFails: rp.inputs.source.health().Error != "", starting: loop.LastPass.IsZero(),
-		openingPorts: rp.plane.openingPorts(loop), finding: finding,
+		openingPorts: rp.plane.openingPorts(loop), groupComparison: finding,
 	}
 }
 
@@ -89,15 +89,15 @@ func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 
 // awaitGrade returns the report once it differs from known, or when ctx ends or the daemon stops.
 func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
-	var last healthSample
+	var lastSample healthSample
 	var nextAssessment time.Time
 	for waited := false; ; waited = true { // waited is false only in the first round.
 		loop := rp.syncer.loop.Status()
 		servedSummary, finding := rp.components.servedSummary()
 		sample := rp.sampleHealth(loop, finding)
 		assessmentIsDue := time.Since(nextAssessment) >= 0
-		if sample != last || assessmentIsDue {
-			last = sample
+		if sample != lastSample || assessmentIsDue {
+			lastSample = sample
 			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval) // The margin allows for a slightly early tick.
 			s := rp.statusWithoutCertificates(loop)
 			if s.Grade.IsFault() {
@@ -122,8 +122,8 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 			return report
 		}
 		interval := sampleInterval
-		readySoon := last.starting || last.openingPorts
-		if readySoon && !last.sourceFails {
+		readySoon := lastSample.starting || lastSample.openingPorts
+		if readySoon && !lastSample.sourceFails {
 			interval = fastSampleInterval
 		}
 		select {

@@ -18,11 +18,11 @@ import (
 // the cluster from which headgate reads its routes. An administrator can switch it with `headgate clusters home`.
 func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
-		Watch:           inputs.source.watch,
-		Guarded:         inputs.guard, // the cluster's objects, protected against suspicious mass deletions
-		Clusters:        manager,
-		CurrentBaseline: func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
-		Pointers:        func() (map[string]string, bool) { return getSyncer().proxyPointers() },
+		Watch:             inputs.source.watch,
+		Guarded:           inputs.guard, // the cluster's objects, protected against suspicious mass deletions
+		Clusters:          manager,
+		CurrentBaseline:   func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
+		ProxyObjectHashes: func() (map[string]string, bool) { return getSyncer().proxyPointers() },
 		PreviewAbove: func(layer layers.Layer, base *snapshot.Snapshot) *snapshot.Snapshot {
 			return getSyncer().objects.PreviewAbove(layer, base)
 		},
@@ -42,7 +42,7 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		applied.Answer.Objects = objects
 		return applied.Compare(ctx, objects, sy.plane.control)
 	}
-	return home.Baseline{Ways: applied.Answer.Ways, Compare: compare}, nil
+	return home.Baseline{Reachability: applied.Answer.Ways, Compare: compare}, nil
 }
 
 // proxyPointers returns the index of the objects that nginx serves, taken from the state log on disk. known is false until nginx has
@@ -74,9 +74,9 @@ type storedCopyFetcher struct {
 }
 
 // Want requests the objects, and reports whether the reconcile loop can go on without waiting for them.
-func (n storedCopyFetcher) Want(keys []snapshot.Key) bool {
-	loaded := n.OnDemandFetcher.Want(keys)
-	return loaded || n.coordinator.Stored() != nil
+func (f storedCopyFetcher) Want(keys []snapshot.Key) bool {
+	loaded := f.OnDemandFetcher.Want(keys)
+	return loaded || f.coordinator.Stored() != nil
 }
 
 // checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.

@@ -48,7 +48,7 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 		lastGood:  lastgood.New(env.paths.LastGood, log.With("component", "lastgood")),
 		resolver:  externalname.New(externalname.Config{Servers: c.DNS.Servers, Logger: log.With("component", "externalname")}),
 		checker:   healthcheck.New(healthcheck.Config{Concurrency: c.HealthChecks.Concurrency, Logger: log.With("component", "health")}),
-		issuers:   idp.New(env.paths.Providers, log.With("component", "providers")),
+		issuers:   idp.New(env.paths.IdentityProviderKeys, log.With("component", "providers")),
 		reachability: podreach.New(podreach.Config{
 			Socket: vipclient.PathsOf(c).Socket, VIPs: assemble.ReachOptions(c).VIPs, ProbeInterval: time.Duration(c.Reach.ProbeInterval),
 			Log: log.With("component", "reach"),
@@ -60,9 +60,9 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 // If the state log is empty, there are no previous routes to keep serving, so it deletes that file.
 func prepareGuardFile(env *environment, stateLog *statelog.Log) string {
 	if stateLog.Revision() == 0 {
-		if err := statefile.Remove(env.paths.Guard); err != nil {
+		if err := statefile.Remove(env.paths.LossGuardCounts); err != nil {
 			env.log.Warn("cannot reset the loss guard, although the state log is empty", "err", err)
 		}
 	}
-	return env.paths.Guard
+	return env.paths.LossGuardCounts
 }

@@ -41,14 +41,14 @@ func (dp *dataPlane) streamLogPath() string {
 	if path == "" || strings.HasPrefix(path, "/dev/") {
 		return ""
 	}
-	log := filepath.Join(filepath.Dir(path), "stream.log")
-	_, err := os.Lstat(log)
+	streamLog := filepath.Join(filepath.Dir(path), "stream.log")
+	_, err := os.Lstat(streamLog)
 	startedBySystemd := dp.env.config.Proxy.Mode == config.External
-	if err != nil && filepath.Dir(log) == assemble.LogDir && startedBySystemd {
+	if err != nil && filepath.Dir(streamLog) == assemble.LogDir && startedBySystemd {
 		// The stream process has no permission to create files in this folder. If this write fails, that process reports the missing file.
-		_ = statefile.WriteExact(log, nil, 0o660)
+		_ = statefile.WriteExact(streamLog, nil, 0o660)
 	}
-	return log
+	return streamLog
 }
 
 func (dp *dataPlane) runRelay(ctx context.Context) error {

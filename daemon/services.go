@@ -58,10 +58,10 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 	}
 	list := services.FromBuild(result, rp.plane.observeStreams(ctx, result.Model))
 	// Mention the kinds of objects that address pools depend on, but that could not be read.
-	if s := loopStatus.Objects; s != nil {
-		for _, u := range s.Unread {
-			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
-				list.Notes = append(list.Notes, u.Message)
+	if objects := loopStatus.Objects; objects != nil {
+		for _, unread := range objects.Unread {
+			if kind, _ := snapshot.KindNamed(unread.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
+				list.Notes = append(list.Notes, unread.Message)
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) service
 	kernelDone := make(chan struct{})
 	go func() {
 		defer close(kernelDone)
-		stats.kernel, stats.kernelErr = dp.kernel.Figures(ctx)
+		stats.kernel, stats.kernelErr = dp.kernel.FetchStats(ctx)
 	}()
 	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.InKernel() }) {
 		status, err := relay.FetchStatus(ctx, dp.env.paths.ProxyDir)
@@ -107,12 +107,12 @@ type streamStats struct {
 }
 
 // trafficOf returns the counters of one stream, and an error message or "".
-func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string) {
-	kernel, hasKernelStats := f.kernel[forward.KeyOf(stream)]
-	process, hasProcessStats := f.process[relay.KeyOf(stream)]
+func (s *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string) {
+	kernel, hasKernelStats := s.kernel[forward.KeyOf(stream)]
+	process, hasProcessStats := s.process[relay.KeyOf(stream)]
 	switch {
-	case stream.InKernel() && f.kernelErr != nil:
-		return nil, f.kernelErr.Error()
+	case stream.InKernel() && s.kernelErr != nil:
+		return nil, s.kernelErr.Error()
 	case stream.InKernel() && hasKernelStats:
 		// Unprotected counts the connections that would break if this host failed. For the stream process below, that is all of them.
 		return &services.Traffic{
@@ -122,8 +122,8 @@ func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 		}, kernel.Error
 	case stream.InKernel():
 		return nil, "the kernel does not have it yet"
-	case f.processErr != nil:
-		return nil, fmt.Sprintf("the stream process does not answer (systemctl status headgate-stream): %v", f.processErr)
+	case s.processErr != nil:
+		return nil, fmt.Sprintf("the stream process does not answer (systemctl status headgate-stream): %v", s.processErr)
 	case !hasProcessStats:
 		return nil, "the stream process does not have it yet"
 	}

@@ -144,36 +144,36 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 	if c.Status.Enabled {
 		watchConfig.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }
 	}
-	cluster, err := kubewatch.New(watchConfig)
+	watcher, err := kubewatch.New(watchConfig)
 	if err != nil {
 		return source{}, err
 	}
 	s := source{
-		kind: "cluster", objects: cluster, watch: cluster, run: cluster.Run, runStatusWriter: idle,
+		kind: "cluster", objects: watcher, watch: watcher, run: watcher.Run, runStatusWriter: idle,
 		health: func() admin.Source {
-			kubeconfig, _ := cluster.Kubeconfig()
-			return assemble.ClusterHealth(kubeconfig, cluster.Health())
+			kubeconfig, _ := watcher.Kubeconfig()
+			return assemble.ClusterHealth(kubeconfig, watcher.Health())
 		},
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
-		apiServers: cluster.APIServers,
-		faultSigns: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(cluster.Health()) },
-		relist:     cluster.Relist,
-		secrets:    cluster,
-		configMaps: cluster.ConfigMaps(),
+		apiServers: watcher.APIServers,
+		faultSigns: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(watcher.Health()) },
+		relist:     watcher.Relist,
+		secrets:    watcher,
+		configMaps: watcher.ConfigMaps(),
 		cluster: &component.Cluster{
-			Client: cluster.Client, Lookup: cluster.Lookup, APIServers: cluster.APIServers, Credentials: cluster.CheckCredentials,
+			Client: watcher.Client, Lookup: watcher.Lookup, APIServers: watcher.APIServers, Credentials: watcher.CheckCredentials,
 		},
 
-		setControllers: cluster.SetControllers,
-		setAdoption:    cluster.SetAdoption,
+		setControllers: watcher.SetControllers,
+		setAdoption:    watcher.SetAdoption,
 	}
 	if !c.Status.Enabled {
 		return s, nil
 	}
 	writer, err = kubestatus.New(kubestatus.Config{
-		Observed: cluster.Observed, Programmed: host.Query,
-		Client: cluster.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
+		Observed: watcher.Observed, Programmed: host.Query,
+		Client: watcher.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
 		ClassAddresses: assemble.PublishedByClass(c),
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),
 	})

@@ -86,12 +86,12 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 	}
 	reports := assemble.Reports{
 		Loop: loop, Process: rp.plane.proxy.Condition(), LogRevision: rp.plane.stateLog.Revision(),
-		Checks: rp.inputs.checker.Stats(), Guard: rp.inputs.guard.Condition(),
+		HealthChecks: rp.inputs.checker.Stats(), LossGuard: rp.inputs.guard.Condition(),
 	}
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loop.Proxy.MasterPID)
 	// While nginx serves the state that was restored from disk, describe that state.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
-		reports.Logged = rp.plane.storedState()
+		reports.StoredState = rp.plane.storedState()
 	}
 	if info, err := os.Stat(rp.env.paths.StateLog); err == nil {
 		reports.LogBytes = info.Size()

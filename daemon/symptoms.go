@@ -87,5 +87,5 @@ func (s *symptomState) acceptLosses(gracePeriod time.Duration) bool {
 // whyClosed returns the reason why the gateway itself rejects all requests of a route (fails closed), or "".
 func (rp *reporter) whyClosed(key traffic.RouteKey) string {
 	table, _ := rp.routeTable()
-	return table.Closed(key)
+	return table.ClosedReason(key)
 }

@@ -47,9 +47,9 @@ func isAccessDenied(runtimeDir string) bool {
 }
 
 // serveStatus is the daemon's side of a status request. With the parameter wait, it first waits for pending changes to be applied.
-func (a Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
-	if !r.URL.Query().Has("wait") || a.Await == nil {
-		writeJSON(w, a.Status().Normalized())
+func (h Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
+	if !r.URL.Query().Has("wait") || h.Await == nil {
+		writeJSON(w, h.Status().Normalized())
 		return
 	}
 	wait, err := time.ParseDuration(r.URL.Query().Get("wait"))
@@ -59,5 +59,5 @@ func (a Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), min(wait, maxLongPoll))
 	defer cancel()
-	writeJSON(w, a.Await(ctx).Normalized())
+	writeJSON(w, h.Await(ctx).Normalized())
 }

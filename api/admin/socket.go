@@ -79,11 +79,11 @@ func (s *Socket) Serve(ctx context.Context, handlers Handlers) error {
 // Close releases the socket and the lock.
 func (s *Socket) Close() error { return s.socket.Close() }
 
-func (a Handlers) handler() http.Handler {
+func (h Handlers) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", a.serveStatus)
-	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normalized().Problems) })
-	for pattern, handler := range a.Routes {
+	mux.HandleFunc("GET /v1/status", h.serveStatus)
+	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, h.Status().Normalized().Problems) })
+	for pattern, handler := range h.Routes {
 		mux.Handle(pattern, handler)
 	}
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)

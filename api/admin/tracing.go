@@ -66,13 +66,13 @@ type Exemplars struct {
 // SetExemplars sets the source of exemplars. Call it before Serve.
 func (m *Metrics) SetExemplars(x Exemplars) { m.exemplars = x }
 
-func (x Exemplars) enabled() bool { return x.Enabled != nil && x.Enabled() }
+func (e Exemplars) enabled() bool { return e.Enabled != nil && e.Enabled() }
 
 // attach adds the exemplars to the buckets of the proxy's request duration histogram.
-func (x Exemplars) attach(families []*dto.MetricFamily) {
+func (e Exemplars) attach(families []*dto.MetricFamily) {
 	labels := map[string]string{} // reused, because all series have the same label names
 	for _, family := range families {
-		if family.GetName() != proxyPrefix+"request_duration_seconds" || !x.enabled() {
+		if family.GetName() != proxyPrefix+"request_duration_seconds" || !e.enabled() {
 			continue
 		}
 		for _, series := range family.GetMetric() {
@@ -80,7 +80,7 @@ func (x Exemplars) attach(families []*dto.MetricFamily) {
 				labels[l.GetName()] = l.GetValue()
 			}
 			for i, bucket := range series.GetHistogram().GetBucket() {
-				if exemplar, found := x.Find(labels, i); found {
+				if exemplar, found := e.Find(labels, i); found {
 					bucket.Exemplar = &dto.Exemplar{
 						Label: []*dto.LabelPair{{Name: new("trace_id"), Value: new(exemplar.TraceID)}}, Value: new(exemplar.Seconds),
 						Timestamp: timestamppb.New(exemplar.Time),

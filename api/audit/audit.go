@@ -109,14 +109,14 @@ type errorRecorder struct {
 	text   bytes.Buffer
 }
 
-func (f *errorRecorder) WriteHeader(status int) {
-	f.failed = status >= http.StatusBadRequest
-	f.ResponseWriter.WriteHeader(status)
+func (r *errorRecorder) WriteHeader(status int) {
+	r.failed = status >= http.StatusBadRequest
+	r.ResponseWriter.WriteHeader(status)
 }
 
-func (f *errorRecorder) Write(p []byte) (int, error) {
-	if f.failed {
-		f.text.Write(p)
+func (r *errorRecorder) Write(p []byte) (int, error) {
+	if r.failed {
+		r.text.Write(p)
 	}
-	return f.ResponseWriter.Write(p)
+	return r.ResponseWriter.Write(p)
 }

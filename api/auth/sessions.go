@@ -20,11 +20,11 @@ func (k *Keyring) CreateLink(grant Grant, issuer string) (Issued, error) {
 	if err := grant.validate(Session); err != nil {
 		return Issued{}, err
 	}
-	e, issued := generateSecret(Credential{Kind: link, Role: grant.Role, Issuer: issuer}, linkLifetime)
-	e.Lifetime = cmp.Or(grant.lifetime(), SessionLifetime)
+	linkEntry, issued := generateSecret(Credential{Kind: link, Role: grant.Role, Issuer: issuer}, linkLifetime)
+	linkEntry.Lifetime = cmp.Or(grant.lifetime(), SessionLifetime)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.links = append(k.links, e)
+	k.links = append(k.links, linkEntry)
 	if excess := len(k.links) - maxSessions; excess > 0 {
 		k.links = k.links[excess:] // Drop the oldest.
 	}
@@ -59,11 +59,11 @@ func (k *Keyring) LogIn(token string) (Issued, bool) {
 // openSession creates a session. tokenHash identifies the token that was used to log in, and is empty for a link.
 // It succeeds even if the session cannot be saved, because administrators need the dashboard when the disk is full.
 func (k *Keyring) openSession(c Credential, lifetime time.Duration, tokenHash string) Issued {
-	e, issued := generateSecret(c, lifetime)
-	issued.Name = "session-" + e.Hash[:8]
-	e.Name = issued.Name
-	e.Parent = tokenHash
-	k.issued = append(k.validIssued(), e)
+	sessionEntry, issued := generateSecret(c, lifetime)
+	issued.Name = "session-" + sessionEntry.Hash[:8]
+	sessionEntry.Name = issued.Name
+	sessionEntry.Parent = tokenHash
+	k.issued = append(k.validIssued(), sessionEntry)
 	// Count the sessions of the same token, or all sessions from links. The list is in order of creation, so the first is the oldest.
 	var siblings []entry
 	for _, other := range k.issued {

@@ -26,20 +26,20 @@ type cachedFile struct {
 
 func (f *staticFiles) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
-	found, err := f.load(name)
+	file, err := f.load(name)
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 	if err != nil || !isRead {
 		http.NotFound(w, r)
 		return
 	}
 	h := w.Header()
-	content := found.plain
-	h.Set("Etag", found.etag)
+	content := file.plain
+	h.Set("Etag", file.etag)
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Vary", "Accept-Encoding")
 	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		h.Set("Content-Encoding", "gzip")
-		content = found.gzipped
+		content = file.gzipped
 	}
 	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(content))
 }

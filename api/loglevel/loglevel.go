@@ -97,13 +97,13 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 func Current(level *slog.LevelVar) Answer { return Answer{fromSlog(level.Level())} }
 
 // Set changes the level. It logs a warning first, while the old level still applies, so that a log that goes quiet shows the reason.
-func Set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
+func Set(level *slog.LevelVar, wanted config.LogLevel, log *slog.Logger) {
 	before := fromSlog(level.Level())
-	if before == l {
+	if before == wanted {
 		return
 	}
-	log.Warn("the log level is set at run time", "from", before, "to", l)
-	level.Set(ToSlog(l))
+	log.Warn("the log level is set at run time", "from", before, "to", wanted)
+	level.Set(ToSlog(wanted))
 }
 
 // ErrUnreachable means that no process responds on the socket, or that the caller may not open it.

@@ -83,10 +83,10 @@ type Controller struct{ Namespace, Class, Pod string }
 
 // Translate writes all ingress-nginx metrics. proxy is empty if the proxy did not respond to this scrape.
 func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, status admin.Status, served *model.Model) {
-	controller := proxymetrics.Label("controller_class", c.Class) +
+	controllerLabels := proxymetrics.Label("controller_class", c.Class) +
 		label("controller_namespace", c.Namespace) + label("controller_pod", c.Pod)
-	routes := relabel(proxy.Routes, controller, canariesOf(served))
-	samples := exposition{}
+	routes := relabel(proxy.Routes, controllerLabels, canariesOf(served))
+	samples := samplesByFamily{}
 	samples.addConnections(proxy.Text)
 	samples.addReloads(status)
 	samples.addProcesses(status.Proxy)
@@ -94,7 +94,7 @@ func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report,
 	for _, family := range Families() {
 		w.Family(family.Name, family.Kind, family.Help)
 		for _, sample := range samples[family.Name] {
-			w.Sample(family.Name, sample.value, controller, sample.labels)
+			w.Sample(family.Name, sample.value, controllerLabels, sample.labels)
 		}
 		if family.source != "" {
 			for _, route := range routes {
@@ -115,7 +115,7 @@ type labeledRoute struct {
 // relabel gives routes the labels of ingress-nginx, in which ingress="namespace/name" is split into two labels.
 // It keeps headgate's extra labels kind and port. A counter that summed over them would seem to reset whenever one of its parts
 // disappears. Requests that matched no route are omitted, as in ingress-nginx.
-func relabel(routes []*proxymetrics.Route, controller string, canaries canaries) []labeledRoute {
+func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries canaries) []labeledRoute {
 	all := make([]labeledRoute, 0, len(routes))
 	for _, route := range routes {
 		namespace, name, matched := strings.Cut(route.Ingress, "/")
@@ -131,75 +131,75 @@ func relabel(routes []*proxymetrics.Route, controller string, canaries canaries)
 		}
 		// The labels are kept in pieces, which are named after the label that follows them. Insert the new ones in alphabetical order.
 		labels := key.Labels()
-		labels.BeforeMethod = canary.labels + controller + "," + labels.BeforeMethod
+		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
 		labels.BeforeReason = label("namespace", namespace) + labels.BeforeReason
 		all = append(all, labeledRoute{route, labels})
 	}
 	return all
 }
 
-// exposition collects the samples that are not about routes, by the name of their family.
-type exposition map[string][]sample
+// samplesByFamily collects the samples that are not about routes, by the name of their family.
+type samplesByFamily map[string][]sample
 
 type sample struct {
 	labels string // the labels that follow the controller_* labels
 	value  float64
 }
 
-func (e exposition) add(name string, value float64, labels ...string) {
-	e[prefix+name] = append(e[prefix+name], sample{strings.Join(labels, ""), value})
+func (f samplesByFamily) add(name string, value float64, labels ...string) {
+	f[prefix+name] = append(f[prefix+name], sample{strings.Join(labels, ""), value})
 }
 
 // addConnections translates the proxy's lines of the form `headgate_proxy_connections{state="active"} 2`.
-func (e exposition) addConnections(proxyText []byte) {
+func (f samplesByFamily) addConnections(proxyText []byte) {
 	for line := range bytes.Lines(proxyText) {
 		if rest, found := bytes.CutPrefix(line, []byte(proxymetrics.Prefix+`connections{state="`)); found {
 			state, number, _ := strings.Cut(string(rest), `"}`)
 			if value, err := strconv.ParseFloat(strings.TrimSpace(number), 64); err == nil {
-				e.add("nginx_process_connections", value, label("state", state))
+				f.add("nginx_process_connections", value, label("state", state))
 			}
 		}
 	}
 }
 
-func (e exposition) addReloads(s admin.Status) {
+func (f samplesByFamily) addReloads(s admin.Status) {
 	var count uint64
 	for _, n := range s.Reloads {
 		count += n
 	}
-	e.add("success", float64(count)) // ingress-nginx's name for the number of reloads
-	e.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation))))
+	f.add("success", float64(count)) // ingress-nginx's name for the number of reloads
+	f.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation))))
 	last := s.LastReload
 	if last == nil {
 		last = &admin.Reload{Time: s.Started}
 	}
 	if last.Error != "" {
-		e.add("config_last_reload_successful", 0)
+		f.add("config_last_reload_successful", 0)
 		return
 	}
-	e.add("config_last_reload_successful", 1)
-	e.add("config_last_reload_successful_timestamp_seconds", float64(last.Time.Unix()))
+	f.add("config_last_reload_successful", 1)
+	f.add("config_last_reload_successful_timestamp_seconds", float64(last.Time.Unix()))
 }
 
-func (e exposition) addCertificateExpiry(m *model.Model) {
+func (f samplesByFamily) addCertificateExpiry(m *model.Model) {
 	byID := make(map[model.CertificateID]*model.Certificate, len(m.Certificates))
 	for _, c := range m.Certificates {
 		byID[c.ID] = c
 	}
-	type use struct {
+	type hostCertificate struct {
 		host model.HostName
 		id   model.CertificateID
 	}
-	seen := map[use]bool{} // a hostname can appear on several listeners
+	seen := map[hostCertificate]bool{} // a hostname can appear on several listeners
 	for _, h := range m.Hosts {
 		c := byID[h.Certificate]
-		u := use{h.Name, h.Certificate}
-		if c == nil || c.NotAfter.IsZero() || seen[u] {
+		key := hostCertificate{h.Name, h.Certificate}
+		if c == nil || c.NotAfter.IsZero() || seen[key] {
 			continue
 		}
-		seen[u] = true
+		seen[key] = true
 		namespace, name, _ := strings.Cut(string(c.ID), "/")
-		e.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace),
+		f.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace),
 			label("secret_name", name))
 	}
 }

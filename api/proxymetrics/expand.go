@@ -78,27 +78,27 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 
 // Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum". The caller chooses the
 // name and labels in the output, for example those of ingress-nginx. Counters and histograms that are still zero are omitted.
-func (r *Route) Write(w *Writer, metric, name string, labels RouteLabels) {
+func (r *Route) Write(w *Writer, metric, outputName string, labels RouteLabels) {
 	switch metric {
 	case "requests_total":
 		for _, c := range r.requests {
 			method, status, _ := strings.Cut(c.name, "/") // such as "GET/200"
-			w.Sample(name, c.count, labels.BeforeMethod, `,method="`, method, `"`, labels.BeforeReason, labels.BeforeStatus,
+			w.Sample(outputName, c.count, labels.BeforeMethod, `,method="`, method, `"`, labels.BeforeReason, labels.BeforeStatus,
 				`,status="`, status, `"`)
 		}
 	case "failures_total":
 		for _, c := range r.failures {
-			w.Sample(name, c.count, labels.BeforeMethod, labels.BeforeReason, `,reason="`, c.name, `"`, labels.BeforeStatus)
+			w.Sample(outputName, c.count, labels.BeforeMethod, labels.BeforeReason, `,reason="`, c.name, `"`, labels.BeforeStatus)
 		}
 	case "received_bytes_total":
-		writeCounter(w, name, r.received, labels)
+		writeCounter(w, outputName, r.received, labels)
 	case "sent_bytes_total":
-		writeCounter(w, name, r.sent, labels)
+		writeCounter(w, outputName, r.sent, labels)
 	default:
 		if part, found := strings.CutPrefix(metric, "request_duration_seconds_"); found {
-			r.requestDuration.write(w, part, name, labels)
+			r.requestDuration.write(w, part, outputName, labels)
 		} else if part, found := strings.CutPrefix(metric, "upstream_duration_seconds_"); found {
-			r.upstreamDuration.write(w, part, name, labels)
+			r.upstreamDuration.write(w, part, outputName, labels)
 		}
 	}
 }

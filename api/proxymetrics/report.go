@@ -122,8 +122,8 @@ func (p *parser) addRoute(line string) {
 		p.routes[key] = route
 		p.report.Routes = append(p.report.Routes, route)
 	}
-	route.received += p.number(fields[0])
-	route.sent += p.number(fields[1])
+	route.received += p.parseNumber(fields[0])
+	route.sent += p.parseNumber(fields[1])
 	p.addHistogram(&route.requestDuration, fields[2])
 	p.addHistogram(&route.upstreamDuration, fields[3])
 	route.requests = p.addCounts(route.requests, fields[4])
@@ -132,14 +132,14 @@ func (p *parser) addRoute(line string) {
 
 func (p *parser) addHistogram(h *histogram, field string) {
 	sum, buckets, _ := strings.Cut(field, " ")
-	h.milliseconds += p.number(sum)
+	h.milliseconds += p.parseNumber(sum)
 	bucket := 0
 	for word := range strings.FieldsSeq(buckets) {
 		if bucket == bucketCount {
 			p.err = errors.New("a histogram has too many buckets")
 			return
 		}
-		count := p.number(word)
+		count := p.parseNumber(word)
 		h.buckets[bucket] += count
 		h.count += count
 		bucket++
@@ -155,7 +155,7 @@ func (p *parser) addCounts(counts []namedCount, field string) []namedCount {
 		if !found {
 			counts = slices.Insert(counts, i, namedCount{name: name})
 		}
-		counts[i].count += p.number(value)
+		counts[i].count += p.parseNumber(value)
 	}
 	return counts
 }
@@ -164,18 +164,18 @@ func (p *parser) addUpstream(line string) {
 	var fields [6]string
 	splitInto(fields[:], line)
 	p.report.upstreams = append(p.report.upstreams, upstream{
-		peers:          p.number(fields[0]),
-		ejected:        p.number(fields[1]),
-		down:           p.number(fields[2]),
-		panicking:      p.number(fields[3]),
-		inFlight:       p.number(cmp.Or(fields[4], "0")),
+		peers:          p.parseNumber(fields[0]),
+		ejected:        p.parseNumber(fields[1]),
+		down:           p.parseNumber(fields[2]),
+		panicking:      p.parseNumber(fields[3]),
+		inFlight:       p.parseNumber(cmp.Or(fields[4], "0")),
 		countsInFlight: fields[4] != "",
 		label:          Label("upstream", fields[5]),
 	})
 }
 
-// number parses a number. It records a failure in p.err.
-func (p *parser) number(text string) float64 {
+// parseNumber parses a number. It records a failure in p.err.
+func (p *parser) parseNumber(text string) float64 {
 	value, err := strconv.ParseFloat(text, 64)
 	if p.err == nil {
 		p.err = err

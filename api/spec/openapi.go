@@ -79,7 +79,7 @@ func (r registry) describeOperation(o api.Operation) object {
 	if parameters != nil {
 		out["parameters"] = parameters
 	}
-	if o.Input.Raw() {
+	if o.Input.HasYAMLBody() {
 		out["requestBody"] = object{"required": true, "content": content("application/yaml", &schema{Type: "string", Format: "binary"})}
 	} else if o.Input.Body != nil {
 		out["requestBody"] = object{"content": content("application/json", r.requestBodySchema(o.Input.Body))}

@@ -22,7 +22,7 @@ func TypeScript(apiOperations []api.Operation) []byte {
 		}
 		const indent = "    "
 		body := "undefined"
-		if o.Input.Raw() {
+		if o.Input.HasYAMLBody() {
 			body = "string"
 		} else if o.Input.Body != nil {
 			body = schemas.requestBodySchema(o.Input.Body).typeScript(indent)

@@ -47,13 +47,13 @@ func (s Status) describeOccupant(mac string) string {
 
 // OccupiedAddresses returns the Service addresses that other machines are using, grouped by the MAC address of the machine.
 func (s Status) OccupiedAddresses() map[string][]string {
-	list := map[string][]string{}
+	addressesByMAC := map[string][]string{}
 	for _, v := range s.VIPs {
-		for _, o := range v.Occupied {
-			list[o.Hardware] = append(list[o.Hardware], o.Address)
+		for _, occupied := range v.Occupied {
+			addressesByMAC[occupied.Hardware] = append(addressesByMAC[occupied.Hardware], occupied.Address)
 		}
 	}
-	return list
+	return addressesByMAC
 }
 
 // OccupiedText explains that the addresses are not served because the machine with this MAC address is using them.

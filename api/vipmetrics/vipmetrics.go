@@ -141,8 +141,8 @@ func metricList() metric.Table[vipclient.Status] {
 // emitHookFailing reports on vip.hook, the script that assigns a cloud's floating IP to the owner of a VIP.
 func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	for _, v := range s.VIPs {
-		a, _ := s.Assignment(v.Name)
-		emit(metric.Bool(a.Owner == string(s.Host) && a.State == floating.Failing), v.Name)
+		assignment, _ := s.Assignment(v.Name)
+		emit(metric.Bool(assignment.Owner == string(s.Host) && assignment.State == floating.Failing), v.Name)
 	}
 }
 
@@ -183,14 +183,14 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 
 // detectorMetrics defines the metrics of failure detection. A detector is one channel for heartbeats, such as UDP.
 func detectorMetrics() metric.Table[vipclient.Status] {
-	verdicts := []string{"peer", "verdict"}
+	verdictLabels := []string{"peer", "verdict"}
 	return metric.Table[vipclient.Status]{
 		metric.Counter("headgate_detect_stalls_total",
 			"How often the detectors found this process stalled, and paused judging.",
 			func(s vipclient.Status) float64 { return float64(s.DetectorStalls) }),
 		metric.CounterVec("headgate_detect_deaths_total",
 			"Times that the other host was declared dead (crashed, silent).",
-			verdicts, func(s vipclient.Status, emit metric.Emit) {
+			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
 				for _, member := range s.Detectors {
 					emit(float64(member.Crashes), member.Host, "crashed")
 					emit(float64(member.Silences), member.Host, "silent")
@@ -198,7 +198,7 @@ func detectorMetrics() metric.Table[vipclient.Status] {
 			}),
 		metric.CounterVec("headgate_detect_false_deaths_total",
 			"Wrong verdicts: the same process of the other host was heard again.",
-			verdicts, func(s vipclient.Status, emit metric.Emit) {
+			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
 				for _, member := range s.Detectors {
 					emit(float64(member.FalseCrashes), member.Host, "crashed")
 					emit(float64(member.FalseSilences), member.Host, "silent")

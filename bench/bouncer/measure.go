@@ -79,7 +79,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, 
 	return results, nil
 }
 
-func (b *testbed) start(ctx context.Context, s *stage.Stage, opts options) error {
+func (t *testbed) start(ctx context.Context, s *stage.Stage, opts options) error {
 	dir, err := s.Folder("manifests")
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (b *testbed) start(ctx context.Context, s *stage.Stage, opts options) error
 		ExtraYAML: []string{fmt.Sprintf("pluginDir: %q", dir)},
 	}
 	var workers []int
-	b.gateway, err = edge.Start(ctx, s, c, func(status admin.Status) error {
+	t.gateway, err = edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 {
 			return fmt.Errorf("the site is not served: %v", status.Problems)
 		}
@@ -102,25 +102,25 @@ func (b *testbed) start(ctx context.Context, s *stage.Stage, opts options) error
 	})
 	for err == nil && len(workers) != 1 { // An old worker may still be exiting after the first reload.
 		if err = stage.Wait(ctx, stage.PollInterval); err == nil {
-			workers, err = b.gateway.Workers(ctx)
+			workers, err = t.gateway.Workers(ctx)
 		}
 	}
 	if err == nil {
-		b.workerPID = workers[0]
+		t.workerPID = workers[0]
 	}
 	return err
 }
 
 // measureDownload makes the plugin download all bans once, and records the longest stall, the CPU time and the memory growth.
-func (b *testbed) measureDownload(ctx context.Context, baseline stage.Memory, results *measurements) error {
+func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, results *measurements) error {
 	ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
 	defer cancel()
 	var stalls edge.Stalls
-	cpu, err := b.workerCPUDuring(func() error {
-		return stalls.Watch(ctx, b.gateway, func() error {
-			b.api.polls.Store(0)
-			b.api.sendFullList.Store(true)
-			for !b.api.hasDelivered() {
+	cpu, err := t.workerCPUDuring(func() error {
+		return stalls.Watch(ctx, t.gateway, func() error {
+			t.api.polls.Store(0)
+			t.api.sendFullList.Store(true)
+			for !t.api.hasDelivered() {
 				if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 					return fmt.Errorf("wait for the download: %w", err)
 				}
@@ -128,7 +128,7 @@ func (b *testbed) measureDownload(ctx context.Context, baseline stage.Memory, re
 			return nil
 		})
 	})
-	memory, memoryErr := stage.MemoryOf(b.workerPID)
+	memory, memoryErr := stage.MemoryOf(t.workerPID)
 	results.stallsMs = append(results.stallsMs, stalls.CPUMs)
 	results.downloadsMs = append(results.downloadsMs, figure.Milliseconds(cpu))
 	results.sharedMiB = append(results.sharedMiB, float64(memory.Zones-baseline.Zones)/mib)
@@ -147,18 +147,18 @@ func checkBannedClientIsRejected(ctx context.Context) error {
 }
 
 // workerCPUDuring returns the CPU time that the nginx worker uses while work runs.
-func (b *testbed) workerCPUDuring(work func() error) (time.Duration, error) {
-	before, beforeErr := stage.ProcessCPU(b.workerPID)
+func (t *testbed) workerCPUDuring(work func() error) (time.Duration, error) {
+	before, beforeErr := stage.ProcessCPU(t.workerPID)
 	err := work()
-	after, afterErr := stage.ProcessCPU(b.workerPID)
+	after, afterErr := stage.ProcessCPU(t.workerPID)
 	return after - before, errors.Join(beforeErr, err, afterErr)
 }
 
 // measureCPURatio returns the CPU time per request with the plugin, divided by the time without it.
 // The client is not banned. That is the worst case, because the plugin has to do all of its lookups.
-func (b *testbed) measureCPURatio(ctx context.Context) (float64, error) {
-	plain, plainErr := b.cpuPerRequest(ctx, "plain.test")
-	guarded, guardedErr := b.cpuPerRequest(ctx, "guarded.test")
+func (t *testbed) measureCPURatio(ctx context.Context) (float64, error) {
+	plain, plainErr := t.cpuPerRequest(ctx, "plain.test")
+	guarded, guardedErr := t.cpuPerRequest(ctx, "guarded.test")
 	return guarded / plain, errors.Join(plainErr, guardedErr)
 }
 
@@ -167,9 +167,9 @@ var (
 	wrkErrors   = regexp.MustCompile(`Non-2xx|Socket errors`)
 )
 
-func (b *testbed) cpuPerRequest(ctx context.Context, host string) (float64, error) {
+func (t *testbed) cpuPerRequest(ctx context.Context, host string) (float64, error) {
 	var out []byte
-	cpu, err := b.workerCPUDuring(func() (err error) {
+	cpu, err := t.workerCPUDuring(func() (err error) {
 		wrk := exec.CommandContext(ctx, "wrk", "-t1", "-c32", "-d2s", "-H", "Host: "+host, "http://"+address+"/")
 		out, err = wrk.CombinedOutput()
 		return err

@@ -159,9 +159,9 @@ func mainEndpoints(n int) []string {
 }
 
 // endpointsOf returns the current endpoints of the i-th other Service.
-func (b *testbed) endpointsOf(i int) []string {
+func (t *testbed) endpointsOf(i int) []string {
 	from := 2500 + 2*endpointsPerService*i // The offset keeps them apart from the main Service's endpoints.
-	if b.swapped[i] {
+	if t.swapped[i] {
 		from += endpointsPerService
 	}
 	var list []string
@@ -172,64 +172,64 @@ func (b *testbed) endpointsOf(i int) []string {
 }
 
 // host returns the hostname for the n-th request. Half of the requests go to the main Service.
-func (b *testbed) host(n int64) string {
+func (t *testbed) host(n int64) string {
 	if n%2 == 0 {
 		return mainService + ".test"
 	}
-	return serviceName(int(n/2)%b.opts.upstreams) + ".test"
+	return serviceName(int(n/2)%t.opts.upstreams) + ".test"
 }
 
 // runRound runs each kind of phase once. Interleaving the phases spreads background noise evenly over them.
-func (b *testbed) runRound(ctx context.Context, results *measurements) error {
-	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: b.opts.rate, URL: b.url, OnResponse: b.stale.checkResponse})
-	err := b.runQuietAndChurnPhases(ctx, generator, &results.headgate, func(ctx context.Context) error { return b.churnCluster(ctx, results) })
+func (t *testbed) runRound(ctx context.Context, results *measurements) error {
+	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.stale.checkResponse})
+	err := t.runQuietAndChurnPhases(ctx, generator, &results.headgate, func(ctx context.Context) error { return t.churnCluster(ctx, results) })
 	if err == nil {
-		err = b.runBusyPhase(ctx, generator, results)
+		err = t.runBusyPhase(ctx, generator, results)
 	}
 	generator.Stop()
 	if err != nil {
 		return err
 	}
-	generator = load.Start(ctx, load.Config{Address: nginxAddress, Rate: b.opts.rate, URL: b.url})
-	err = b.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error {
-		return b.churn(ctx, b.nginx.applyChange)
+	generator = load.Start(ctx, load.Config{Address: nginxAddress, Rate: t.opts.rate, URL: t.url})
+	err = t.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error {
+		return t.churn(ctx, t.nginx.applyChange)
 	})
 	generator.Stop()
 	return err
 }
 
 // churnCluster runs headgate's churn phase, and records the daemon's CPU time.
-func (b *testbed) churnCluster(ctx context.Context, results *measurements) error {
-	before, err := stage.ProcessCPU(b.gateway.PID())
+func (t *testbed) churnCluster(ctx context.Context, results *measurements) error {
+	before, err := stage.ProcessCPU(t.gateway.PID())
 	if err != nil {
 		return err
 	}
-	if err := b.churn(ctx, b.changeCluster); err != nil {
+	if err := t.churn(ctx, t.changeCluster); err != nil {
 		return err
 	}
-	after, err := stage.ProcessCPU(b.gateway.PID())
+	after, err := stage.ProcessCPU(t.gateway.PID())
 	results.daemonCPU += after - before
 	return err
 }
 
-func (b *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
+func (t *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}
 	generator.Cut() // Discard the requests of the cooldown.
-	err := b.churn(ctx, b.writeUnwatched)
+	err := t.churn(ctx, t.writeUnwatched)
 	results.headgate.busy.Add(generator.Cut())
 	return err
 }
 
-func (b *testbed) runQuietAndChurnPhases(
+func (t *testbed) runQuietAndChurnPhases(
 	ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error,
 ) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}
 	generator.Cut() // Discard the requests of the cooldown.
-	if err := stage.Wait(ctx, b.opts.phaseDuration); err != nil {
+	if err := stage.Wait(ctx, t.opts.phaseDuration); err != nil {
 		return err
 	}
 	stats.quiet.Add(generator.Cut())
@@ -239,17 +239,17 @@ func (b *testbed) runQuietAndChurnPhases(
 }
 
 // churn calls apply at a fixed interval for one phase. It fails if it falls behind, because slower changes would flatter the result.
-func (b *testbed) churn(ctx context.Context, apply func(context.Context, change) error) error {
+func (t *testbed) churn(ctx context.Context, apply func(context.Context, change) error) error {
 	start := time.Now()
 	for n := 0; ; n++ {
 		due := start.Add(time.Duration(n) * changeInterval)
-		if due.Sub(start) >= b.opts.phaseDuration {
-			return b.checkPace(n, time.Since(start))
+		if due.Sub(start) >= t.opts.phaseDuration {
+			return t.checkPace(n, time.Since(start))
 		}
 		if err := stage.Wait(ctx, time.Until(due)); err != nil {
 			return err
 		}
-		b.maxLag = max(b.maxLag, time.Since(due))
+		t.maxLag = max(t.maxLag, time.Since(due))
 		kind := swapEndpoints
 		if n%int(resizeInterval/changeInterval) == 0 {
 			kind = resize
@@ -261,50 +261,50 @@ func (b *testbed) churn(ctx context.Context, apply func(context.Context, change)
 }
 
 // checkPace returns an error if a phase took over 10% longer than planned.
-func (b *testbed) checkPace(changes int, took time.Duration) error {
+func (t *testbed) checkPace(changes int, took time.Duration) error {
 	const tolerance = 10 // percent
-	if took > b.opts.phaseDuration*(100+tolerance)/100 {
+	if took > t.opts.phaseDuration*(100+tolerance)/100 {
 		return fmt.Errorf("%d changes took %s and not %s: the machine is too busy for their pace, and slower ones would say less; run it at rest",
-			changes, took.Round(time.Millisecond), b.opts.phaseDuration)
+			changes, took.Round(time.Millisecond), t.opts.phaseDuration)
 	}
 	return nil
 }
 
 // changeCluster writes one endpoint change to the API server.
-func (b *testbed) changeCluster(ctx context.Context, kind change) error {
-	b.changes++
+func (t *testbed) changeCluster(ctx context.Context, kind change) error {
+	t.changes++
 	if kind == swapEndpoints {
-		i := b.random.IntN(b.opts.upstreams)
-		b.swapped[i] = !b.swapped[i]
-		return b.cluster.SetEndpoints(ctx, serviceName(i), b.endpointsOf(i)...)
+		i := t.random.IntN(t.opts.upstreams)
+		t.swapped[i] = !t.swapped[i]
+		return t.cluster.SetEndpoints(ctx, serviceName(i), t.endpointsOf(i)...)
 	}
-	if b.size == maxEndpoints {
-		b.size = minEndpoints
+	if t.size == maxEndpoints {
+		t.size = minEndpoints
 	} else {
-		b.size = maxEndpoints
+		t.size = maxEndpoints
 	}
-	endpoints := mainEndpoints(b.size)
-	b.stale.markActive(endpoints)
-	if err := b.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
+	endpoints := mainEndpoints(t.size)
+	t.stale.markActive(endpoints)
+	if err := t.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
 		return err
 	}
-	return b.awaitEndpoints(ctx, endpoints)
+	return t.awaitEndpoints(ctx, endpoints)
 }
 
-func (b *testbed) writeUnwatched(ctx context.Context, _ change) error {
-	b.writes++
-	return b.cluster.WriteUnwatched(ctx, b.writes)
+func (t *testbed) writeUnwatched(ctx context.Context, _ change) error {
+	t.writes++
+	return t.cluster.WriteUnwatched(ctx, t.writes)
 }
 
 // awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
-func (b *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error {
+func (t *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error {
 	const pollInterval = 2 * time.Millisecond
 	const timeout = 5 * time.Second
 	deadline := time.Now().Add(timeout)
 	for {
-		inProxy, err := b.gateway.Endpoints(ctx, fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService))
+		inProxy, err := t.gateway.Endpoints(ctx, fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService))
 		if err == nil && len(inProxy) == len(endpoints) {
-			b.stale.markOthersRemoved(endpoints)
+			t.stale.markOthersRemoved(endpoints)
 			return nil
 		}
 		if time.Now().After(deadline) {
@@ -316,4 +316,4 @@ func (b *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error 
 	}
 }
 
-func (b *testbed) url(n int64) string { return "http://" + b.host(n) + "/" }
+func (t *testbed) url(n int64) string { return "http://" + t.host(n) + "/" }

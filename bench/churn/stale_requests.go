@@ -26,42 +26,42 @@ func newStaleDetector(initialEndpoints int) *staleDetector {
 }
 
 // markActive allows requests to these endpoints again. Call it before adding them to the Service.
-func (w *staleDetector) markActive(endpoints []string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *staleDetector) markActive(endpoints []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	for _, peer := range endpoints {
-		delete(w.removedAt, peer)
+		delete(d.removedAt, peer)
 	}
 }
 
 // markOthersRemoved records that the proxy has confirmed that only these endpoints remain.
-func (w *staleDetector) markOthersRemoved(endpoints []string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *staleDetector) markOthersRemoved(endpoints []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	for _, peer := range mainEndpoints(maxEndpoints) {
-		if _, known := w.removedAt[peer]; !known && !slices.Contains(endpoints, peer) {
-			w.removedAt[peer] = time.Now()
+		if _, known := d.removedAt[peer]; !known && !slices.Contains(endpoints, peer) {
+			d.removedAt[peer] = time.Now()
 		}
 	}
 }
 
 // checkResponse counts the request if it is stale. The response body holds the address of the endpoint that served it.
-func (w *staleDetector) checkResponse(response load.Response) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *staleDetector) checkResponse(response load.Response) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	pod := strings.TrimSpace(response.Body)
-	removedAt, removed := w.removedAt[pod]
+	removedAt, removed := d.removedAt[pod]
 	if removed && response.Err == nil && response.Sent.After(removedAt) {
-		w.count++
-		if w.first == "" {
-			w.first = fmt.Sprintf("%s answered %s after the acknowledgement", pod, response.Sent.Sub(removedAt))
+		d.count++
+		if d.first == "" {
+			d.first = fmt.Sprintf("%s answered %s after the acknowledgement", pod, response.Sent.Sub(removedAt))
 		}
 	}
 }
 
 // result returns the number of stale requests and a description of the first.
-func (w *staleDetector) result() (int, string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.count, w.first
+func (d *staleDetector) result() (int, string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.count, d.first
 }

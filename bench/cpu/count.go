@@ -13,15 +13,15 @@ import (
 
 // callgrindCommand returns the command prefix that runs a proxy under callgrind, to count its CPU instructions. A side is one of the
 // two compared proxies. Instrumentation is off at first, which makes the start and the warm-up much faster.
-func (a side) callgrindCommand() []string {
+func (s side) callgrindCommand() []string {
 	return []string{
-		"valgrind", "--tool=callgrind", "--quiet", "--instr-atstart=no", "--callgrind-out-file=" + a.profilePath(), a.vgdbPrefixFlag(),
+		"valgrind", "--tool=callgrind", "--quiet", "--instr-atstart=no", "--callgrind-out-file=" + s.profilePath(), s.vgdbPrefixFlag(),
 	}
 }
 
-func (a side) profilePath() string { return filepath.Join(a.stage.Dir, a.name+".callgrind") }
+func (s side) profilePath() string { return filepath.Join(s.stage.Dir, s.name+".callgrind") }
 
-func (a side) vgdbPrefixFlag() string { return "--vgdb-prefix=" + filepath.Join(a.stage.Dir, "vgdb") }
+func (s side) vgdbPrefixFlag() string { return "--vgdb-prefix=" + filepath.Join(s.stage.Dir, "vgdb") }
 
 // countInstructions returns the user-space instructions per request of a warmed-up worker. Requests are sent one at a time, so that
 // the event loop does the same work no matter how busy the machine is.
@@ -57,12 +57,12 @@ func countInstructions(ctx context.Context, r row, target side) (float64, error)
 }
 
 // saveProfile stores the callgrind profile, if the user has named a folder for profiles.
-func (a side) saveProfile(r row, profile []byte) error {
-	if a.opts.profileDir == "" {
+func (s side) saveProfile(r row, profile []byte) error {
+	if s.opts.profileDir == "" {
 		return nil
 	}
-	file := filepath.Join(a.opts.profileDir, r.key+"."+a.name+".callgrind")
-	return errors.Join(os.MkdirAll(a.opts.profileDir, 0o750), os.WriteFile(file, profile, 0o600))
+	file := filepath.Join(s.opts.profileDir, r.key+"."+s.name+".callgrind")
+	return errors.Join(os.MkdirAll(s.opts.profileDir, 0o750), os.WriteFile(file, profile, 0o600))
 }
 
 // instructionCounter controls a proxy's callgrind through vgdb.

@@ -106,7 +106,7 @@ func TestResultKeys(t *testing.T) {
 	counted := rowResult{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
 	for _, c := range []struct {
 		name    string
-		plan    options
+		options options
 		outcome rowResult
 		want    []string
 	}{
@@ -123,7 +123,7 @@ func TestResultKeys(t *testing.T) {
 		},
 	} {
 		var b strings.Builder
-		if err := figure.Result(&b, jsonSummary(c.plan, []rowResult{c.outcome})); err != nil {
+		if err := figure.Result(&b, jsonSummary(c.options, []rowResult{c.outcome})); err != nil {
 			t.Fatal(err)
 		}
 		for _, want := range c.want {
@@ -142,7 +142,7 @@ func TestOptionsSelectRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		plan       options
+		options    options
 		has, lacks string // keys of the rows that must and must not be selected
 	}{
 		{options{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
@@ -152,17 +152,17 @@ func TestOptionsSelectRows(t *testing.T) {
 		{options{instructions: true}, "haproxy_1", "traefik_1 workers_32"},
 		{options{features: true, only: "tracing"}, "tracing", "cors"},
 	} {
-		rows, err := c.plan.selectedRows()
+		rows, err := c.options.selectedRows()
 		if err != nil {
-			t.Errorf("%+v: %v", c.plan, err)
+			t.Errorf("%+v: %v", c.options, err)
 		}
 		keys := keysOf(rows)
 		if missing := without(strings.Fields(c.has), keys); len(missing) > 0 {
-			t.Errorf("%+v must also select %q", c.plan, missing)
+			t.Errorf("%+v must also select %q", c.options, missing)
 		}
 		for _, unwanted := range strings.Fields(c.lacks) {
 			if slices.Contains(keys, unwanted) {
-				t.Errorf("%+v must not select %s", c.plan, unwanted)
+				t.Errorf("%+v must not select %s", c.options, unwanted)
 			}
 		}
 		sorted := slices.Sorted(slices.Values(keys))
@@ -191,7 +191,7 @@ func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 		return rowResult{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
 	}
 	short := resultWithCPU(row{key: "short"}, 110)
-	long := row{key: "long", twin: "short", budget: 0.05}
+	long := row{key: "long", referenceRow: "short", budget: 0.05}
 	for cpu, want := range map[time.Duration]string{115: "1.150", 116: "1.150 MISSED"} {
 		if got := resultWithCPU(long, cpu).budgetCell(options{}, []rowResult{short}); got != want {
 			t.Errorf("%d against 110: %q, want %q", cpu, got, want)
@@ -223,12 +223,12 @@ func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 
 // headgate's median of 200 is twice HAProxy's 100, which exceeds the allowed ratio of 1.5.
 func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
-	f := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
+	results := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
 	for _, ours := range []time.Duration{100, 900, 200} {
-		f.addComparison("cpu", "CPU time", "haproxy", ours, 100)
+		results.addComparison("cpu", "CPU time", "haproxy", ours, 100)
 	}
 	var out strings.Builder
-	err := f.write(&out)
+	err := results.write(&out)
 	for _, want := range []string{"1.5 MISSED", `"cpu_haproxy":2,`, `"failed":3`} {
 		if err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("no %s (%v) in:\n%s", want, err, &out)

@@ -82,8 +82,8 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 }
 
 // replaceManifest atomically replaces a manifest of a running headgate, so that the daemon never reads a partial file.
-func (a side) replaceManifest(name string, text []byte) error {
-	dir, err := a.writeFiles(stringMap{name: string(text)})
+func (s side) replaceManifest(name string, text []byte) error {
+	dir, err := s.writeFiles(stringMap{name: string(text)})
 	if err != nil {
 		return err
 	}
@@ -92,14 +92,14 @@ func (a side) replaceManifest(name string, text []byte) error {
 
 // listeners returns the addresses of headgate's HTTP and HTTPS listeners for Ingresses. A listener that the site does not use gets a
 // spare address.
-func (a side) listeners() (http, https string) {
-	switch spare := fmt.Sprint("127.0.0.2:", a.port()); {
-	case a.site.gatewayPort != 0: // The Gateway's own listener uses the measured port.
-		return fmt.Sprint("127.0.0.1:", a.port()+10000), fmt.Sprint("127.0.0.1:", a.port()+20000)
-	case a.site.tls != nil:
-		return spare, a.address
+func (s side) listeners() (http, https string) {
+	switch spare := fmt.Sprint("127.0.0.2:", s.port()); {
+	case s.site.gatewayPort != 0: // The Gateway's own listener uses the measured port.
+		return fmt.Sprint("127.0.0.1:", s.port()+10000), fmt.Sprint("127.0.0.1:", s.port()+20000)
+	case s.site.tls != nil:
+		return spare, s.address
 	default:
-		return a.address, spare
+		return s.address, spare
 	}
 }
 

@@ -52,7 +52,7 @@ func longStringRows() (rows []row) {
 		long.key = "long_" + c.key
 		long.title = "long " + c.title
 		long.site = c.site(longValue())
-		long.twin = short.key
+		long.referenceRow = short.key
 		long.budget = 0.05
 		rows = append(rows, short, long)
 	}

@@ -37,7 +37,7 @@ func measure(ctx context.Context, opts options) ([]rowResult, error) {
 	results := make([]rowResult, len(chosen))
 	for i, r := range chosen {
 		results[i].row = r
-		for range opts.starts * max(1, r.starts) {
+		for range opts.starts * max(1, r.startsFactor) {
 			s, err := stage.New() // owns the processes and files of one start
 			if err != nil {
 				return nil, err
@@ -51,81 +51,81 @@ func measure(ctx context.Context, opts options) ([]rowResult, error) {
 }
 
 // startAndMeasure starts the backend and both proxies, warms them up, and adds their measurements to the result.
-func (o *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts options) error {
-	sides, err := o.startSides(ctx, s, opts)
+func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts options) error {
+	sides, err := r.startSides(ctx, s, opts)
 	if err != nil {
 		return err
 	}
-	warmUpSteps := o.load.warmUpSteps
-	if !opts.countsInstructions(o.row) {
+	warmUpSteps := r.load.warmUpSteps
+	if !opts.countsInstructions(r.row) {
 		warmUpSteps /= 3 // A timed run has so many requests that late JIT compilation does not matter.
 	}
 	for _, target := range sides {
 		// Add a request for each further hostname, because headgate decodes a hostname's routes on first use.
-		if err := o.load.runSteps(ctx, target, warmUpSteps+target.site.hosts-1); err != nil {
+		if err := r.load.runSteps(ctx, target, warmUpSteps+target.site.hosts-1); err != nil {
 			return fmt.Errorf("warm up the %s: %w", target.name, err)
 		}
 	}
-	if opts.countsInstructions(o.row) {
-		return o.addInstructionCounts(ctx, sides)
+	if opts.countsInstructions(r.row) {
+		return r.addInstructionCounts(ctx, sides)
 	}
-	if o.site.workers > 1 { // The single connection above has only warmed up one worker.
-		if _, err := measurePair(ctx, o.row, sides); err != nil {
+	if r.site.workers > 1 { // The single connection above has only warmed up one worker.
+		if _, err := measurePair(ctx, r.row, sides); err != nil {
 			return err
 		}
 	}
-	if err := o.addCPUSamples(ctx, sides, opts.pairs); err != nil {
+	if err := r.addCPUSamples(ctx, sides, opts.pairs); err != nil {
 		return err
 	}
-	if err := o.readMemory(ctx, sides); err != nil {
+	if err := r.readMemory(ctx, sides); err != nil {
 		return err
 	}
-	if o.key == latencyRow && o.latency == nil && opts.latencyDuration > 0 {
-		o.latency, err = measureLatency(ctx, sides, opts.latencyDuration)
+	if r.key == latencyRow && r.latency == nil && opts.latencyDuration > 0 {
+		r.latency, err = measureLatency(ctx, sides, opts.latencyDuration)
 	}
 	return err
 }
 
-func (o *rowResult) readMemory(ctx context.Context, sides [2]side) error {
+func (r *rowResult) readMemory(ctx context.Context, sides [2]side) error {
 	for i, target := range sides {
 		pids, err := target.worker.processes(ctx)
 		if err != nil {
 			return err
 		}
-		if o.memory[i], err = stage.ProportionalMemory(pids...); err != nil {
+		if r.memory[i], err = stage.ProportionalMemory(pids...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (o *rowResult) addInstructionCounts(ctx context.Context, sides [2]side) (err error) {
+func (r *rowResult) addInstructionCounts(ctx context.Context, sides [2]side) (err error) {
 	var counts [2]float64
 	for i, target := range sides {
-		if counts[i], err = countInstructions(ctx, o.row, target); err != nil {
+		if counts[i], err = countInstructions(ctx, r.row, target); err != nil {
 			return fmt.Errorf("count the instructions of the %s: %w", target.name, err)
 		}
 	}
-	o.counts = append(o.counts, counts)
+	r.counts = append(r.counts, counts)
 	return nil
 }
 
-func (o *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCount int) error {
+func (r *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCount int) error {
 	before, err := backendRequests(ctx)
 	if err != nil {
 		return err
 	}
 	var baseRequests, candidateRequests int
 	for range sampleCount {
-		s, err := measurePair(ctx, o.row, sides)
+		s, err := measurePair(ctx, r.row, sides)
 		if err != nil {
 			return err
 		}
-		o.samples = append(o.samples, s)
+		r.samples = append(r.samples, s)
 		baseRequests += s[0].requests
 		candidateRequests += s[1].requests
 	}
-	if f := o.site.feature; f == nil || !f.makesSubrequest {
+	if f := r.site.feature; f == nil || !f.makesSubrequest {
 		return nil
 	}
 	// The backend should have received two requests for each client request. Static nginx never drops a subrequest, so any missing
@@ -133,7 +133,7 @@ func (o *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCoun
 	after, err := backendRequests(ctx)
 	expected := 2 * (baseRequests + candidateRequests)
 	missing := expected - (after - before)
-	o.dropped = max(o.dropped, float64(missing)/float64(candidateRequests))
+	r.dropped = max(r.dropped, float64(missing)/float64(candidateRequests))
 	return err
 }
 

@@ -88,7 +88,7 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 func jsonSummary(opts options, results []rowResult) object {
 	summary := object{"latency_1": nil}
 	for _, row := range defaultRows(nil) {
-		if row.program == "" {
+		if row.requiredProgram == "" {
 			summary[row.key] = nil
 		}
 	}
@@ -172,13 +172,13 @@ func heading(ctx context.Context, opts options) figure.Heading {
 }
 
 // spread returns the minimum, median and maximum of the row's metric: candidate/base, or the difference in instructions.
-func (o rowResult) spread() figure.Spread {
+func (r rowResult) spread() figure.Spread {
 	var values []float64
-	for _, s := range o.samples {
+	for _, s := range r.samples {
 		values = append(values, float64(s[1].cpu)/float64(s[0].cpu))
 	}
-	for _, c := range o.counts {
-		if o.unit == extraInstructions {
+	for _, c := range r.counts {
+		if r.unit == extraInstructions {
 			values = append(values, figure.Round(c[1]-c[0], 0))
 		} else {
 			values = append(values, c[1]/c[0])
@@ -188,16 +188,16 @@ func (o rowResult) spread() figure.Spread {
 }
 
 // minBusyWorkers returns the lowest number of busy workers in any sample. side is 0 for the base and 1 for the candidate.
-func (o rowResult) minBusyWorkers(side int) int {
-	fewest := o.site.workers
-	for _, s := range o.samples {
+func (r rowResult) minBusyWorkers(side int) int {
+	fewest := r.site.workers
+	for _, s := range r.samples {
 		fewest = min(fewest, s[side].busyWorkers)
 	}
 	return fewest
 }
 
-func (o rowResult) format(value float64) string {
-	if o.unit == extraInstructions {
+func (r rowResult) format(value float64) string {
+	if r.unit == extraInstructions {
 		return fmt.Sprintf("%+.0f", value)
 	}
 	return fmt.Sprintf("%.3f", value)
@@ -205,32 +205,32 @@ func (o rowResult) format(value float64) string {
 
 // budgetCell formats the row's budget, with "MISSED" if the median exceeds it.
 // If the row names another row as its twin, the budget is added to that row's median.
-func (o rowResult) budgetCell(opts options, all []rowResult) string {
-	limit := o.budget
-	if i := slices.IndexFunc(all, func(twin rowResult) bool { return twin.key == o.twin }); i >= 0 {
+func (r rowResult) budgetCell(opts options, all []rowResult) string {
+	limit := r.budget
+	if i := slices.IndexFunc(all, func(twin rowResult) bool { return twin.key == r.referenceRow }); i >= 0 {
 		limit = figure.Round(limit+all[i].spread().Median, 3)
 	}
-	text := o.format(limit)
+	text := r.format(limit)
 	switch {
-	case o.unit == extraInstructions:
+	case r.unit == extraInstructions:
 		limit, text = instructionNoise, fmt.Sprintf("0 (noise: %d)", instructionNoise)
-	case o.budget == 0, opts.instructions && o.unit == ratioOfCPU:
+	case r.budget == 0, opts.instructions && r.unit == ratioOfCPU:
 		return "–"
 	}
-	if o.spread().Median > limit {
+	if r.spread().Median > limit {
 		text += " MISSED"
 	}
-	if o.dropped > dropTolerance {
-		text += fmt.Sprintf(" NOT COMPARABLE: %.0f %% of the calls were dropped", 100*o.dropped)
+	if r.dropped > dropTolerance {
+		text += fmt.Sprintf(" NOT COMPARABLE: %.0f %% of the calls were dropped", 100*r.dropped)
 	}
 	return text
 }
 
-func (o rowResult) instructions() instructionCounts {
+func (r rowResult) instructions() instructionCounts {
 	var medians [2]float64
 	for i := range medians {
 		var values []float64
-		for _, c := range o.counts {
+		for _, c := range r.counts {
 			values = append(values, c[i])
 		}
 		medians[i] = figure.SpreadOf(values).Median
@@ -239,12 +239,12 @@ func (o rowResult) instructions() instructionCounts {
 }
 
 // timeCells returns four table cells: the median CPU times of base and candidate, and then their median latencies.
-func (o rowResult) timeCells() []string {
+func (r rowResult) timeCells() []string {
 	var cpu, latencies []string
 	for i := range len(sample{}) {
 		median := func(metric func(cost) time.Duration) time.Duration {
 			var values []time.Duration
-			for _, s := range o.samples {
+			for _, s := range r.samples {
 				values = append(values, metric(s[i]))
 			}
 			return figure.Percentile(values, 0.5)

@@ -16,15 +16,15 @@ type row struct {
 	load            loadPattern
 	// budget is the highest acceptable median of candidate/base. 0 means no target.
 	budget float64
-	// twin is the key of another row. If it is set, the target is that row's median plus budget.
-	twin string
-	unit unit
-	// starts multiplies the number of proxy starts from the flag -starts. 0 counts as 1.
-	starts int
+	// referenceRow is the key of another row. If it is set, the target is that row's median plus budget.
+	referenceRow string
+	unit         unit
+	// startsFactor multiplies the number of proxy starts from the flag -starts. 0 counts as 1.
+	startsFactor int
 	// quick includes the row in short runs (QUICK=1).
 	quick bool
-	// program must be on the PATH for the row to run; "" if it needs none.
-	program string
+	// requiredProgram must be on the PATH for the row to run; "" if it needs none.
+	requiredProgram string
 	// ignoredHeaders lists, in lower case, the headers that may differ when the benchmark checks that both proxies do the same work.
 	ignoredHeaders []string
 }
@@ -107,22 +107,22 @@ func defaultRows(id *tlsIdentity) []row {
 	return slices.Concat(rows, largeResponseRows(), longStringRows(), directiveRows(), policyRows(), []row{
 		{
 			key: "unused_feature", title: "more instructions when other hosts have features", site: oneHost,
-			base: startHeadgate, candidate: startWithUnusedFeatures, load: keepAlive, unit: extraInstructions, starts: 3,
+			base: startHeadgate, candidate: startWithUnusedFeatures, load: keepAlive, unit: extraInstructions, startsFactor: 3,
 		},
 		{
 			key: "haproxy_1", title: "HAProxy, 1 host", site: oneHost, base: startStaticNginx, candidate: startHAProxy, load: keepAlive, quick: true,
 		},
 		{
 			key: "traefik_1", title: "Traefik, 1 host", site: oneHost, base: startStaticNginx, candidate: startTraefik, load: keepAlive,
-			program: "traefik", quick: true,
+			requiredProgram: "traefik", quick: true,
 		},
 		{
 			key: "traefik_1000", title: "Traefik, 1,000 hosts", site: siteWithOneUpstream(1000), base: startStaticNginx, candidate: startTraefik,
-			load: keepAlive, program: "traefik",
+			load: keepAlive, requiredProgram: "traefik",
 		},
 		{
 			key: "caddy_1", title: "Caddy, 1 host", site: oneHost, base: startStaticNginx, candidate: startCaddy, load: keepAlive,
-			program: "caddy", quick: true,
+			requiredProgram: "caddy", quick: true,
 		},
 	})
 }
@@ -136,7 +136,7 @@ func webSiteRow(id *tlsIdentity, key, baselineName string, baseline proxyStarter
 }
 
 func (r row) requireProgram(program string) row {
-	r.program = program
+	r.requiredProgram = program
 	return r
 }
 
@@ -158,32 +158,32 @@ func largeResponseRows() (rows []row) {
 }
 
 // selectedRows returns the rows that the flags select and that can run on this machine.
-func (p options) selectedRows() ([]row, error) {
+func (o options) selectedRows() ([]row, error) {
 	id, err := newTLSIdentity(site{}.host(0))
 	if err != nil {
 		return nil, err
 	}
 	all := defaultRows(id)
 	switch {
-	case p.gateway:
+	case o.gateway:
 		all = gatewayRows()
-	case p.features:
+	case o.features:
 		all = featureRows(id)
 	}
 	all = slices.DeleteFunc(all, func(r row) bool {
-		needsProgram := r.program != ""
-		if p.instructions {
+		needsProgram := r.requiredProgram != ""
+		if o.instructions {
 			// Instructions are not counted for the optional programs. They are counted by callgrind, which can only watch a single process.
 			return needsProgram || r.site.workers > 1
 		}
-		return needsProgram && !installed(r.program)
+		return needsProgram && !installed(r.requiredProgram)
 	})
-	if p.only == "" {
-		return slices.DeleteFunc(all, func(r row) bool { return p.quick && !r.quick }), nil
+	if o.only == "" {
+		return slices.DeleteFunc(all, func(r row) bool { return o.quick && !r.quick }), nil
 	}
 	// The flag -only lists keys, such as "metrics_1,caddy_1?". A key that ends in "?" is skipped if its row cannot run here.
 	wanted := map[string]bool{}
-	for key := range strings.SplitSeq(p.only, ",") {
+	for key := range strings.SplitSeq(o.only, ",") {
 		key, optional := strings.CutSuffix(key, "?")
 		i := slices.IndexFunc(all, func(r row) bool { return r.key == key })
 		if i < 0 && optional {
@@ -193,19 +193,19 @@ func (p options) selectedRows() ([]row, error) {
 			return nil, fmt.Errorf("no row that can run here has the key %q; choose from %s", key, strings.Join(keysOf(all), ", "))
 		}
 		wanted[key] = true
-		wanted[all[i].twin] = true // The row's target depends on the result of that row.
+		wanted[all[i].referenceRow] = true // The row's target depends on the result of that row.
 	}
 	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
 }
 
 // runsRow reports whether the row with this key will run.
-func (p options) runsRow(key string) bool {
-	rows, _ := p.selectedRows() // Invalid flags are reported later, by measure.
-	return p.scenario == "" && slices.Contains(keysOf(rows), key)
+func (o options) runsRow(key string) bool {
+	rows, _ := o.selectedRows() // Invalid flags are reported later, by measure.
+	return o.scenario == "" && slices.Contains(keysOf(rows), key)
 }
 
 // countsInstructions reports whether a row counts instructions instead of measuring CPU time.
-func (p options) countsInstructions(r row) bool { return p.instructions || r.unit != ratioOfCPU }
+func (o options) countsInstructions(r row) bool { return o.instructions || r.unit != ratioOfCPU }
 
 func keysOf(rows []row) []string {
 	keys := make([]string, len(rows))

@@ -37,7 +37,7 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 					name, _, _ := strings.Cut(strings.TrimPrefix(line, "answer "), ":")
 					return slices.Contains(r.ignoredHeaders, strings.ToLower(name))
 				})
-				if r.program != "" {
+				if r.requiredProgram != "" {
 					seen[i] = keepEssentials(seen[i])
 				}
 			}
@@ -49,7 +49,7 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	}
 	for _, target := range sides {
 		pattern := logLine
-		if r.program != "" && target.worker.gateway == nil {
+		if r.requiredProgram != "" && target.worker.gateway == nil {
 			pattern = foreignLogLine
 		}
 		if err := awaitAccessLogLine(ctx, target, pattern); err != nil {

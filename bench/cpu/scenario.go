@@ -47,33 +47,33 @@ type scenarioMetric struct {
 }
 
 // add records the value of one round.
-func (f *scenarioResults) add(key, title string, value float64) {
-	i := slices.IndexFunc(f.metrics, func(known scenarioMetric) bool { return known.key == key })
+func (r *scenarioResults) add(key, title string, value float64) {
+	i := slices.IndexFunc(r.metrics, func(known scenarioMetric) bool { return known.key == key })
 	if i < 0 {
-		i = len(f.metrics)
-		f.metrics = append(f.metrics, scenarioMetric{key: key, title: title})
+		i = len(r.metrics)
+		r.metrics = append(r.metrics, scenarioMetric{key: key, title: title})
 	}
-	f.metrics[i].values = append(f.metrics[i].values, value)
+	r.metrics[i].values = append(r.metrics[i].values, value)
 }
 
 // addComparison records three metrics: headgate's duration, the baseline's duration, and their ratio.
 // For the name "cpu" and the baseline "haproxy", their keys are cpu_ms, haproxy_cpu_ms and cpu_haproxy.
-func (f *scenarioResults) addComparison(name, title, baseline string, ours, theirs time.Duration) {
-	f.add(name+"_ms", title+", ms", figure.Milliseconds(ours))
-	f.add(baseline+"_"+name+"_ms", "  the peer, ms", figure.Milliseconds(theirs))
-	f.add(name+"_"+baseline, "  headgate / the peer", float64(ours)/float64(theirs))
+func (r *scenarioResults) addComparison(name, title, baseline string, ours, theirs time.Duration) {
+	r.add(name+"_ms", title+", ms", figure.Milliseconds(ours))
+	r.add(baseline+"_"+name+"_ms", "  the peer, ms", figure.Milliseconds(theirs))
+	r.add(name+"_"+baseline, "  headgate / the peer", float64(ours)/float64(theirs))
 }
 
 // write prints a table, followed by the medians as JSON. The JSON key "range" has the minimum and maximum of each metric with a budget.
-func (f *scenarioResults) write(out io.Writer) error {
+func (r *scenarioResults) write(out io.Writer) error {
 	var lines figure.Table
 	lines.Row("key", "", "min", "median", "max", "budget")
 	ranges := object{}
-	medians := object{"failed": f.failed, "range": ranges}
-	for _, metric := range f.metrics {
+	medians := object{"failed": r.failed, "range": ranges}
+	for _, metric := range r.metrics {
 		spread := figure.SpreadOf(metric.values).Rounded(3)
 		budgetCell := ""
-		if budget, has := f.budgets[metric.key]; has {
+		if budget, has := r.budgets[metric.key]; has {
 			budgetCell = fmt.Sprint(budget)
 			if spread.Median > budget {
 				budgetCell += " MISSED"
@@ -83,7 +83,7 @@ func (f *scenarioResults) write(out io.Writer) error {
 		lines.Row(metric.key, metric.title, fmt.Sprint(spread.Min), fmt.Sprint(spread.Median), fmt.Sprint(spread.Max), budgetCell)
 		medians[metric.key] = spread.Median
 	}
-	lines.Row("failed", "failed requests in all rounds", "", fmt.Sprint(f.failed), "", "0")
+	lines.Row("failed", "failed requests in all rounds", "", fmt.Sprint(r.failed), "", "0")
 	lines.Row()
 	return errors.Join(lines.Write(out), figure.Result(out, medians))
 }

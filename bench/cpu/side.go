@@ -56,12 +56,12 @@ func (w worker) processes(ctx context.Context) ([]int, error) {
 	return pids, err
 }
 
-func (a side) port() uint16 { return netip.MustParseAddrPort(a.address).Port() }
+func (s side) port() uint16 { return netip.MustParseAddrPort(s.address).Port() }
 
 // writeFiles writes files into the side's folder, and returns that folder.
-func (a side) writeFiles(files stringMap) (string, error) {
+func (s side) writeFiles(files stringMap) (string, error) {
 	for name, text := range files {
-		dir, err := a.stage.Folder(filepath.Join(a.name, filepath.Dir(name)))
+		dir, err := s.stage.Folder(filepath.Join(s.name, filepath.Dir(name)))
 		if err != nil {
 			return "", err
 		}
@@ -69,20 +69,20 @@ func (a side) writeFiles(files stringMap) (string, error) {
 			return "", fmt.Errorf("write %s: %w", name, err)
 		}
 	}
-	return a.stage.Folder(a.name)
+	return s.stage.Folder(s.name)
 }
 
 // startProcess starts a server and waits until it listens. The server gets a high CPU priority, unless it runs under callgrind.
-func (a side) startProcess(ctx context.Context, argv ...string) (*stage.Process, error) {
+func (s side) startProcess(ctx context.Context, argv ...string) (*stage.Process, error) {
 	priority := stage.HighPriority
-	if a.underCallgrind {
-		priority, argv = stage.NormalPriority, append(a.callgrindCommand(), argv...)
+	if s.underCallgrind {
+		priority, argv = stage.NormalPriority, append(s.callgrindCommand(), argv...)
 	}
-	p, err := a.stage.StartWithPriority(ctx, priority, a.name, nil, argv...)
+	p, err := s.stage.StartWithPriority(ctx, priority, s.name, nil, argv...)
 	if err != nil {
 		return nil, err
 	}
-	return p, p.Await(ctx, waitTimeout, stage.Listens(a.address))
+	return p, p.Await(ctx, waitTimeout, stage.Listens(s.address))
 }
 
 // singleProcessWorker returns the worker of a proxy that has only one process.
@@ -91,13 +91,13 @@ func singleProcessWorker(p *stage.Process) worker {
 }
 
 // workersAmong picks the workers from the children of an nginx master, and checks their number.
-func (a side) workersAmong(children []int, err error) ([]int, error) {
+func (s side) workersAmong(children []int, err error) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
 	workers := slices.DeleteFunc(children, isCacheProcess)
-	if len(workers) != a.site.workerCount() {
-		return nil, fmt.Errorf("%d workers, want %d", len(workers), a.site.workerCount())
+	if len(workers) != s.site.workerCount() {
+		return nil, fmt.Errorf("%d workers, want %d", len(workers), s.site.workerCount())
 	}
 	slices.Sort(workers)
 	return workers, nil
@@ -105,4 +105,4 @@ func (a side) workersAmong(children []int, err error) ([]int, error) {
 
 // connections returns how many connections the clients keep open. An nginx worker only yields to another worker after accepting 16
 // connections, so 16 per worker are needed to load them all.
-func (a side) connections() int { return max(a.opts.connections, 16*a.site.workers) }
+func (s side) connections() int { return max(s.opts.connections, 16*s.site.workers) }

@@ -136,7 +136,7 @@ func caddyRoutes(s site) (routes []object) {
 	return routes
 }
 
-func (a side) accessLogFile() string { return filepath.Join(a.stage.Dir, a.name+"-access.log") }
+func (s side) accessLogFile() string { return filepath.Join(s.stage.Dir, s.name+"-access.log") }
 
 // servers returns one JSON object per endpoint of an upstream, such as {"url": "http://10.244.0.1:9000"} for "url" and "http://".
 func (s site) servers(upstream int, field, prefix string) []object {

@@ -40,20 +40,20 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (results measure
 }
 
 // measureHosts waits until the hosts share vipCount virtual IPs, and then measures their idle usage.
-func (p options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostCosts {
+func (o options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostCosts {
 	t.Helper()
 	for _, h := range hosts {
 		h.awaitVIPs(t, vipCount)
 	}
-	product.Must(t, stage.Wait(t.Context(), p.settle)) // This also lets old nginx workers exit.
+	product.Must(t, stage.Wait(t.Context(), o.settle)) // This also lets old nginx workers exit.
 	all, pids := make([]hostCosts, len(hosts)), make([][][]int, len(hosts))
 	for i, h := range hosts {
 		pids[i] = h.pidsByUnit(t)
 		all[i] = make(hostCosts, len(pids[i])+1)
 	}
-	for range p.windows {
+	for range o.windows {
 		begin, before := time.Now(), readUsage(t, pids)
-		product.Must(t, stage.Wait(t.Context(), p.window))
+		product.Must(t, stage.Wait(t.Context(), o.window))
 		seconds := time.Since(begin).Seconds()
 		for i, after := range readUsage(t, pids) {
 			for j, u := range after {

@@ -83,61 +83,61 @@ func newFailoverLab(t testing.TB, binary string) *failoverLab {
 }
 
 // replenishFlows closes the oldest tenth of the flows, and then opens new flows until there are count.
-func (e *failoverLab) replenishFlows(t testing.TB, count int) {
-	for range len(e.flows) / 10 {
-		_ = e.flows[0].Close()
-		e.flows = e.flows[1:]
+func (l *failoverLab) replenishFlows(t testing.TB, count int) {
+	for range len(l.flows) / 10 {
+		_ = l.flows[0].Close()
+		l.flows = l.flows[1:]
 	}
-	for ; len(e.flows) < count; e.opened++ {
-		round, address := e.opened/flowClients, viplab.Address6
-		s := e.services[round%len(e.services)]
+	for ; len(l.flows) < count; l.opened++ {
+		round, address := l.opened/flowClients, viplab.Address6
+		s := l.services[round%len(l.services)]
 		if s.Address.Addr().Is4() {
 			address = viplab.Address4
 		}
-		f, err := viplab.Dial(t.Context(), e.Client,
-			netip.AddrPortFrom(address(firstFlowClient+e.opened%flowClients), uint16(20000+round)), s.Key)
+		f, err := viplab.Dial(t.Context(), l.Client,
+			netip.AddrPortFrom(address(firstFlowClient+l.opened%flowClients), uint16(20000+round)), s.Key)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = f.Close() })
-		e.flows = append(e.flows, f)
+		l.flows = append(l.flows, f)
 	}
 }
 
 // killHost makes a host active, kills it, and returns how many flows survive. Then it restores the host.
 // After the kill, the pods send the message before the clients send anything. Short connections run in the background.
-func (e *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, message string) int {
-	e.MoveAllVIPs(t, owner)
+func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, message string) int {
+	l.MoveAllVIPs(t, owner)
 	ctx, stop := context.WithTimeout(t.Context(), viplab.WaitTimeout)
 	var load sync.WaitGroup
 	defer load.Wait()
 	defer stop()
 	load.Go(func() {
 		for ctx.Err() == nil {
-			if f, err := viplab.Dial(ctx, e.Client, netip.AddrPort{}, e.services[0].Key); err == nil {
+			if f, err := viplab.Dial(ctx, l.Client, netip.AddrPort{}, l.services[0].Key); err == nil {
 				_ = f.Close()
 			}
 			<-time.After(time.Millisecond)
 		}
 	})
-	e.replenishFlows(t, count)
+	l.replenishFlows(t, count)
 	<-time.After(100 * time.Millisecond) // Give each flow this minimum age, without checking that it was replicated.
-	e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
+	l.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 	owner.KillVIP(t)
-	e.pods.Push(message)
+	l.pods.Push(message)
 	var alive []*viplab.Flow
-	for _, f := range e.flows {
-		if err := f.CheckSurvived(ctx, e.pods, message); err == nil {
+	for _, f := range l.flows {
+		if err := f.CheckSurvived(ctx, l.pods, message); err == nil {
 			alive = append(alive, f)
 		} else {
 			t.Logf("%s: %v", message, err)
 		}
 	}
 	stop()
-	e.flows = alive
+	l.flows = alive
 	owner.Cleanup(t)
 	owner.ForgetFlows(t)
-	e.LAN.Plug(t, owner.Namespace, viplab.Interface)
+	l.LAN.Plug(t, owner.Namespace, viplab.Interface)
 	owner.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the host is back", func() bool { return len(owner.Status(t).Degraded) == 0 })
 	return len(alive)

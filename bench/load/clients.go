@@ -121,12 +121,12 @@ func get(ctx context.Context, client *http.Client, url string) (int, string, err
 }
 
 // Expect returns an error unless the response has status 200 and exactly this body.
-func (a Response) Expect(body string) error {
-	if a.Err != nil {
-		return a.Err
+func (r Response) Expect(body string) error {
+	if r.Err != nil {
+		return r.Err
 	}
-	if a.Status != http.StatusOK || a.Body != body {
-		return fmt.Errorf("%s, want 200 %q", a, body)
+	if r.Status != http.StatusOK || r.Body != body {
+		return fmt.Errorf("%s, want 200 %q", r, body)
 	}
 	return nil
 }

@@ -50,11 +50,11 @@ type Response struct {
 }
 
 // String describes the response for error messages.
-func (a Response) String() string {
-	if a.Err != nil {
-		return a.Err.Error()
+func (r Response) String() string {
+	if r.Err != nil {
+		return r.Err.Error()
 	}
-	return fmt.Sprintf("%s: %d %.80q", a.URL, a.Status, a.Body)
+	return fmt.Sprintf("%s: %d %.80q", r.URL, r.Status, r.Body)
 }
 
 const (

@@ -34,7 +34,7 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 			}
 			return "http://a.test/"
 		},
-		OnResponse: func(a Response) { responses <- a },
+		OnResponse: func(response Response) { responses <- response },
 	})
 	for range 100 {
 		<-responses
@@ -48,8 +48,8 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	}
 	// The two workers could only send two requests during the stall, but about 60 were scheduled.
 	late := 0
-	for _, l := range segment.latencies {
-		if l > stall/4 {
+	for _, latency := range segment.latencies {
+		if latency > stall/4 {
 			late++
 		}
 	}
@@ -87,8 +87,8 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 	generator := StartClients(t.Context(), Config{
 		TLSAddress: server.Listener.Addr().String(), Rate: 200, Workers: 2, Timeout: time.Minute,
 		URL: func(int64) string { return "https://a.test/" },
-		OnResponse: func(a Response) {
-			if a.Fresh {
+		OnResponse: func(response Response) {
+			if response.Fresh {
 				fresh.Add(1)
 			} else {
 				kept.Add(1)

@@ -35,10 +35,10 @@ type Results struct {
 // Measure performs the given number of runs. Each run plans from scratch, and then applies a series of pod and node changes.
 func Measure(runs int) Results {
 	var results Results
-	var full, endpoint, node []float64
+	var fullMs, endpointMs, nodeMs []float64
 	for range runs {
 		c := newCluster()
-		full = append(full, c.timeReplan(nil))
+		fullMs = append(fullMs, c.timeReplan(nil))
 		// The planner waits for its routes and probes. Let it settle before the changes are timed.
 		for c.plan.Waiting {
 			c.simulateHealthyNetwork()
@@ -48,10 +48,10 @@ func Measure(runs int) Results {
 		for i := range changesPerRun {
 			if i%10 == 9 { // Every tenth change concerns a node.
 				c.markNodeNotReady(i)
-				node = append(node, c.timeReplan(nil))
+				nodeMs = append(nodeMs, c.timeReplan(nil))
 			} else {
 				changed := c.replacePod(i)
-				endpoint = append(endpoint, c.timeReplan(changed))
+				endpointMs = append(endpointMs, c.timeReplan(changed))
 			}
 			if !slices.Equal(routes, c.plan.Desired.Routes) {
 				results.Churn++
@@ -59,9 +59,9 @@ func Measure(runs int) Results {
 		}
 		results.Routes = len(routes)
 	}
-	results.FullMs = figure.SpreadOf(full)
-	results.EndpointMs = figure.SpreadOf(endpoint)
-	results.NodeMs = figure.SpreadOf(node)
+	results.FullMs = figure.SpreadOf(fullMs)
+	results.EndpointMs = figure.SpreadOf(endpointMs)
+	results.NodeMs = figure.SpreadOf(nodeMs)
 	return results
 }
 

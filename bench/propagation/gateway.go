@@ -91,76 +91,76 @@ func (c *growingCluster) createRoutes(ctx context.Context, first, n int) error {
 	})
 }
 
-func (b *testbed) measureLayout(ctx context.Context, results *layoutResults) error {
-	before, err := b.gateway.Status(ctx)
+func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) error {
+	before, err := t.gateway.Status(ctx)
 	if err != nil {
 		return err
 	}
 	target := fmt.Sprintf(results.targetFormat, routeName(0))
-	if err := b.useLayout(ctx, results.layout, target); err != nil {
+	if err := t.useLayout(ctx, results.layout, target); err != nil {
 		return err
 	}
-	stop := b.startRouteTraffic(ctx, results, steadyRate)
-	results.changed, err = b.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
-		return b.switchRouteBackend(ctx, target)
+	stop := t.startRouteTraffic(ctx, results, steadyRate)
+	results.changed, err = t.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
+		return t.switchRouteBackend(ctx, target)
 	})
 	if stop(); err != nil {
 		return err
 	}
-	if err := b.measureChurn(ctx, results); err != nil {
+	if err := t.measureChurn(ctx, results); err != nil {
 		return err
 	}
-	after, err := b.gateway.Status(ctx)
+	after, err := t.gateway.Status(ctx)
 	results.reloads = edge.Reloads(after) - edge.Reloads(before)
 	return err
 }
 
 // useLayout changes the listener's hostname, and waits until the target goes from 404 to 200.
-func (b *testbed) useLayout(ctx context.Context, l layout, target string) error {
-	if err := b.reconnect(ctx); err != nil {
+func (t *testbed) useLayout(ctx context.Context, l layout, target string) error {
+	if err := t.reconnect(ctx); err != nil {
 		return err
 	}
-	e, err := b.timeChange(ctx, target,
-		func(ctx context.Context) error { return b.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) },
+	e, err := t.timeChange(ctx, target,
+		func(ctx context.Context) error { return t.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) },
 		func(a response) bool { return a.status == http.StatusNotFound },
 		func(a response) bool { return a.status == http.StatusOK })
-	return errors.Join(e.writeErr, err, b.awaitRoutes(ctx, b.opts.gateway.routes))
+	return errors.Join(e.writeErr, err, t.awaitRoutes(ctx, t.opts.gateway.routes))
 }
 
 // switchRouteBackend switches the first route between two Services, and times the change.
-func (b *testbed) switchRouteBackend(ctx context.Context, target string) (changeTiming, error) {
-	from, to, service := b.cluster.endpointA, b.cluster.endpointB, "other"
-	if b.currentEndpoint == to {
+func (t *testbed) switchRouteBackend(ctx context.Context, target string) (changeTiming, error) {
+	from, to, service := t.cluster.endpointA, t.cluster.endpointB, "other"
+	if t.currentEndpoint == to {
 		from, to, service = to, from, probedService
 	}
-	b.currentEndpoint = to
-	return b.timeChange(ctx, target,
-		func(ctx context.Context) error { return b.cluster.SetRouteBackend(ctx, routeName(0), service) },
+	t.currentEndpoint = to
+	return t.timeChange(ctx, target,
+		func(ctx context.Context) error { return t.cluster.SetRouteBackend(ctx, routeName(0), service) },
 		func(a response) bool { return a == response{http.StatusOK, from} },
 		func(a response) bool { return a == response{http.StatusOK, to} })
 }
 
 // measureChurn adds many routes and removes them again, as fast as the API server allows.
-func (b *testbed) measureChurn(ctx context.Context, results *layoutResults) error {
-	p := b.opts.gateway
-	defer b.startRouteTraffic(ctx, results, churnRate)()
+func (t *testbed) measureChurn(ctx context.Context, results *layoutResults) error {
+	p := t.opts.gateway
+	defer t.startRouteTraffic(ctx, results, churnRate)()
 	start := time.Now()
-	if err := errors.Join(b.cluster.createRoutes(ctx, p.routes, p.churned), b.awaitRoutes(ctx, p.routes+p.churned)); err != nil {
+	if err := errors.Join(t.cluster.createRoutes(ctx, p.routes, p.churned), t.awaitRoutes(ctx, p.routes+p.churned)); err != nil {
 		return err
 	}
 	results.attach, start = time.Since(start), time.Now()
 	err := cluster.ForEachParallel(ctx, p.churned, func(ctx context.Context, i int) error {
-		return b.cluster.RemoveRoute(ctx, routeName(p.routes+i))
+		return t.cluster.RemoveRoute(ctx, routeName(p.routes+i))
 	})
-	err = errors.Join(err, b.awaitRoutes(ctx, p.routes))
+	err = errors.Join(err, t.awaitRoutes(ctx, p.routes))
 	results.detach = time.Since(start)
 	return err
 }
 
 // startRouteTraffic sends requests round-robin to the permanent routes. stop ends that, and adds the counts to the results.
-func (b *testbed) startRouteTraffic(ctx context.Context, results *layoutResults, rate float64) (stop func()) {
+func (t *testbed) startRouteTraffic(ctx context.Context, results *layoutResults, rate float64) (stop func()) {
 	g := load.Start(ctx, load.Config{Address: address, Rate: rate, URL: func(n int64) string {
-		return "http://" + fmt.Sprintf(results.targetFormat, routeName(int(n)%b.opts.gateway.routes))
+		return "http://" + fmt.Sprintf(results.targetFormat, routeName(int(n)%t.opts.gateway.routes))
 	}})
 	return func() {
 		seen := g.Stop()

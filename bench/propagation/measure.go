@@ -47,7 +47,7 @@ type series struct {
 	errors int
 }
 
-func (f measurements) errors() int { return f.endpoint.errors + f.ingress.errors + int(f.failed) }
+func (m measurements) errors() int { return m.endpoint.errors + m.ingress.errors + int(m.failed) }
 
 // testbed is a running API server and gateway.
 type testbed struct {
@@ -131,39 +131,39 @@ func servesRoutes(routes int) func(admin.Status) error {
 }
 
 // measureAtSize grows the cluster to the given number of routes, and times both kinds of change.
-func (b *testbed) measureAtSize(ctx context.Context, routes int) (measurements, error) {
-	if err := b.cluster.growTo(ctx, routes); err != nil {
+func (t *testbed) measureAtSize(ctx context.Context, routes int) (measurements, error) {
+	if err := t.cluster.growTo(ctx, routes); err != nil {
 		return measurements{}, err
 	}
-	if err := b.awaitRoutes(ctx, routes); err != nil {
+	if err := t.awaitRoutes(ctx, routes); err != nil {
 		return measurements{}, err
 	}
-	before, err := b.gateway.Status(ctx)
+	before, err := t.gateway.Status(ctx)
 	if err != nil {
 		return measurements{}, err
 	}
 	results := measurements{routes: routes}
-	stop := b.startBackgroundTraffic(ctx, &results)
-	results.endpoint, err = b.timeChanges(ctx, &results, b.switchEndpoint)
+	stop := t.startBackgroundTraffic(ctx, &results)
+	results.endpoint, err = t.timeChanges(ctx, &results, t.switchEndpoint)
 	if err == nil {
-		results.ingress, err = b.timeChanges(ctx, &results, b.addIngress)
+		results.ingress, err = t.timeChanges(ctx, &results, t.addIngress)
 	}
 	stop()
 	if err != nil {
 		return measurements{}, err
 	}
-	after, err := b.gateway.Status(ctx)
+	after, err := t.gateway.Status(ctx)
 	if err != nil {
 		return measurements{}, err
 	}
 	results.reloads = edge.Reloads(after) - edge.Reloads(before)
-	return results, b.deleteAddedIngresses(ctx)
+	return results, t.deleteAddedIngresses(ctx)
 }
 
-func (b *testbed) awaitRoutes(ctx context.Context, routes int) error {
+func (t *testbed) awaitRoutes(ctx context.Context, routes int) error {
 	deadline := time.Now().Add(settleTimeout)
 	for {
-		status, err := b.gateway.Status(ctx)
+		status, err := t.gateway.Status(ctx)
 		if err == nil {
 			err = servesRoutes(routes)(status)
 		}
@@ -180,16 +180,16 @@ func (b *testbed) awaitRoutes(ctx context.Context, routes int) error {
 }
 
 // timeChanges calls makeChange repeatedly, with pauses, and collects the timings.
-func (b *testbed) timeChanges(
+func (t *testbed) timeChanges(
 	ctx context.Context, results *measurements, makeChange func(context.Context) (changeTiming, error),
 ) (series, error) {
 	timings := series{}
-	for range b.opts.events {
-		jitter := time.Duration(b.random.Int64N(int64(longestGap - shortestGap)))
+	for range t.opts.events {
+		jitter := time.Duration(t.random.Int64N(int64(longestGap - shortestGap)))
 		if err := stage.Wait(ctx, shortestGap+jitter); err != nil {
 			return timings, err
 		}
-		if err := renewProbes(ctx, address, b.probes); err != nil {
+		if err := renewProbes(ctx, address, t.probes); err != nil {
 			return timings, err
 		}
 		timing, err := makeChange(ctx)
@@ -203,7 +203,7 @@ func (b *testbed) timeChanges(
 			if results.firstErr == nil {
 				results.firstErr = err
 			}
-			if err := b.reconnect(ctx); err != nil {
+			if err := t.reconnect(ctx); err != nil {
 				return timings, err
 			}
 		default:
@@ -215,13 +215,13 @@ func (b *testbed) timeChanges(
 }
 
 // reconnect replaces all probe connections, because they may be broken or a reload may have replaced the workers.
-func (b *testbed) reconnect(ctx context.Context) error {
-	workers, err := awaitWorkers(ctx, b.gateway.Workers, len(b.probes))
+func (t *testbed) reconnect(ctx context.Context) error {
+	workers, err := awaitWorkers(ctx, t.gateway.Workers, len(t.probes))
 	if err != nil {
 		return err
 	}
-	_ = closeAll(b.probes) // Some may already be closed.
-	b.probes, err = connectProbes(ctx, address, workers)
+	_ = closeAll(t.probes) // Some may already be closed.
+	t.probes, err = connectProbes(ctx, address, workers)
 	return err
 }
 
@@ -232,43 +232,43 @@ type changeTiming struct {
 }
 
 // switchEndpoint replaces the probed Service's endpoint. Each backend responds with its own address, which shows the switch.
-func (b *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
-	from, to := b.cluster.endpointA, b.cluster.endpointB
-	if b.currentEndpoint == to {
+func (t *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
+	from, to := t.cluster.endpointA, t.cluster.endpointB
+	if t.currentEndpoint == to {
 		from, to = to, from
 	}
-	b.currentEndpoint = to
-	write := func(ctx context.Context) error { return b.cluster.SetEndpoints(ctx, probedService, to) }
+	t.currentEndpoint = to
+	write := func(ctx context.Context) error { return t.cluster.SetEndpoints(ctx, probedService, to) }
 	isOld := func(r response) bool { return r == response{http.StatusOK, from} }
 	isNew := func(r response) bool { return r == response{http.StatusOK, to} }
-	return b.timeChange(ctx, "h0.test", write, isOld, isNew)
+	return t.timeChange(ctx, "h0.test", write, isOld, isNew)
 }
 
 // addIngress creates an Ingress with a new hostname.
-func (b *testbed) addIngress(ctx context.Context) (changeTiming, error) {
-	name := fmt.Sprintf("new-%d", b.addedIngresses)
-	b.addedIngresses++
+func (t *testbed) addIngress(ctx context.Context) (changeTiming, error) {
+	name := fmt.Sprintf("new-%d", t.addedIngresses)
+	t.addedIngresses++
 	write := func(ctx context.Context) error {
-		return b.cluster.CreateIngress(ctx, cluster.Ingress(name, probedService, "/"))
+		return t.cluster.CreateIngress(ctx, cluster.Ingress(name, probedService, "/"))
 	}
 	isOld := func(r response) bool { return r.status == http.StatusNotFound }
-	isNew := func(r response) bool { return r == response{http.StatusOK, b.currentEndpoint} }
-	return b.timeChange(ctx, name+".test", write, isOld, isNew)
+	isNew := func(r response) bool { return r == response{http.StatusOK, t.currentEndpoint} }
+	return t.timeChange(ctx, name+".test", write, isOld, isNew)
 }
 
 // timeChange calls write, and then polls each worker until its response satisfies isNew. Earlier responses must satisfy isOld.
-func (b *testbed) timeChange(
+func (t *testbed) timeChange(
 	ctx context.Context, host string, write func(context.Context) error, isOld, isNew func(response) bool,
 ) (changeTiming, error) {
 	timing := changeTiming{}
-	served := make([]time.Time, len(b.probes))
-	errs := make([]error, len(b.probes))
+	served := make([]time.Time, len(t.probes))
+	errs := make([]error, len(t.probes))
 	start := time.Now()
 	timing.writeErr = write(ctx)
 	timing.api = time.Since(start)
 	// Polling starts only now, so that it takes no CPU time from the API server. That can overstate the result, but never understate it.
 	var g errgroup.Group
-	for i, p := range b.probes {
+	for i, p := range t.probes {
 		g.Go(func() error {
 			served[i], errs[i] = p.awaitChange(ctx, host, isOld, isNew)
 			return nil
@@ -279,19 +279,19 @@ func (b *testbed) timeChange(
 	return timing, errors.Join(errs...)
 }
 
-func (b *testbed) deleteAddedIngresses(ctx context.Context) error {
-	count := b.addedIngresses
-	b.addedIngresses = 0
+func (t *testbed) deleteAddedIngresses(ctx context.Context) error {
+	count := t.addedIngresses
+	t.addedIngresses = 0
 	return cluster.ForEachParallel(ctx, count, func(ctx context.Context, i int) error {
-		return b.cluster.DeleteIngress(ctx, fmt.Sprintf("new-%d", i))
+		return t.cluster.DeleteIngress(ctx, fmt.Sprintf("new-%d", i))
 	})
 }
 
 // startBackgroundTraffic sends requests to a host that must always work, until stop is called. Any status other than 200 is a failure.
-func (b *testbed) startBackgroundTraffic(ctx context.Context, results *measurements) (stop func()) {
+func (t *testbed) startBackgroundTraffic(ctx context.Context, results *measurements) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var requests, failed atomic.Int64
-	var first atomic.Pointer[error]
+	var firstErr atomic.Pointer[error]
 	client := &http.Client{Timeout: probeTimeout, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, address)
@@ -308,7 +308,7 @@ func (b *testbed) startBackgroundTraffic(ctx context.Context, results *measureme
 			requests.Add(1)
 			if err != nil {
 				failed.Add(1)
-				first.CompareAndSwap(nil, &err)
+				firstErr.CompareAndSwap(nil, &err)
 			}
 		}
 	}()
@@ -318,7 +318,7 @@ func (b *testbed) startBackgroundTraffic(ctx context.Context, results *measureme
 		client.CloseIdleConnections()
 		results.requests = requests.Load()
 		results.failed = failed.Load()
-		if err := first.Load(); err != nil && results.firstErr == nil {
+		if err := firstErr.Load(); err != nil && results.firstErr == nil {
 			results.firstErr = *err
 		}
 	}

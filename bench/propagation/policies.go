@@ -93,7 +93,7 @@ func (c *growingCluster) createPolicies(ctx context.Context) error {
 
 // toggleAccess returns a function that makes and times one change per call. After write with an odd n, the policy's first consumer
 // must get deniedStatus. After an even n, it must get 200 again.
-func (b *testbed) toggleAccess(
+func (t *testbed) toggleAccess(
 	policy, deniedStatus int, write func(ctx context.Context, n int) error,
 ) func(context.Context) (changeTiming, error) {
 	n, statuses := 0, []int{http.StatusOK, deniedStatus}
@@ -101,7 +101,7 @@ func (b *testbed) toggleAccess(
 	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", policy, consumerKey(policy, 0))
 	return func(ctx context.Context) (changeTiming, error) {
 		n++
-		return b.timeChange(ctx, target,
+		return t.timeChange(ctx, target,
 			func(ctx context.Context) error { return write(ctx, n) },
 			func(a response) bool { return a.status == statuses[(n+1)%2] },
 			func(a response) bool { return a.status == statuses[n%2] })

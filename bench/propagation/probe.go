@@ -42,7 +42,7 @@ type response struct {
 	body   string
 }
 
-func (a response) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", a.status, a.body)) }
+func (r response) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", r.status, r.body)) }
 
 // get sends a request for "host" or "host/path", and returns the response. Extra header lines may follow the host, after "\r\n".
 func (p *probe) get(target string) (response, error) {

@@ -15,7 +15,7 @@ type regexCase struct {
 	condition        string   // regex for an nginx snippet, which is searched for anywhere in the path
 }
 
-func (p regexCase) host() string { return strings.ReplaceAll(p.key, "_", "-") + ".test" }
+func (c regexCase) host() string { return strings.ReplaceAll(c.key, "_", "-") + ".test" }
 
 func cases() []regexCase {
 	// The paths end in a digit and "b", because PCRE fails immediately if a character that the pattern requires is absent.

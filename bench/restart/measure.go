@@ -46,18 +46,18 @@ type event struct {
 	trigger    func(context.Context) error
 }
 
-func (b *testbed) events() []event {
+func (t *testbed) events() []event {
 	return []event{
 		{"", "nothing (for comparison)", func(context.Context) error { return nil }},
-		{"proxy_kill", "kill -9 of nginx's master and workers", b.killProxy},
-		{"master_kill", "kill -9 of nginx's master alone", b.killMaster},
-		{"worker_kill", "kill -9 of one worker", b.killWorker},
-		{"daemon_restart", "restart of the daemon", func(ctx context.Context) error { return b.restartDaemon(ctx, syscall.SIGTERM) }},
+		{"proxy_kill", "kill -9 of nginx's master and workers", t.killProxy},
+		{"master_kill", "kill -9 of nginx's master alone", t.killMaster},
+		{"worker_kill", "kill -9 of one worker", t.killWorker},
+		{"daemon_restart", "restart of the daemon", func(ctx context.Context) error { return t.restartDaemon(ctx, syscall.SIGTERM) }},
 		{
 			"daemon_kill", "kill -9 of the daemon, and its restart",
-			func(ctx context.Context) error { return b.restartDaemon(ctx, syscall.SIGKILL) },
+			func(ctx context.Context) error { return t.restartDaemon(ctx, syscall.SIGKILL) },
 		},
-		{"reload", "reload for a new profile", b.triggerReload},
+		{"reload", "reload for a new profile", t.triggerReload},
 	}
 }
 
@@ -107,27 +107,27 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	return b, err
 }
 
-func (b *testbed) checkAllRoutesServed(status admin.Status) error {
-	if status.Counts.Routes != b.routes || len(status.Problems) > 0 || status.Revision.Applied != status.Revision.Desired {
-		return fmt.Errorf("%d of %d routes, problems: %v", status.Counts.Routes, b.routes, status.Problems)
+func (t *testbed) checkAllRoutesServed(status admin.Status) error {
+	if status.Counts.Routes != t.routes || len(status.Problems) > 0 || status.Revision.Applied != status.Revision.Desired {
+		return fmt.Errorf("%d of %d routes, problems: %v", status.Counts.Routes, t.routes, status.Problems)
 	}
 	return nil
 }
 
 // writeManifest writes a manifest atomically, so that the daemon never reads a partial file.
-func (b *testbed) writeManifest(name, text string) error {
-	temp := filepath.Join(b.folder, "."+name)
+func (t *testbed) writeManifest(name, text string) error {
+	temp := filepath.Join(t.folder, "."+name)
 	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("write a manifest: %w", err)
 	}
-	if err := os.Rename(temp, filepath.Join(b.folder, name)); err != nil {
+	if err := os.Rename(temp, filepath.Join(t.folder, name)); err != nil {
 		return fmt.Errorf("write a manifest: %w", err)
 	}
 	return nil
 }
 
 // measureEvent triggers an event, and returns the request statistics from shortly before it until a while after the recovery.
-func (b *testbed) measureEvent(ctx context.Context, generator *load.Generator, e event) (*load.Segment, error) {
+func (t *testbed) measureEvent(ctx context.Context, generator *load.Generator, e event) (*load.Segment, error) {
 	const leadTime = 200 * time.Millisecond
 	generator.Cut() // Discard earlier requests.
 	if err := stage.Wait(ctx, leadTime); err != nil {
@@ -136,18 +136,18 @@ func (b *testbed) measureEvent(ctx context.Context, generator *load.Generator, e
 	if err := e.trigger(ctx); err != nil {
 		return nil, err
 	}
-	if err := b.gateway.Await(ctx, b.checkAllRoutesServed); err != nil {
+	if err := t.gateway.Await(ctx, t.checkAllRoutesServed); err != nil {
 		return nil, err
 	}
-	if err := stage.Wait(ctx, b.opts.observeAfter); err != nil {
+	if err := stage.Wait(ctx, t.opts.observeAfter); err != nil {
 		return nil, err
 	}
 	return generator.Cut(), nil
 }
 
 // nginxPIDs returns the process IDs of the nginx master and of its workers.
-func (b *testbed) nginxPIDs(ctx context.Context) (int, []int, error) {
-	status, err := b.gateway.Status(ctx)
+func (t *testbed) nginxPIDs(ctx context.Context) (int, []int, error) {
+	status, err := t.gateway.Status(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -158,26 +158,26 @@ func (b *testbed) nginxPIDs(ctx context.Context) (int, []int, error) {
 	return status.Proxy.MasterPID, workers, err
 }
 
-func (b *testbed) killProxy(ctx context.Context) error {
-	master, workers, err := b.nginxPIDs(ctx)
+func (t *testbed) killProxy(ctx context.Context) error {
+	master, workers, err := t.nginxPIDs(ctx)
 	if err != nil {
 		return err
 	}
 	pids := append([]int{master}, workers...)
 	killErr := kill(pids...)
-	return errors.Join(killErr, b.awaitNewMaster(ctx, master))
+	return errors.Join(killErr, t.awaitNewMaster(ctx, master))
 }
 
-func (b *testbed) killMaster(ctx context.Context) error {
-	master, _, err := b.nginxPIDs(ctx)
+func (t *testbed) killMaster(ctx context.Context) error {
+	master, _, err := t.nginxPIDs(ctx)
 	if err != nil {
 		return err
 	}
-	return errors.Join(kill(master), b.awaitNewMaster(ctx, master))
+	return errors.Join(kill(master), t.awaitNewMaster(ctx, master))
 }
 
-func (b *testbed) killWorker(ctx context.Context) error {
-	_, workers, err := b.nginxPIDs(ctx)
+func (t *testbed) killWorker(ctx context.Context) error {
+	_, workers, err := t.nginxPIDs(ctx)
 	if err != nil {
 		return err
 	}
@@ -194,8 +194,8 @@ func kill(pids ...int) error {
 }
 
 // awaitNewMaster waits until the daemon reports a new nginx master. Until then, its status still describes the killed nginx.
-func (b *testbed) awaitNewMaster(ctx context.Context, oldMaster int) error {
-	return b.gateway.Await(ctx, func(status admin.Status) error {
+func (t *testbed) awaitNewMaster(ctx context.Context, oldMaster int) error {
+	return t.gateway.Await(ctx, func(status admin.Status) error {
 		if master := status.Proxy.MasterPID; master == 0 || master == oldMaster {
 			return fmt.Errorf("the master is %d", master)
 		}
@@ -203,25 +203,25 @@ func (b *testbed) awaitNewMaster(ctx context.Context, oldMaster int) error {
 	})
 }
 
-func (b *testbed) restartDaemon(ctx context.Context, sig syscall.Signal) error {
-	return errors.Join(b.gateway.Kill(ctx, sig), b.gateway.Run(ctx))
+func (t *testbed) restartDaemon(ctx context.Context, sig syscall.Signal) error {
+	return errors.Join(t.gateway.Kill(ctx, sig), t.gateway.Run(ctx))
 }
 
 // triggerReload adds an Ingress with a new combination of proxy settings (a "profile"), which requires an nginx reload.
-func (b *testbed) triggerReload(ctx context.Context) error {
-	before, err := b.gateway.Status(ctx)
+func (t *testbed) triggerReload(ctx context.Context) error {
+	before, err := t.gateway.Status(ctx)
 	if err != nil {
 		return err
 	}
-	n := b.routes - hostCount
-	b.routes++
-	if err := b.writeManifest(fmt.Sprintf("more-%d.yaml", n), ingressThatForcesReload(n)); err != nil {
+	addedIngresses := t.routes - hostCount
+	t.routes++
+	if err := t.writeManifest(fmt.Sprintf("more-%d.yaml", addedIngresses), ingressThatForcesReload(addedIngresses)); err != nil {
 		return err
 	}
-	return b.gateway.Await(ctx, func(status admin.Status) error {
+	return t.gateway.Await(ctx, func(status admin.Status) error {
 		if edge.Reloads(status) == edge.Reloads(before) {
 			return errors.New("nginx was not reloaded")
 		}
-		return b.checkAllRoutesServed(status)
+		return t.checkAllRoutesServed(status)
 	})
 }

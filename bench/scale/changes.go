@@ -57,11 +57,11 @@ func cpuPerChange(
 ) (time.Duration, error) {
 	resume := gateway.Scraper.Pause() // The CPU time of a metrics scrape would be counted too.
 	defer resume()
-	status, err := gateway.Status(ctx)
+	statusBefore, err := gateway.Status(ctx)
 	if err != nil {
 		return 0, err
 	}
-	before, err := stage.ProcessCPU(gateway.PID())
+	cpuBefore, err := stage.ProcessCPU(gateway.PID())
 	if err != nil {
 		return 0, err
 	}
@@ -74,27 +74,27 @@ func cpuPerChange(
 		}
 	}
 	// Read the CPU time before requesting the status, because that request costs as much as dozens of changes.
-	after, err := stage.ProcessCPU(gateway.PID())
+	cpuAfter, err := stage.ProcessCPU(gateway.PID())
 	if err != nil {
 		return 0, err
 	}
 	var pushes uint64
 	// checkSettled passes once all routes are served, and there was at least one push for every two changes.
 	checkSettled := func(now admin.Status) error {
-		pushes = now.Pushes - status.Pushes
+		pushes = now.Pushes - statusBefore.Pushes
 		pending := servesRoutes(results.routes)(now)
 		if pushes < uint64(max(1, changes/2)) {
 			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
 		if pending != nil { // The daemon is still working, so read its CPU time again.
-			after, err = stage.ProcessCPU(gateway.PID())
+			cpuAfter, err = stage.ProcessCPU(gateway.PID())
 		}
 		return pending
 	}
 	if err := gateway.Await(ctx, checkSettled); err != nil {
 		return 0, err
 	}
-	return (after - before) / time.Duration(pushes), err
+	return (cpuAfter - cpuBefore) / time.Duration(pushes), err
 }
 
 // changeIngressPath gives the last path of the i-th Ingress a new, unique value.
@@ -116,7 +116,7 @@ func changeIngressPath(ctx context.Context, site *growingCluster, i int) error {
 }
 
 // churn changes the endpoints of the Services round-robin, at a fixed rate.
-func (s *growingCluster) churn(ctx context.Context) error {
+func (c *growingCluster) churn(ctx context.Context) error {
 	const writers = 4 // A single writer cannot keep up with the rate.
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(writers)
@@ -124,10 +124,10 @@ func (s *growingCluster) churn(ctx context.Context) error {
 	defer tick.Stop()
 	end := time.Now().Add(churnTime)
 	for time.Now().Before(end) && ctx.Err() == nil {
-		s.generation++
-		service := s.generation % s.serviceCount()
-		generation := s.generation // a copy for the goroutine
-		g.Go(func() error { return s.SetEndpoints(ctx, serviceName(service), endpointsOf(service, generation)...) })
+		c.generation++
+		service := c.generation % c.serviceCount()
+		generation := c.generation // a copy for the goroutine
+		g.Go(func() error { return c.SetEndpoints(ctx, serviceName(service), endpointsOf(service, generation)...) })
 		<-tick.C
 	}
 	return g.Wait()

@@ -33,29 +33,29 @@ type options struct {
 
 // sizes returns the numbers of Ingresses for each part, in ascending order. Each Ingress has five routes.
 // Filling the API server takes most of the time, so a quick run stays below the sizes for which targets are defined.
-func (p options) sizes() (usual, tenfold []int) {
+func (o options) sizes() (usual, tenfold []int) {
 	switch {
-	case p.onlySize > 0 && p.part == tenfoldPart:
-		return nil, []int{p.onlySize}
-	case p.onlySize > 0:
-		return []int{p.onlySize}, nil
+	case o.onlySize > 0 && o.part == tenfoldPart:
+		return nil, []int{o.onlySize}
+	case o.onlySize > 0:
+		return []int{o.onlySize}, nil
 	case stage.Quick():
 		return []int{500}, nil
 	}
-	if p.part != tenfoldPart {
+	if o.part != tenfoldPart {
 		usual = []int{200, 2000, 6000, 10000}
 	}
-	if p.part != usualPart && !p.memoryOnly {
+	if o.part != usualPart && !o.memoryOnly {
 		tenfold = []int{2000, 20000}
 	}
 	return usual, tenfold
 }
 
-func (p *options) setPart(name string) error {
+func (o *options) setPart(name string) error {
 	if name != usualPart && name != tenfoldPart {
 		return fmt.Errorf("write %s or %s", usualPart, tenfoldPart)
 	}
-	p.part = name
+	o.part = name
 	return nil
 }
 

@@ -45,7 +45,7 @@ type measurements struct {
 
 	// These record for how long the nginx worker was blocked: during the first load, during endpoint changes, and during the three phases
 	// of measureStallsUnderLoad.
-	loading, churning, changing, scraping, pushing edge.Stalls
+	firstLoadStalls, churnStalls, changeStalls, scrapeStalls, pushStalls edge.Stalls
 }
 
 // step prepares or takes some of the measurements on a running gateway.
@@ -126,7 +126,7 @@ func measureSize(ctx context.Context, s *stage.Stage, opts options, site *growin
 
 // measureFirstLoad starts the gateway without any stored state.
 func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingCluster, _ options, results *measurements) error {
-	err := results.loading.Watch(ctx, gateway, func() error {
+	err := results.firstLoadStalls.Watch(ctx, gateway, func() error {
 		start := time.Now()
 		defer func() { results.firstLoad = time.Since(start) }()
 		if err := gateway.Run(ctx); err != nil {

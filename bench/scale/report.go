@@ -49,7 +49,7 @@ func stallRow(name, key string, value func(measurements) float64) row {
 func usualRows() []row {
 	return append(costRows(),
 		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f measurements) float64 { return mib(f.workerWithFewHosts.Own) }, 35},
-		stallRow("stall", "stall_ms", func(f measurements) float64 { return f.churning.CPUMs }),
+		stallRow("stall", "stall_ms", func(f measurements) float64 { return f.churnStalls.CPUMs }),
 	)
 }
 
@@ -63,12 +63,12 @@ func tenfoldRows(all []measurements) []row {
 		}
 	}
 	return append(rows,
-		stallRow("stall in the first load", "load_stall_ms", func(f measurements) float64 { return f.loading.CPUMs }),
-		stallRow("stall in changes", "change_stall_ms", func(f measurements) float64 { return f.changing.CPUMs }),
-		stallRow("stall in a scrape", "scrape_stall_ms", func(f measurements) float64 { return f.scraping.CPUMs }),
-		stallRow("stall in a full push", "push_stall_ms", func(f measurements) float64 { return f.pushing.CPUMs }),
+		stallRow("stall in the first load", "load_stall_ms", func(f measurements) float64 { return f.firstLoadStalls.CPUMs }),
+		stallRow("stall in changes", "change_stall_ms", func(f measurements) float64 { return f.changeStalls.CPUMs }),
+		stallRow("stall in a scrape", "scrape_stall_ms", func(f measurements) float64 { return f.scrapeStalls.CPUMs }),
+		stallRow("stall in a full push", "push_stall_ms", func(f measurements) float64 { return f.pushStalls.CPUMs }),
 		stallRow("longest stall", "stall_ms", func(f measurements) float64 {
-			return max(f.loading.CPUMs, f.changing.CPUMs, f.scraping.CPUMs, f.pushing.CPUMs)
+			return max(f.firstLoadStalls.CPUMs, f.changeStalls.CPUMs, f.scrapeStalls.CPUMs, f.pushStalls.CPUMs)
 		}),
 	)
 }

@@ -35,41 +35,41 @@ func ingressName(i int) string { return fmt.Sprintf("h%d", i) }
 
 func serviceName(i int) string { return fmt.Sprintf("s%d", i) }
 
-func (s *growingCluster) hasCertificate(i int) bool { return i%s.perCertificate == 0 }
+func (c *growingCluster) hasCertificate(i int) bool { return i%c.perCertificate == 0 }
 
-func (s *growingCluster) serviceCount() int { return s.ingresses / s.perService }
+func (c *growingCluster) serviceCount() int { return c.ingresses / c.perService }
 
 // growTo adds Ingresses until the cluster has the given number.
-func (s *growingCluster) growTo(ctx context.Context, ingresses int) error {
-	from := s.ingresses
-	s.ingresses = ingresses
+func (c *growingCluster) growTo(ctx context.Context, ingresses int) error {
+	from := c.ingresses
+	c.ingresses = ingresses
 	return cluster.ForEachParallel(ctx, ingresses-from, func(ctx context.Context, i int) error {
-		return s.addIngress(ctx, from+i)
+		return c.addIngress(ctx, from+i)
 	})
 }
 
 // addIngress creates the i-th Ingress, and its Service and TLS Secret where the shape calls for them.
-func (s *growingCluster) addIngress(ctx context.Context, i int) error {
-	backend := i / s.perService
-	if i%s.perService == 0 {
-		if err := s.CreateService(ctx, serviceName(backend), endpointsOf(backend, 0)...); err != nil {
+func (c *growingCluster) addIngress(ctx context.Context, i int) error {
+	backend := i / c.perService
+	if i%c.perService == 0 {
+		if err := c.CreateService(ctx, serviceName(backend), endpointsOf(backend, 0)...); err != nil {
 			return err
 		}
 	}
 	ingress := cluster.Ingress(ingressName(i), serviceName(backend), cluster.FivePaths()...)
-	if s.hasCertificate(i) {
+	if c.hasCertificate(i) {
 		secret, err := newTLSSecret(ingressName(i))
 		if err != nil {
 			return err
 		}
-		if _, err := s.Client.CoreV1().Secrets(cluster.Namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
+		if _, err := c.Client.CoreV1().Secrets(cluster.Namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
 			return fmt.Errorf("create secret %s: %w", secret.Name, err)
 		}
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{ingressName(i) + ".test"}, SecretName: secret.Name}}
 	}
 	// Without this annotation, hosts with a certificate would redirect HTTP requests, which would then never reach a backend.
 	ingress.Annotations = map[string]string{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
-	return s.CreateIngress(ctx, ingress)
+	return c.CreateIngress(ctx, ingress)
 }
 
 // endpointsOf returns the endpoints of a Service. Each generation shifts the addresses by one, which replaces one endpoint.

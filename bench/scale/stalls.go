@@ -16,7 +16,7 @@ const requestsPerSecond = 1000
 
 // measureStallsDuringChurn measures for how long endpoint changes block the event loop of an idle nginx worker.
 func measureStallsDuringChurn(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
-	return results.churning.Watch(ctx, gateway, func() error { return site.churn(ctx) })
+	return results.churnStalls.Watch(ctx, gateway, func() error { return site.churn(ctx) })
 }
 
 // measureStallsUnderLoad measures for how long a busy nginx worker is blocked in three phases: while objects change, while metrics are
@@ -27,14 +27,14 @@ func measureStallsUnderLoad(ctx context.Context, gateway *edge.Gateway, site *gr
 		URL: func(n int64) string { return "http://" + ingressName(int(n)%site.ingresses) + ".test/api" },
 	})
 	err := errors.Join(
-		results.changing.Watch(ctx, gateway, func() error {
+		results.changeStalls.Watch(ctx, gateway, func() error {
 			return errors.Join(addAndDeleteIngress(ctx, gateway, site, results), changeIngressPath(ctx, site, opts.changes), site.churn(ctx))
 		}),
-		results.scraping.Watch(ctx, gateway, func() error {
+		results.scrapeStalls.Watch(ctx, gateway, func() error {
 			_, err := gateway.Scraper.Scrape(ctx)
 			return err
 		}),
-		results.pushing.Watch(ctx, gateway, func() error {
+		results.pushStalls.Watch(ctx, gateway, func() error {
 			// A new default timeout affects every host, so the restarted daemon has to push all of them.
 			return errors.Join(gateway.Configure("upstreams: {readTimeout: 61s}"), restartDaemon(ctx, gateway, results),
 				stage.Wait(ctx, 2*time.Second))

@@ -34,13 +34,13 @@ type clientStats struct {
 }
 
 // record counts a request. It logs a failure immediately with a timestamp, so that it can be found in the gateways' logs.
-func (y *clientStats) record(t testing.TB, err error) {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	y.requests++
+func (s *clientStats) record(t testing.TB, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.requests++
 	if err != nil {
-		y.failed++
-		t.Logf("%s %s: %v", time.Now().Format(time.StampMilli), y.name, err)
+		s.failed++
+		t.Logf("%s %s: %v", time.Now().Format(time.StampMilli), s.name, err)
 	}
 }
 

@@ -23,7 +23,7 @@ type options struct {
 
 // window is a sixth of the run. Memory growth compares the average of the third window with that of the last window; the first two are
 // a warm-up. Every window has the same number of moves and reloads, so the averages are comparable.
-func (p options) window() time.Duration { return p.duration / 6 }
+func (o options) window() time.Duration { return o.duration / 6 }
 
 func main() {
 	opts := options{duration: 30 * time.Minute, load: 1, moves: 6, reloads: 5}

@@ -41,73 +41,73 @@ func RunWithTB(ctx context.Context, f func(t testing.TB)) (err error) {
 }
 
 // runCleanups runs the cleanups in reverse order of registration.
-func (s *fakeTB) runCleanups() {
+func (t *fakeTB) runCleanups() {
 	for {
-		s.mu.Lock()
-		if len(s.cleanups) == 0 {
-			s.mu.Unlock()
+		t.mu.Lock()
+		if len(t.cleanups) == 0 {
+			t.mu.Unlock()
 			return
 		}
-		last := s.cleanups[len(s.cleanups)-1]
-		s.cleanups = s.cleanups[:len(s.cleanups)-1]
-		s.mu.Unlock()
+		last := t.cleanups[len(t.cleanups)-1]
+		t.cleanups = t.cleanups[:len(t.cleanups)-1]
+		t.mu.Unlock()
 		last()
 	}
 }
 
 // Helper implements testing.TB.
-func (s *fakeTB) Helper() {}
+func (t *fakeTB) Helper() {}
 
 // Name implements testing.TB.
-func (s *fakeTB) Name() string { return "benchmark" }
+func (t *fakeTB) Name() string { return "benchmark" }
 
 // Logf implements testing.TB by writing to standard error.
-func (s *fakeTB) Logf(format string, args ...any) {
+func (t *fakeTB) Logf(format string, args ...any) {
 	_, _ = fmt.Fprintf(os.Stderr, format+"\n", args...)
 }
 
 // Error implements testing.TB.
-func (s *fakeTB) Error(args ...any) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.failures = errors.Join(s.failures, errors.New(fmt.Sprint(args...)))
+func (t *fakeTB) Error(args ...any) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.failures = errors.Join(t.failures, errors.New(fmt.Sprint(args...)))
 }
 
 // Errorf implements testing.TB.
-func (s *fakeTB) Errorf(format string, args ...any) { s.Error(fmt.Sprintf(format, args...)) }
+func (t *fakeTB) Errorf(format string, args ...any) { t.Error(fmt.Sprintf(format, args...)) }
 
 // Failed implements testing.TB.
-func (s *fakeTB) Failed() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.failures != nil
+func (t *fakeTB) Failed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.failures != nil
 }
 
 // TempDir implements testing.TB.
-func (s *fakeTB) TempDir() string {
+func (t *fakeTB) TempDir() string {
 	dir, err := os.MkdirTemp("", "bench-")
 	if err != nil {
-		s.Fatal(err)
+		t.Fatal(err)
 	}
-	s.Cleanup(func() { _ = os.RemoveAll(dir) })
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	return dir
 }
 
 // Fatal implements testing.TB.
-func (s *fakeTB) Fatal(args ...any) { panic(fatalPanic{fmt.Sprint(args...)}) }
+func (t *fakeTB) Fatal(args ...any) { panic(fatalPanic{fmt.Sprint(args...)}) }
 
 // Fatalf implements testing.TB.
-func (s *fakeTB) Fatalf(format string, args ...any) { panic(fatalPanic{fmt.Sprintf(format, args...)}) }
+func (t *fakeTB) Fatalf(format string, args ...any) { panic(fatalPanic{fmt.Sprintf(format, args...)}) }
 
 // Skip implements testing.TB. It fails, because a benchmark cannot continue without a prerequisite.
-func (s *fakeTB) Skip(args ...any) { s.Fatal(args...) }
+func (t *fakeTB) Skip(args ...any) { t.Fatal(args...) }
 
 // Cleanup implements testing.TB.
-func (s *fakeTB) Cleanup(f func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.cleanups = append(s.cleanups, f)
+func (t *fakeTB) Cleanup(f func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cleanups = append(t.cleanups, f)
 }
 
 // Context implements testing.TB.
-func (s *fakeTB) Context() context.Context { return s.ctx }
+func (t *fakeTB) Context() context.Context { return t.ctx }

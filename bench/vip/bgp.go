@@ -18,9 +18,9 @@ type headgateWithBGP struct {
 	hosts []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
-func (r headgateWithBGP) Settled(t testing.TB) {
-	r.lab.AwaitRoutes(t, viplab.Web("")[0].Addrs(), r.hosts...)
-	r.lab.AwaitSettled(t)
+func (b headgateWithBGP) Settled(t testing.TB) {
+	b.lab.AwaitRoutes(t, viplab.Web("")[0].Addrs(), b.hosts...)
+	b.lab.AwaitSettled(t)
 }
 
 func (b *bench) newBGPLab(t testing.TB, from string, hosts ...string) *viplab.Lab {

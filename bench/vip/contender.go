@@ -37,16 +37,16 @@ type contender interface {
 // headgate implements contender with headgate's VIP process.
 type headgate struct{ lab *viplab.Lab }
 
-func (g headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
-func (g headgate) Stop(t testing.TB, h *viplab.Host)     { h.StopVIP(t) }
-func (g headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
-func (g headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
-func (g headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
-func (g headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
-func (g headgate) Talk() viplab.ControlTraffic           { return viplab.Heartbeats }
+func (headgate headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
+func (headgate headgate) Stop(t testing.TB, h *viplab.Host)     { h.StopVIP(t) }
+func (headgate headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
+func (headgate headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
+func (headgate headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
+func (headgate headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
+func (headgate headgate) Talk() viplab.ControlTraffic           { return viplab.Heartbeats }
 
-func (g headgate) Settled(t testing.TB) {
-	waitUntil(t, "the first host owns the VIP again", func() bool { return g.lab.AwaitSettled(t) == g.lab.Hosts[0] })
+func (headgate headgate) Settled(t testing.TB) {
+	waitUntil(t, "the first host owns the VIP again", func() bool { return headgate.lab.AwaitSettled(t) == headgate.lab.Hosts[0] })
 }
 
 // keepalived implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.

@@ -118,19 +118,19 @@ type bystanderStats struct {
 	longest []float64 // the slowest attempt of each repetition, in ms
 }
 
-func (w *bystanderStats) add(attempts []viplab.Attempt) {
+func (s *bystanderStats) add(attempts []viplab.Attempt) {
 	longest := time.Duration(0)
 	for _, a := range attempts {
 		longest = max(longest, a.Ended.Sub(a.Began))
 		if a.Error != "" {
-			w.failed++
+			s.failed++
 		}
 	}
-	w.longest = append(w.longest, figure.Milliseconds(longest))
+	s.longest = append(s.longest, figure.Milliseconds(longest))
 }
 
-func (w *bystanderStats) String() string {
-	return fmt.Sprintf("%s ms, %d failed", formatSpread(w.longest), w.failed)
+func (s *bystanderStats) String() string {
+	return fmt.Sprintf("%s ms, %d failed", formatSpread(s.longest), s.failed)
 }
 
 // cpuStress describes CPU contention that must not cause a false failover.

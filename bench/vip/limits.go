@@ -184,11 +184,11 @@ func sum(counts []int) (total int) {
 
 func ratio(got, want int) float64 { return figure.Round(float64(got)/float64(want), 2) }
 
-func reportLimits(out io.Writer, f *measurements, result map[string]any) error {
-	if len(f.limits) == 0 {
+func reportLimits(out io.Writer, measured *measurements, result map[string]any) error {
+	if len(measured.limits) == 0 {
 		return nil
 	}
-	result["group_limits"] = f.limits
+	result["group_limits"] = measured.limits
 	_, err := fmt.Fprintf(out, "\nlimits of a group, relative to one host; of a rate of %d a second: the first second / the next %d / all\n",
 		groupRate, rateSeconds-1)
 	if err != nil {
@@ -197,7 +197,7 @@ func reportLimits(out io.Writer, f *measurements, result map[string]any) error {
 	var table figure.Table
 	table.Row("hosts", "2 × the rate", "10 × the rate", "quota known after 1 s", "quota used up in 2 s")
 	cell := func(r rateAccuracy) string { return fmt.Sprintf("%.2f / %.2f / %.2f", r.First, r.Later, r.All) }
-	for _, l := range f.limits {
+	for _, l := range measured.limits {
 		table.Row(strconv.Itoa(l.Hosts), cell(l.Twice), cell(l.Tenfold), fmt.Sprintf("%.2f", l.Known), fmt.Sprintf("%.2f", l.Admitted))
 	}
 	return table.Write(out)

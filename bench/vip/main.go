@@ -39,14 +39,14 @@ type options struct {
 	groupTime         time.Duration // idle phase of a scaling measurement; the load phase is twice as long
 }
 
-func (p *options) setSizes(text string) error {
-	p.sizes = nil
+func (o *options) setSizes(text string) error {
+	o.sizes = nil
 	for word := range strings.SplitSeq(text, ",") {
 		n, err := strconv.Atoi(word)
 		if err != nil || n < 2 || n > speaker.MaxHosts {
 			return fmt.Errorf("write numbers from 2 to %d", speaker.MaxHosts)
 		}
-		p.sizes = append(p.sizes, n)
+		o.sizes = append(o.sizes, n)
 	}
 	return nil
 }

@@ -51,14 +51,14 @@ type measurements struct {
 	falseFailovers       int                                         // VIP moves under CPU stress
 }
 
-func (s *contenderResults) resultFor(key string) *eventResult {
-	for _, o := range s.outcomes {
+func (r *contenderResults) resultFor(key string) *eventResult {
+	for _, o := range r.outcomes {
 		if o.key == key {
 			return o
 		}
 	}
 	o := &eventResult{key: key}
-	s.outcomes = append(s.outcomes, o)
+	r.outcomes = append(r.outcomes, o)
 	return o
 }
 
@@ -156,7 +156,7 @@ func (b *bench) measureKeepalived(t testing.TB) {
 // measureEvents starts a contender on both hosts, and measures each selected event repeatedly.
 func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, results *contenderResults, repeats int) {
 	t.Helper()
-	r := &eventRunner{opts: b.opts, lab: lab, results: results, contender: c, kernel: lab.Watch(t)}
+	r := &eventRunner{opts: b.opts, lab: lab, results: results, contender: c, addressWatcher: lab.Watch(t)}
 	events := slices.DeleteFunc(r.events(), func(e event) bool {
 		if results.bgp {
 			return !b.wanted.MatchString(results.name + "/" + e.key)
@@ -168,7 +168,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 		return
 	}
 	if k, ok := c.(*keepalived); ok {
-		k.kernel = r.kernel
+		k.kernel = r.addressWatcher
 	}
 	for _, h := range lab.Hosts {
 		h.StartProxy(t)
@@ -189,12 +189,12 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 
 // eventRunner injects faults into the hosts of one contender, and observes the clients.
 type eventRunner struct {
-	opts      options
-	lab       *viplab.Lab
-	results   *contenderResults
-	contender contender
-	kernel    *viplab.AddressWatcher
-	clients   []*viplab.Client // IPv4 and IPv6
+	opts           options
+	lab            *viplab.Lab
+	results        *contenderResults
+	contender      contender
+	addressWatcher *viplab.AddressWatcher
+	clients        []*viplab.Client // IPv4 and IPv6
 }
 
 // event is a fault of the first host, which owns the VIP, together with its repair.
@@ -343,17 +343,17 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 			break
 		}
 	}
-	o := r.results.resultFor(key)
+	result := r.results.resultFor(key)
 	ipv4, ipv6 := viplab.Assess(all[0]), viplab.Assess(all[1])
-	o.ipv4 = append(o.ipv4, ipv4)
-	o.ipv6 = append(o.ipv6, ipv6)
+	result.ipv4 = append(result.ipv4, ipv4)
+	result.ipv6 = append(result.ipv6, ipv6)
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.results.name, key, ipv4, ipv6)
 	if !r.results.bgp { // With BGP, all hosts always have the address.
-		o.splitBrain = append(o.splitBrain,
-			max(r.kernel.Ownership(t, viplab.Web4(), began).LongestOverlap, r.kernel.Ownership(t, viplab.Web6(), began).LongestOverlap))
+		result.splitBrain = append(result.splitBrain,
+			max(r.addressWatcher.Ownership(t, viplab.Web4(), began).LongestOverlap, r.addressWatcher.Ownership(t, viplab.Web6(), began).LongestOverlap))
 	}
 	if ipv4.Lasting || ipv6.Lasting {
-		o.unfinished++
+		result.unfinished++
 	}
 }
 

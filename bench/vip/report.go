@@ -19,12 +19,12 @@ type outageSummary struct {
 	Max    float64 `json:"max_ms"`
 }
 
-func (o *eventResult) summary() outageSummary {
+func (r *eventResult) summary() outageSummary {
 	var worst []float64
 	n := outageSummary{}
-	for i := range o.ipv4 {
-		worst = append(worst, figure.Milliseconds(max(o.ipv4[i].Outage, o.ipv6[i].Outage)))
-		n.Failed += o.ipv4[i].Failed + o.ipv6[i].Failed
+	for i := range r.ipv4 {
+		worst = append(worst, figure.Milliseconds(max(r.ipv4[i].Outage, r.ipv6[i].Outage)))
+		n.Failed += r.ipv4[i].Failed + r.ipv6[i].Failed
 	}
 	s := figure.SpreadOf(worst).Rounded(1)
 	n.Min, n.Median, n.Max = s.Min, s.Median, s.Max

@@ -155,14 +155,14 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 }
 
 // timeWrites performs the writes of a series and returns their durations. It counts each unexpected result as an error.
-func (f *measurements) timeWrites(ctx context.Context, opts options, s *series, expected func(error) bool) []time.Duration {
+func (m *measurements) timeWrites(ctx context.Context, opts options, s *series, expected func(error) bool) []time.Duration {
 	times := make([]time.Duration, opts.writes)
 	for i := range times {
 		started := time.Now()
 		err := s.write(ctx, i)
 		times[i] = time.Since(started)
 		if !expected(err) {
-			f.errors++
+			m.errors++
 		}
 	}
 	return times

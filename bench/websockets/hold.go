@@ -64,18 +64,18 @@ func echoOnce(conn net.Conn, size int) {
 	}
 }
 
-func (s batch) openWebSocket(ctx context.Context, message []byte, retained chan<- net.Conn) error {
+func (b batch) openWebSocket(ctx context.Context, message []byte, retained chan<- net.Conn) error {
 	port := "80"
-	if s.TLS {
+	if b.TLS {
 		port = "443"
 	}
-	host := s.name() + ".test"
-	conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", net.JoinHostPort(s.address(), port))
+	host := b.name() + ".test"
+	conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", net.JoinHostPort(b.address(), port))
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
 	retained <- conn
-	if s.TLS {
+	if b.TLS {
 		conn = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})
 	}
 	if err := load.Upgrade(conn, host); err != nil {

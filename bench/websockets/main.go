@@ -53,12 +53,12 @@ type testCase struct {
 	KiBEach float64 `json:"kib_each"`
 }
 
-func (r *testCase) key() string {
+func (t *testCase) key() string {
 	buffer := "default"
-	if r.smallBuffers {
+	if t.smallBuffers {
 		buffer = "4k"
 	}
-	return fmt.Sprintf("%s_%d_bytes_%s", r.scheme, r.messageBytes, buffer)
+	return fmt.Sprintf("%s_%d_bytes_%s", t.scheme, t.messageBytes, buffer)
 }
 
 func measure(ctx context.Context, _ *stage.Stage, opts options) ([]*testCase, error) {

@@ -40,17 +40,17 @@ spec:
 
 // measure opens the WebSockets, and records the memory growth of the nginx workers.
 // It stops all processes at the end, so that their memory is free for the next test case.
-func (r *testCase) measure(ctx context.Context, binary string) (err error) {
+func (t *testCase) measure(ctx context.Context, binary string) (err error) {
 	s, err := stage.New()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	var batches []batch
-	for left := r.Sockets; left > 0; left -= maxBatchSize {
-		batches = append(batches, batch{Number: len(batches), Sockets: min(left, maxBatchSize), TLS: r.scheme == "wss", Message: r.messageBytes})
+	for left := t.Sockets; left > 0; left -= maxBatchSize {
+		batches = append(batches, batch{Number: len(batches), Sockets: min(left, maxBatchSize), TLS: t.scheme == "wss", Message: t.messageBytes})
 	}
-	gateway, err := r.startGateway(ctx, s, binary, batches)
+	gateway, err := t.startGateway(ctx, s, binary, batches)
 	if err != nil {
 		return err
 	}
@@ -77,9 +77,9 @@ func (r *testCase) measure(ctx context.Context, binary string) (err error) {
 		return err
 	}
 	grownKiB := float64(after-before) / 1024
-	r.MiB = figure.Round(grownKiB/1024, 0)
-	r.KiBEach = figure.Round(grownKiB/float64(r.Sockets), 1)
-	return checkAllOpen(ctx, gateway, r.Sockets)
+	t.MiB = figure.Round(grownKiB/1024, 0)
+	t.KiBEach = figure.Round(grownKiB/float64(t.Sockets), 1)
+	return checkAllOpen(ctx, gateway, t.Sockets)
 }
 
 func signalAll(pids []int, sig syscall.Signal) (err error) {
@@ -89,7 +89,7 @@ func signalAll(pids []int, sig syscall.Signal) (err error) {
 	return err
 }
 
-func (r *testCase) startGateway(ctx context.Context, s *stage.Stage, binary string, batches []batch) (*edge.Gateway, error) {
+func (t *testCase) startGateway(ctx context.Context, s *stage.Stage, binary string, batches []batch) (*edge.Gateway, error) {
 	dir, err := s.Folder("manifests")
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (r *testCase) startGateway(ctx context.Context, s *stage.Stage, binary stri
 	c := edge.Config{
 		Name: "edge", Binary: binary, Manifests: dir, HTTP: "0.0.0.0:80", HTTPS: "0.0.0.0:443", Workers: len(batches),
 	}
-	if r.smallBuffers {
+	if t.smallBuffers {
 		c.ExtraYAML = []string{"ingressDefaults: {proxyBufferSize: 4KiB}", "tls: {bufferSize: 4KiB}"}
 	}
 	return edge.Start(ctx, s, c, func(status admin.Status) error {
@@ -180,10 +180,10 @@ type batch struct {
 	TLS     bool
 }
 
-func (s batch) name() string { return fmt.Sprint("h", s.Number) }
+func (b batch) name() string { return fmt.Sprint("h", b.Number) }
 
 // address is the IP address of the batch's backend, and also the address at which its clients connect to the proxy.
 // Each batch has its own address, so that batches do not compete for source ports.
-func (s batch) address() string { return cluster.EndpointIP(s.Number) }
+func (b batch) address() string { return cluster.EndpointIP(b.Number) }
 
-func (s batch) backend() string { return fmt.Sprint(s.address(), ":", cluster.BackendPort) }
+func (b batch) backend() string { return fmt.Sprint(b.address(), ":", cluster.BackendPort) }

@@ -54,7 +54,7 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 	if f.out == "-" && isTerminalOutput(cmd) {
 		return usageError(errors.New("--out -: standard output is a terminal; redirect it, or write a file name"))
 	}
-	subject, err := f.subject()
+	inputs, err := f.loadBackupInputs()
 	if err != nil {
 		return usageError(err)
 	}
@@ -62,7 +62,7 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return failed(err)
 	}
-	archive, err := host.Collect(subject)
+	archive, err := host.Collect(inputs)
 	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
 		err = fmt.Errorf("%w\nrun the command as root", err)
 	}
@@ -76,7 +76,7 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 		return failed(archive.Write(cmd.OutOrStdout()))
 	}
 	if f.out == "" {
-		f.out = fmt.Sprintf("headgate-backup-%s-%s.tar.gz", archive.Member, subject.Now.UTC().Format("20060102T150405Z"))
+		f.out = fmt.Sprintf("headgate-backup-%s-%s.tar.gz", archive.Member, inputs.Now.UTC().Format("20060102T150405Z"))
 	}
 	if err := writeBackupFile(f.out, archive); err != nil {
 		return failed(err)
@@ -85,9 +85,9 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 	return failed(err)
 }
 
-// subject returns what to back up: the configuration and the extra paths. It loads the configuration only from its file. It never
+// loadBackupInputs returns what to back up: the configuration and the extra paths. It loads the configuration only from its file. It never
 // falls back to the daemon's last accepted copy, because this command runs as root and the daemon's user can modify that copy.
-func (f *backupFlags) subject() (backup.Subject, error) {
+func (f *backupFlags) loadBackupInputs() (backup.Subject, error) {
 	s := backup.Subject{Version: version, Now: time.Now()}
 	var err error
 	s.ConfigFile, err = filepath.Abs(f.config)

@@ -143,9 +143,9 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 }
 
 // writeKubeconfigs writes one kubeconfig for all edge hosts, or one for each host in --hosts.
-func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, a rbac.Account) error {
+func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, account rbac.Account) error {
 	write := func(host, path, advice string) error {
-		text, err := cluster.Kubeconfig(ctx, a, host, f.server, f.lifetime)
+		text, err := cluster.Kubeconfig(ctx, account, host, f.server, f.lifetime)
 		if err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer,
 		return fmt.Errorf("--out: %w", err)
 	}
 	for _, host := range f.hosts {
-		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s", host, a.Namespace, clustersetup.HostSecret(a, host))
+		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s", host, account.Namespace, clustersetup.HostSecret(account, host))
 		if err := write(host, f.kubeconfigPath(host), advice); err != nil {
 			return err
 		}

@@ -105,7 +105,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	}
 	explanation, err := explain.WithDNSLookup(f.request, explainRequest, lookup)
 	if err != nil {
-		return explainError(err)
+		return withExplainExitCode(err)
 	}
 	if err := printResult(cmd.OutOrStdout(), f.output, explanation, text.Explanation); err != nil {
 		return err
@@ -116,10 +116,10 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// explainError attaches the command's exit code to an error.
-func explainError(err error) error {
+// withExplainExitCode attaches the command's exit code to an error.
+func withExplainExitCode(err error) error {
 	switch {
-	case errors.Is(err, explain.ErrQuestion):
+	case errors.Is(err, explain.ErrInvalidQuery):
 		return usageError(err)
 	case errors.Is(err, admin.ErrUnreachable), errors.Is(err, admin.ErrRefused):
 		return &exitError{exitUnreachable, err}

@@ -272,7 +272,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 		return usageError(err)
 	}
 	answers := setup.Answers{
-		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
+		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, GroupName: f.group, BGP: bgp,
 	}
 	answers.ControlPlane = controlPlane
 	answers.Standalone = f.standalone

@@ -53,8 +53,8 @@ Exit codes:
 	return cmd
 }
 
-func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
-	options, err := i.options()
+func (f *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
+	options, err := f.options()
 	if err != nil {
 		return usageError(err)
 	}
@@ -64,8 +64,8 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	result, err := keepalived.Import(mainFile, options)
 	// Print the findings even after an error, because they may explain it.
-	for _, f := range result.Findings {
-		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), f); err != nil {
+	for _, finding := range result.Findings {
+		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), finding); err != nil {
 			return failed(fmt.Errorf("print what was found: %w", err))
 		}
 	}
@@ -75,10 +75,10 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return failed(err)
 	}
-	if i.out == "" {
+	if f.out == "" {
 		_, err = cmd.OutOrStdout().Write(result.Text)
 	} else {
-		err = writeNewFile(i.out, result.Text)
+		err = writeNewFile(f.out, result.Text)
 	}
 	if err != nil {
 		return failed(fmt.Errorf("write the configuration: %w", err))
@@ -86,25 +86,25 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-func (i *keepalivedFlags) options() (keepalived.Options, error) {
-	o := keepalived.Options{ID: i.configID}
-	if o.ID == "" {
+func (f *keepalivedFlags) options() (keepalived.Options, error) {
+	options := keepalived.Options{ID: f.configID}
+	if options.ID == "" {
 		// If the host name is unknown, the ID stays empty, as it does in keepalived.
 		name, _ := os.Hostname()
-		o.ID, _, _ = strings.Cut(name, ".")
+		options.ID, _, _ = strings.Cut(name, ".")
 	}
-	if i.include {
-		o.Include = fileinput.ReadKeepalivedIncludes
+	if f.include {
+		options.Include = fileinput.ReadKeepalivedIncludes
 	}
-	for _, text := range i.members {
+	for _, text := range f.members {
 		address, err := netip.ParseAddr(text)
 		isPlainUnicast := address.IsGlobalUnicast() && address.Zone() == "" && !address.Is4In6()
 		if err != nil || !isPlainUnicast {
-			return o, fmt.Errorf("--member %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
+			return options, fmt.Errorf("--member %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
 		}
-		o.Peers = append(o.Peers, address)
+		options.Peers = append(options.Peers, address)
 	}
-	return o, nil
+	return options, nil
 }
 
 // writeNewFile creates a file, and fails if it already exists. If writing fails, it removes the file again.

@@ -58,15 +58,15 @@ func withMainPIDUpdate(upgrade runFunc) runFunc {
 			// Only root may reload the unit. If root started this command, the parent process does that when this child has finished.
 			return upgrade(cmd, args)
 		}
-		before, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
+		pidBefore, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		if err := upgrade(cmd, args); err != nil {
 			return err
 		}
-		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
-		if beforeErr != nil || afterErr != nil || before == 0 {
+		pidAfter, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
+		if beforeErr != nil || afterErr != nil || pidBefore == 0 {
 			return nil // there is no running unit
 		}
-		tracksOldMaster := before == after && isRunning(before)
+		tracksOldMaster := pidBefore == pidAfter && isRunning(pidBefore)
 		if !tracksOldMaster {
 			return nil
 		}

@@ -80,11 +80,11 @@ func writeRendered(cmd *cobra.Command, rendered render.Output, outDir string, fo
 		}
 	}
 	// The text output is either the two files themselves, or a line that says where they were written.
-	text := linePrinter("%s\n%s", rendered.NginxConf, rendered.State)
+	printText := linePrinter("%s\n%s", rendered.NginxConf, rendered.State)
 	if outDir != "" {
-		text = linePrinter("%s, in %s and %s", rendered.Summary(), filepath.Join(outDir, "nginx.conf"), filepath.Join(outDir, "state.json"))
+		printText = linePrinter("%s, in %s and %s", rendered.Summary(), filepath.Join(outDir, "nginx.conf"), filepath.Join(outDir, "state.json"))
 	}
-	if err := printAs(cmd.OutOrStdout(), format, rendered, text); err != nil {
+	if err := printAs(cmd.OutOrStdout(), format, rendered, printText); err != nil {
 		return err
 	}
 	return printProblems(cmd.ErrOrStderr(), rendered)

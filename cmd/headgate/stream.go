@@ -72,26 +72,26 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	acceptedconfig.LogRefused(log, fileErr) // warns if the file is invalid, so that a fallback configuration is in use
 	const maxEventLoops = 16
 	paths := assemble.PathsOf(c)
-	config := relay.Config{
+	relayConfig := relay.Config{
 		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxEventLoops), MaxConnections: relay.Capacity(),
 		Log:     log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, Version: version,
 		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
-		config.TableFile = paths.Streams // start with the ports that the daemon stored last
+		relayConfig.TableFile = paths.Streams // start with the ports that the daemon stored last
 	}
 	// systemd's file descriptor store keeps the connections open across a restart. The relay puts its sockets there when it ends, and
 	// takes over those of the previous process now.
 	if fdstore.Available() {
-		config.Keep = fdstore.Put
-		config.Kept, err = fdstore.Take()
+		relayConfig.Keep = fdstore.Put
+		relayConfig.Kept, err = fdstore.Take()
 		if err != nil {
 			return failed(err)
 		}
 	}
-	config.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
+	relayConfig.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
 	// Allow one thread for each event loop, and one for all other goroutines.
-	runtime.GOMAXPROCS(config.Loops + 1)
-	return failed(relay.Run(cmd.Context(), config))
+	runtime.GOMAXPROCS(relayConfig.Loops + 1)
+	return failed(relay.Run(cmd.Context(), relayConfig))
 }

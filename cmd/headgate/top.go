@@ -28,7 +28,7 @@ type top struct {
 	host              string // --host; "" shows the whole group
 	view              text.TopView
 	interval          time.Duration
-	routes            int
+	maxRoutes         int
 	servicesFetchedAt time.Time
 }
 
@@ -66,8 +66,8 @@ Exit codes:
 			if t.interval < 100*time.Millisecond {
 				return usageError(fmt.Errorf("--interval %s is too short: write 100ms or more", t.interval))
 			}
-			if t.routes < 1 || t.routes > 200 {
-				return usageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.routes))
+			if t.maxRoutes < 1 || t.maxRoutes > 200 {
+				return usageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.maxRoutes))
 			}
 			c, err := runningConfig(cmd)
 			if err != nil {
@@ -89,7 +89,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
 	cmd.Flags().BoolVar(&t.view.Failing, "errors", false, "list the routes with the most errors instead of the busiest")
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
-	cmd.Flags().IntVar(&t.routes, "routes", 50, "maximum `number` of routes in a list, up to 200")
+	cmd.Flags().IntVar(&t.maxRoutes, "routes", 50, "maximum `number` of routes in a list, up to 200")
 	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the host of this `name`")
 	addConfigFlags(cmd, "runtime-dir")
 	addOutputFlag(cmd, &output)
@@ -98,7 +98,7 @@ Exit codes:
 
 // fetchOverview gets the overview from the daemon, and refreshes the services in t.view if they are due.
 func (t *top) fetchOverview(ctx context.Context) (current overview.Overview, err error) {
-	path := fmt.Sprint("/overview?routes=", t.routes)
+	path := fmt.Sprint("/overview?routes=", t.maxRoutes)
 	if t.host != "" { // send the parameter only if needed, because an older daemon does not know it
 		path += "&host=" + url.QueryEscape(t.host)
 	}
@@ -166,7 +166,7 @@ func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 // draw overwrites the previous page instead of clearing the screen, to avoid flicker. It leaves the last column empty, because "erase
 // to the end of the line" would delete a character in that column.
 func (t *top) draw(ctx context.Context, screen *os.File) error {
-	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
+	const cursorToTopLeft, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
 	width, height, err := term.GetSize(int(screen.Fd()))
 	if err != nil || width < 2 || height < 2 {
 		width = 80
@@ -183,6 +183,6 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
 	body := strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n") // raw mode needs \r\n
 	cursorToLastRow := fmt.Sprintf("\x1b[%dH", height)
-	_, err = fmt.Fprint(screen, home+body+eraseBelow+cursorToLastRow+keys)
+	_, err = fmt.Fprint(screen, cursorToTopLeft+body+eraseBelow+cursorToLastRow+keys)
 	return err
 }

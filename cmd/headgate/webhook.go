@@ -107,8 +107,8 @@ controller. install sets Fail only after the webhook has responded.
 // install registers the webhook. An unreachable webhook with the failure policy Fail would block changes in the whole cluster. A new
 // registration therefore starts with Ignore, and is switched to Fail only after the API server has reached the webhook.
 func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
-	policy := webhooksetup.Policy(f.policy)
-	if policy != "" && policy != webhooksetup.Ignore && policy != webhooksetup.Fail {
+	finalPolicy := webhooksetup.Policy(f.policy)
+	if finalPolicy != "" && finalPolicy != webhooksetup.Ignore && finalPolicy != webhooksetup.Fail {
 		return usageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
 	}
 	if f.address != "" {
@@ -117,7 +117,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 		}
 	}
 	if f.print {
-		return f.printRegistration(cmd, c, cmp.Or(policy, webhooksetup.Ignore))
+		return f.printRegistration(cmd, c, cmp.Or(finalPolicy, webhooksetup.Ignore))
 	}
 	cluster, err := f.connectToCluster(cmd, c)
 	if err != nil {
@@ -135,9 +135,9 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	// The webhook is registered with initialPolicy and tested, and then gets finalPolicy. Both default to the policy that is registered now.
 	initialPolicy := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
-	policy = cmp.Or(policy, initialPolicy)
+	finalPolicy = cmp.Or(finalPolicy, initialPolicy)
 	isUntested := firstInstall || address != keys.Address
-	if isUntested || policy == webhooksetup.Ignore {
+	if isUntested || finalPolicy == webhooksetup.Ignore {
 		initialPolicy = webhooksetup.Ignore
 	}
 	keys.Address = address
@@ -146,9 +146,9 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	}
 	status, err := cluster.Status(cmd.Context(), f.wait)
 	// Switch to Fail only if the test has shown that the API server can reach the webhook.
-	if err == nil && status.Problem == "" && policy == webhooksetup.Fail {
-		status.FailurePolicy = policy
-		err = cluster.Install(cmd.Context(), keys, c.Namespaces, policy)
+	if err == nil && status.Problem == "" && finalPolicy == webhooksetup.Fail {
+		status.FailurePolicy = finalPolicy
+		err = cluster.Install(cmd.Context(), keys, c.Namespaces, finalPolicy)
 	}
 	return f.printStatus(cmd, status, err)
 }

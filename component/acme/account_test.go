@@ -16,20 +16,20 @@ import (
 
 // issueShop starts a Manager with a fake CA and a fake clock, and waits until it has a certificate for the host name shop. The name is
 // requested by the namespace "a".
-func (w *testEnv) issueShop() {
-	w.t.Helper()
-	w.start()
-	w.requestNames("a", shop)
-	w.advance(5 * time.Second)
-	w.wantState(shop, Valid)
+func (e *testEnv) issueShop() {
+	e.t.Helper()
+	e.start()
+	e.requestNames("a", shop)
+	e.advance(5 * time.Second)
+	e.wantState(shop, Valid)
 }
 
-func (w *testEnv) renewShop() {
-	w.t.Helper()
-	if err := w.Renew(w.t.Context(), shop); err != nil {
-		w.t.Fatal(err)
+func (e *testEnv) renewShop() {
+	e.t.Helper()
+	if err := e.Renew(e.t.Context(), shop); err != nil {
+		e.t.Fatal(err)
 	}
-	w.advance(15 * time.Second)
+	e.advance(15 * time.Second)
 }
 
 func TestAnAccountThatTheCAHasLostIsRegisteredAgain(t *testing.T) {

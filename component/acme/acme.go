@@ -60,7 +60,7 @@ type Manager struct {
 	cfg        Config
 	store      *replica.Store // the replicated records
 	ca         *authority
-	group      *group // the other gateway hosts
+	group      *groupView // the other gateway hosts
 	challenges *challenges
 	dns        *dns01.Client
 	overlay    overlay               // provides the certificates as Secrets
@@ -71,7 +71,7 @@ type Manager struct {
 	publicRoots   *x509.CertPool                                               // nil means the system's roots; tests replace it
 	settings      settingsWatch                                                // detects changes of the settings
 	txtRecords    recordLocks                                                  // lets one order at a time use a TXT record
-	addingRecords chan struct{}                                                // a semaphore for maxOrders calls of the DNS provider
+	addingRecords chan struct{}                                                // a semaphore for maxStartingOrders calls of the DNS provider
 
 	mu             sync.Mutex           // guards the fields below
 	wanted         []claim.Order        // sorted by name
@@ -87,10 +87,10 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), openOrders: map[string]openOrder{}, results: map[string]uint64{}}
 	m.resolve = cfg.Resolver.Addresses
-	m.addingRecords = make(chan struct{}, maxOrders)
+	m.addingRecords = make(chan struct{}, maxStartingOrders)
 	m.ca = newAuthority(cfg)
 	m.store = replica.New(cfg.Dir, cfg.Host, m.wakeScheduler)
-	m.group = newGroup(cfg, m.store)
+	m.group = newGroupView(cfg, m.store)
 	m.challenges = &challenges{store: m.store, setTokens: cfg.SetTokens, now: m.ca.now}
 	m.dns = dns01.New(cfg.DNS, cfg.Resolver, cfg.Log)
 	m.overlay.Notifier = layers.NewNotifier()

@@ -56,7 +56,7 @@ type authority struct {
 
 func newAuthority(cfg Config) *authority {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.MaxIdleConnsPerHost = maxOrders
+	transport.MaxIdleConnsPerHost = maxStartingOrders
 	client := &acme.Client{
 		Directory:    cfg.Directory(),
 		UserAgent:    cfg.UserAgent,
@@ -202,8 +202,8 @@ func withRetryHints(ctx context.Context) (context.Context, *retryHints) {
 // detects orders that make no progress.
 type observingTransport struct{ *http.Transport }
 
-func (n observingTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	response, err := n.Transport.RoundTrip(request)
+func (t observingTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := t.Transport.RoundTrip(request)
 	if watch, ok := request.Context().Value(stallWatchKey{}).(*stallWatch); ok && err == nil {
 		watch.inspect(response)
 	}

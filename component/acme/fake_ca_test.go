@@ -54,12 +54,12 @@ type testEnv struct {
 	addresses map[string]string // a name that is not listed points at the gateway
 	accounts  map[string]string // the status of each account, keyed by the X coordinate of its public key
 	// refusal, if it is set, is the response to every new order.
-	refusal    *acme.Problem
-	retryAfter string
-	orders     map[string][]time.Time // when each name was ordered
-	validated  map[string]bool        // by name
-	chains     map[string][]byte
-	revokedBy  []string // which key signed each revocation: "account" or "certificate"
+	refusal             *acme.Problem
+	retryAfter          string
+	orders              map[string][]time.Time // when each name was ordered
+	validationRequested map[string]bool        // by name
+	chains              map[string][]byte
+	revokedBy           []string // which key signed each revocation: "account" or "certificate"
 	// suggestedRenewal is the start of the renewal window that the CA suggests to a client of directoryWithARI.
 	suggestedRenewal time.Time
 }
@@ -77,7 +77,7 @@ func simulate(t *testing.T, test func(t *testing.T, env *testEnv)) {
 			t: t, dir: t.TempDir(), stop: func() {},
 			settings: config.ACME{Email: "ops@example.com", CA: "fake://ca/directory", Challenge: config.HTTP01, OrdersPerNamespace: 100},
 			outcomes: map[string]validationOutcome{}, addresses: map[string]string{}, accounts: map[string]string{},
-			orders: map[string][]time.Time{}, validated: map[string]bool{}, chains: map[string][]byte{},
+			orders: map[string][]time.Time{}, validationRequested: map[string]bool{}, chains: map[string][]byte{},
 		}
 		defer func() { env.stop() }()
 		test(t, env)
@@ -85,38 +85,38 @@ func simulate(t *testing.T, test func(t *testing.T, env *testEnv)) {
 }
 
 // start starts the Manager, or restarts it with the current settings.
-func (w *testEnv) start() {
-	w.stop()
+func (e *testEnv) start() {
+	e.stop()
 	m := New(Config{
-		ACME: w.settings, Host: "a", Dir: w.dir, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		ACME: e.settings, Host: "a", Dir: e.dir, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 		SetTokens: func(context.Context, map[string]string) error { return nil },
 		Addresses: func() []netip.Addr { return []netip.Addr{netip.MustParseAddr(gatewayAddress)} },
 	})
-	m.resolve = w.resolveName
-	m.ca.transport.RegisterProtocol("fake", w)
-	if err := errors.Join(m.loadRecords(w.t.Context()), m.ca.loadRoots("")); err != nil {
-		w.t.Fatal(err)
+	m.resolve = e.resolveName
+	m.ca.transport.RegisterProtocol("fake", e)
+	if err := errors.Join(m.loadRecords(e.t.Context()), m.ca.loadRoots("")); err != nil {
+		e.t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(w.t.Context())
+	ctx, cancel := context.WithCancel(e.t.Context())
 	var tasks sync.WaitGroup
 	tasks.Go(func() { m.ca.monitor(ctx, m.wakeScheduler) })
 	tasks.Go(func() { _ = m.schedule(ctx) })
-	w.Manager = m
-	w.stop = func() {
+	e.Manager = m
+	e.stop = func() {
 		cancel()
 		tasks.Wait()
 	}
-	m.Want(w.wanted)
+	m.Want(e.wanted)
 }
 
 // requestNames tells the Manager that a namespace needs certificates for additional host names.
-func (w *testEnv) requestNames(namespace string, names ...string) {
-	w.wanted = slices.Clone(w.wanted)
+func (e *testEnv) requestNames(namespace string, names ...string) {
+	e.wanted = slices.Clone(e.wanted)
 	for _, name := range names {
-		w.wanted = append(w.wanted, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: namespace}})
+		e.wanted = append(e.wanted, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: namespace}})
 	}
-	slices.SortFunc(w.wanted, func(a, b claim.Order) int { return strings.Compare(string(a.Name), string(b.Name)) })
-	w.Want(w.wanted)
+	slices.SortFunc(e.wanted, func(a, b claim.Order) int { return strings.Compare(string(a.Name), string(b.Name)) })
+	e.Want(e.wanted)
 }
 
 func numberedNames(format string, count int) (names []string) {
@@ -127,56 +127,56 @@ func numberedNames(format string, count int) (names []string) {
 }
 
 // setValidation sets the outcome of the CA's validation of the names, and the address to which they resolve.
-func (w *testEnv) setValidation(v validationOutcome, address string, names ...string) {
-	w.withLock(func() {
+func (e *testEnv) setValidation(v validationOutcome, address string, names ...string) {
+	e.withLock(func() {
 		for _, name := range names {
-			w.outcomes[name] = v
-			w.addresses[name] = address
+			e.outcomes[name] = v
+			e.addresses[name] = address
 		}
 	})
 }
 
-func (w *testEnv) withLock(f func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (e *testEnv) withLock(f func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	f()
 }
 
 // advance moves the fake clock forward, and waits until the Manager is idle.
-func (w *testEnv) advance(d time.Duration) {
+func (e *testEnv) advance(d time.Duration) {
 	time.Sleep(d) // on the clock of synctest
 	synctest.Wait()
 }
 
-func (w *testEnv) ordersOf(name string) []time.Time {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.orders[name])
+func (e *testEnv) ordersOf(name string) []time.Time {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Clone(e.orders[name])
 }
 
-func (w *testEnv) status(name string) Managed {
-	list := w.List()
+func (e *testEnv) status(name string) Managed {
+	list := e.List()
 	return list[slices.IndexFunc(list, func(d Managed) bool { return d.Name == name })]
 }
 
 // wantState checks the state of a name, and that its error contains the texts.
-func (w *testEnv) wantState(name, state string, texts ...string) {
-	w.t.Helper()
-	got := w.status(name)
+func (e *testEnv) wantState(name, state string, texts ...string) {
+	e.t.Helper()
+	got := e.status(name)
 	if got.State != state {
-		w.t.Fatalf("got %+v, want the state %s", got, state)
+		e.t.Fatalf("got %+v, want the state %s", got, state)
 	}
 	for _, text := range texts {
 		if !strings.Contains(got.Error, text) {
-			w.t.Fatalf("got %+v, want an error with %q", got, text)
+			e.t.Fatalf("got %+v, want an error with %q", got, text)
 		}
 	}
 }
 
-func (w *testEnv) resolveName(_ context.Context, name string) ([]netip.Addr, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if address := w.addresses[name]; address != "" {
+func (e *testEnv) resolveName(_ context.Context, name string) ([]netip.Addr, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if address := e.addresses[name]; address != "" {
 		return []netip.Addr{netip.MustParseAddr(address)}, nil
 	}
 	return []netip.Addr{netip.MustParseAddr(gatewayAddress)}, nil
@@ -203,12 +203,12 @@ func readSigned(r *http.Request) (s signedRequest) {
 	return s
 }
 
-func (w *testEnv) RoundTrip(r *http.Request) (*http.Response, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (e *testEnv) RoundTrip(r *http.Request) (*http.Response, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	response := httptest.NewRecorder()
 	response.Header().Set("Replay-Nonce", "nonce")
-	switch body := w.respond(response.Header(), r).(type) {
+	switch body := e.respond(response.Header(), r).(type) {
 	case []byte:
 		response.Header().Set("Content-Type", "application/pem-certificate-chain")
 		_, _ = response.Write(body)
@@ -224,7 +224,7 @@ func (w *testEnv) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // respond implements the CA's endpoints. It returns a PEM chain, an acme.Problem, or another value to encode as JSON.
-func (w *testEnv) respond(header http.Header, r *http.Request) any {
+func (e *testEnv) respond(header http.Header, r *http.Request) any {
 	const base = "fake://ca/"
 	request := readSigned(r)
 	resource, name, _ := strings.Cut(r.URL.Path[1:], "/")
@@ -233,9 +233,9 @@ func (w *testEnv) respond(header http.Header, r *http.Request) any {
 		account = request.JWK.X
 	}
 	switch {
-	case w.accounts[account] == acme.StatusDeactivated:
+	case e.accounts[account] == acme.StatusDeactivated:
 		return acme.Problem{Type: acme.ProblemTypeUnauthorized, Status: http.StatusForbidden, Detail: "the account is deactivated"}
-	case request.KeyID != "" && w.accounts[account] == "": // Caddy 2.6 responds like this for an unknown account
+	case request.KeyID != "" && e.accounts[account] == "": // Caddy 2.6 responds like this for an unknown account
 		return acme.Problem{Type: acme.ProblemTypeServerInternal, Status: http.StatusInternalServerError}
 	}
 	switch resource {
@@ -247,53 +247,53 @@ func (w *testEnv) respond(header http.Header, r *http.Request) any {
 		return urls
 	case "renewal":
 		var info acme.RenewalInfo
-		info.SuggestedWindow.Start = w.suggestedRenewal
-		info.SuggestedWindow.End = w.suggestedRenewal.Add(time.Minute)
+		info.SuggestedWindow.Start = e.suggestedRenewal
+		info.SuggestedWindow.End = e.suggestedRenewal.Add(time.Minute)
 		return info
 	case "account":
-		if request.OnlyReturnExisting && w.accounts[account] == "" {
+		if request.OnlyReturnExisting && e.accounts[account] == "" {
 			return acme.Problem{Type: acme.ProblemTypeAccountDoesNotExist, Status: http.StatusBadRequest}
 		}
-		w.accounts[account] = acme.StatusValid
+		e.accounts[account] = acme.StatusValid
 		header.Set("Location", base+"account/"+account)
 		return acme.Account{Status: acme.StatusValid}
 	case "order":
 		name = request.Identifiers[0].Value
-		w.orders[name] = append(w.orders[name], time.Now())
-		if w.refusal != nil {
-			header.Set("Retry-After", w.retryAfter)
-			return *w.refusal
+		e.orders[name] = append(e.orders[name], time.Now())
+		if e.refusal != nil {
+			header.Set("Retry-After", e.retryAfter)
+			return *e.refusal
 		}
-		w.validated[name] = false
+		e.validationRequested[name] = false
 		return acme.Order{
 			Status: acme.StatusPending, Identifiers: request.Identifiers,
 			Authorizations: []string{base + "authorization/" + name}, Finalize: base + "finalize/" + name,
 		}
 	case "challenge":
-		w.validated[name] = true
-		return w.authorization(name).Challenges[0]
+		e.validationRequested[name] = true
+		return e.authorization(name).Challenges[0]
 	case "authorization":
-		return w.authorization(name)
+		return e.authorization(name)
 	case "finalize":
-		w.chains[name] = w.sign(request.CSR)
+		e.chains[name] = e.sign(request.CSR)
 		return acme.Order{Status: acme.StatusValid, Certificate: base + "certificate/" + name}
 	case "certificate":
-		return w.chains[name]
+		return e.chains[name]
 	case "revoke":
 		signedBy := "certificate"
 		if request.KeyID != "" {
 			signedBy = "account"
 		}
-		w.revokedBy = append(w.revokedBy, signedBy)
+		e.revokedBy = append(e.revokedBy, signedBy)
 	}
 	return struct{}{}
 }
 
-func (w *testEnv) authorization(name string) acme.Authorization {
+func (e *testEnv) authorization(name string) acme.Authorization {
 	challenge := acme.Challenge{Type: acme.ChallengeTypeHTTP01, URL: "fake://ca/challenge/" + name, Token: "token", Status: acme.StatusPending}
 	refused := &acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}
-	if w.validated[name] {
-		switch w.outcomes[name] {
+	if e.validationRequested[name] {
+		switch e.outcomes[name] {
 		case passes:
 			challenge.Status = acme.StatusValid
 		case fails:
@@ -307,7 +307,7 @@ func (w *testEnv) authorization(name string) acme.Authorization {
 	return acme.Authorization{Identifier: identifier, Status: challenge.Status, Challenges: []acme.Challenge{challenge}}
 }
 
-func (w *testEnv) sign(encodedCSR string) []byte {
+func (e *testEnv) sign(encodedCSR string) []byte {
 	der, _ := base64.RawURLEncoding.DecodeString(encodedCSR)
 	csr, err := x509.ParseCertificateRequest(der)
 	if err == nil {
@@ -316,7 +316,7 @@ func (w *testEnv) sign(encodedCSR string) []byte {
 		der, err = x509.CreateCertificate(rand.Reader, template, template, csr.PublicKey, issuer)
 	}
 	if err != nil {
-		w.t.Error(err)
+		e.t.Error(err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }

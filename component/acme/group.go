@@ -37,8 +37,8 @@ type request struct {
 type groupResponse struct {
 	// RecordsDigest covers all records. WantsDigest covers the CA's URL and the domain names that need a certificate. It is "" while the
 	// host cannot order.
-	Records string `json:"records,omitempty"`
-	Wants   string `json:"wants,omitempty"`
+	RecordsDigest string `json:"records,omitempty"`
+	WantsDigest   string `json:"wants,omitempty"`
 	// List has pairs of record name and digest. It is empty after the last page.
 	List   [][2]string     `json:"list,omitempty"`
 	Record json.RawMessage `json:"record,omitempty"`
@@ -86,8 +86,8 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 			}
 		}
 	default:
-		resp.Records = digestOf(m.store)
-		resp.Wants = m.wantsDigest()
+		resp.RecordsDigest = digestOf(m.store)
+		resp.WantsDigest = m.wantsDigest()
 	}
 	return resp
 }
@@ -157,8 +157,8 @@ const memberGracePeriod = time.Minute
 // memberTimeout is how long a member may fail to respond before its work is taken over. It covers short overloads and restarts.
 const memberTimeout = 10 * time.Second
 
-// group is this host's view of the others.
-type group struct {
+// groupView is this host's view of the others.
+type groupView struct {
 	Group // nil if this host runs alone
 	host  string
 	store *replica.Store
@@ -179,12 +179,12 @@ type member struct {
 	pulledDigests string
 }
 
-func newGroup(cfg Config, store *replica.Store) *group {
-	return &group{Group: cfg.Group, host: cfg.Host, store: store, startedAt: time.Now(), members: map[string]*member{}}
+func newGroupView(cfg Config, store *replica.Store) *groupView {
+	return &groupView{Group: cfg.Group, host: cfg.Host, store: store, startedAt: time.Now(), members: map[string]*member{}}
 }
 
 // call sends a request to one host. If the response contains a record, it is merged into the local store.
-func (g *group) call(ctx context.Context, host string, req request) (resp groupResponse, err error) {
+func (g *groupView) call(ctx context.Context, host string, req request) (resp groupResponse, err error) {
 	text, _ := json.Marshal(req) // cannot fail for this type
 	text, err = g.Call(ctx, host, text)
 	if err != nil {
@@ -209,7 +209,7 @@ func (g *group) call(ctx context.Context, host string, req request) (resp groupR
 }
 
 // push gives a record to all members, and merges their copies.
-func (g *group) push(ctx context.Context, r *replica.Record) error {
+func (g *groupView) push(ctx context.Context, r *replica.Record) error {
 	if g.Group == nil {
 		return nil
 	}
@@ -225,7 +225,7 @@ func (g *group) push(ctx context.Context, r *replica.Record) error {
 }
 
 // poll runs pollMember for all members. wants is this host's WantsDigest.
-func (g *group) poll(ctx context.Context, wants string) error {
+func (g *groupView) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
@@ -245,15 +245,15 @@ func (g *group) poll(ctx context.Context, wants string) error {
 }
 
 // pollMember fetches the records in which one host differs from this one, and notes in m whether both want the same certificates.
-func (g *group) pollMember(ctx context.Context, host string, m *member, wants string) error {
+func (g *groupView) pollMember(ctx context.Context, host string, m *member, wants string) error {
 	response, err := g.call(ctx, host, request{})
 	if err != nil {
 		return err
 	}
 	ownDigest := digestOf(g.store)
 	// Pull if the records differ, unless the last pull was for the same pair of digests.
-	bothDigests := response.Records + ownDigest
-	if response.Records != ownDigest && bothDigests != m.pulledDigests {
+	bothDigests := response.RecordsDigest + ownDigest
+	if response.RecordsDigest != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
 			return err
 		}
@@ -261,7 +261,7 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 	}
 	m.reachable = true
 	m.lastResponse = time.Now()
-	m.agrees = wants != "" && response.Wants == wants
+	m.agrees = wants != "" && response.WantsDigest == wants
 	if m.agrees {
 		m.lastAgreed = m.lastResponse
 	}
@@ -269,7 +269,7 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 }
 
 // pull pages through a host's list of records, and fetches each record whose digest differs from the local copy.
-func (g *group) pull(ctx context.Context, host string) error {
+func (g *groupView) pull(ctx context.Context, host string) error {
 	const nameIndex, digestIndex = 0, 1 // within an entry of the list
 	after := ""
 	for {
@@ -301,7 +301,7 @@ func (g *group) pull(ctx context.Context, host string) error {
 const joinTimeout = 10 * time.Second
 
 // hasJoined reports whether this host has synced with a member, or has waited long enough.
-func (g *group) hasJoined() bool {
+func (g *groupView) hasJoined() bool {
 	for _, m := range g.members {
 		if m.reachable {
 			return true
@@ -312,7 +312,7 @@ func (g *group) hasJoined() bool {
 
 // isLeader reports whether this host should order. It defers to a reachable member whose name sorts first, unless that member has
 // wanted other certificates for longer than memberGracePeriod.
-func (g *group) isLeader() bool {
+func (g *groupView) isLeader() bool {
 	for host, m := range g.members {
 		if host < g.host && m.reachable && time.Since(m.lastAgreed) < memberGracePeriod {
 			return false
@@ -322,13 +322,13 @@ func (g *group) isLeader() bool {
 }
 
 // isGone reports whether a host was a member, and has left or is cut off.
-func (g *group) isGone(host string) bool {
+func (g *groupView) isGone(host string) bool {
 	m := g.members[host]
 	return m != nil && !m.reachable
 }
 
 // isReachable reports whether host is this host or a member that responds.
-func (g *group) isReachable(host string) bool {
+func (g *groupView) isReachable(host string) bool {
 	if host == g.host {
 		return true
 	}
@@ -339,7 +339,7 @@ func (g *group) isReachable(host string) bool {
 // hasNewerCASetting is called when another host has used a different CA than this host would. age is the time since then. It reports
 // whether this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if the other host now
 // uses the same CA. The check keeps two hosts with different CAs from replacing each other's certificates forever.
-func (g *group) hasNewerCASetting(host string, age time.Duration) bool {
+func (g *groupView) hasNewerCASetting(host string, age time.Duration) bool {
 	m := g.members[host]
 	usesSameCANow := m != nil && m.agrees
 	startedSinceThen := age > time.Since(g.startedAt)

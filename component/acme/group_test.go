@@ -27,14 +27,14 @@ type fakeChannel struct {
 	err error
 }
 
-func (l *fakeChannel) Members(context.Context) ([]string, error) { return []string{l.to.cfg.Host}, nil }
+func (c *fakeChannel) Members(context.Context) ([]string, error) { return []string{c.to.cfg.Host}, nil }
 
-func (l *fakeChannel) Call(ctx context.Context, _ string, text []byte) ([]byte, error) {
+func (c *fakeChannel) Call(ctx context.Context, _ string, text []byte) ([]byte, error) {
 	var q request
-	if err := errors.Join(l.err, json.Unmarshal(text, &q)); err != nil {
+	if err := errors.Join(c.err, json.Unmarshal(text, &q)); err != nil {
 		return nil, err
 	}
-	return json.Marshal(l.to.handleRequest(ctx, q))
+	return json.Marshal(c.to.handleRequest(ctx, q))
 }
 
 // newHostPair returns two connected hosts that use the given CA URLs, and behave as if they had started an hour ago. Their background

@@ -35,21 +35,21 @@ var siteHosts = []model.HostName{ingressHost, listenerHost, routeHost}
 // site connects the real ACME certificate store to the real builder of the proxy's configuration. The test acts as the CAs, the
 // administrator and the clock.
 type site struct {
-	world    *composetest.World // the Kubernetes objects
-	builder  *compose.Builder
-	acmeHost *scheduler
-	now      time.Time
-	result   *compose.Result
+	world     *composetest.World // the Kubernetes objects
+	builder   *compose.Builder
+	scheduler *scheduler
+	now       time.Time
+	result    *compose.Result
 
 	trusted, untrusted signer
 	// secrets has the certificate in each host's Secret, if the host references it.
 	secrets map[model.HostName]*x509.Certificate
 	// referencesSecret says for which hosts the Ingress or Gateway names a Secret. The Gateways' Secrets are in another namespace, so the
 	// Gateways can read them only while hasReferenceGrant is set.
-	references map[model.HostName]bool
-	granted    bool
-	// hostnames holds the YAML of each listener's hostname field, or "" for a listener without that field.
-	hostnames map[model.HostName]string
+	referencesSecret  map[model.HostName]bool
+	hasReferenceGrant bool
+	// hostnameFields holds the YAML of each listener's hostname field, or "" for a listener without that field.
+	hostnameFields map[model.HostName]string
 }
 
 // TestAServedCertificateNeverGetsWorse checks two rules after each random event:
@@ -75,7 +75,7 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 			s.build()
 			for _, host := range siteHosts {
 				stillValid := s.clientAccepts(before[host], host) && !slices.Contains(mayLoseCertificate, host)
-				mayReadSecret := s.granted || host == ingressHost
+				mayReadSecret := s.hasReferenceGrant || host == ingressHost
 				hasSecret := mayReadSecret && s.clientAccepts(s.secrets[host], host)
 				mustHaveCertificate := stillValid || hasSecret
 				if mustHaveCertificate && s.validCertificate(host) == nil {
@@ -91,18 +91,18 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 func newSite(t *rapid.T) *site {
 	s := &site{
 		world: composetest.NewWorld(), now: composetest.Now(), trusted: newSigner("trusted"), untrusted: newSigner("untrusted"),
-		secrets: map[model.HostName]*x509.Certificate{}, references: map[model.HostName]bool{},
+		secrets: map[model.HostName]*x509.Certificate{}, referencesSecret: map[model.HostName]bool{},
 	}
 	s.world.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	s.world.Spec("Service a/app", "ports: [{port: 80}]")
-	s.references[ingressHost] = rapid.Bool().Draw(t, "the Ingress names a Secret")
+	s.referencesSecret[ingressHost] = rapid.Bool().Draw(t, "the Ingress names a Secret")
 	s.editIngress(t)
-	s.hostnames = map[model.HostName]string{
+	s.hostnameFields = map[model.HostName]string{
 		listenerHost: "hostname: " + string(listenerHost),
 		routeHost:    rapid.SampledFrom([]string{"", "hostname: '" + wildcardName + "'"}).Draw(t, "listener"),
 	}
-	s.references[listenerHost] = rapid.Bool().Draw(t, "the Gateway for one name references a Secret")
-	s.references[routeHost] = rapid.Bool().Draw(t, "the Gateway for many names references a Secret")
+	s.referencesSecret[listenerHost] = rapid.Bool().Draw(t, "the Gateway for one name references a Secret")
+	s.referencesSecret[routeHost] = rapid.Bool().Draw(t, "the Gateway for many names references a Secret")
 	s.editGateways(t)
 	s.toggleGrant(t)
 	s.changeSettings(t)
@@ -115,10 +115,10 @@ func drawAnnotations(t *rapid.T) string {
 
 func (s *site) applyGateway(t *rapid.T, host model.HostName) {
 	fields := []string{"name: https", "port: 443", "protocol: HTTPS"}
-	if s.references[host] {
+	if s.referencesSecret[host] {
 		fields = append(fields, fmt.Sprintf("tls: {certificateRefs: [{namespace: vault, name: %s}]}", host))
 	}
-	fields = append(fields, s.hostnames[host])
+	fields = append(fields, s.hostnameFields[host])
 	spec := "spec: {gatewayClassName: us, listeners: [{" + strings.Join(fields, ", ") + "}]}" // "us" is headgate's class in the fixture
 	s.world.Apply("Gateway a/"+string(host), drawAnnotations(t)+spec)
 	s.world.Spec("HTTPRoute a/"+string(host),
@@ -135,7 +135,7 @@ func (s *site) editGateways(t *rapid.T) []model.HostName {
 
 func (s *site) editIngress(t *rapid.T) []model.HostName {
 	tls := ""
-	if s.references[ingressHost] {
+	if s.referencesSecret[ingressHost] {
 		tls = fmt.Sprintf("tls: [{hosts: [%s], secretName: %[1]s}], ", ingressHost)
 	}
 	s.world.Apply("Ingress a/shop", drawAnnotations(t)+fmt.Sprintf("spec: {ingressClassName: headgate, %srules: [{host: %s, "+
@@ -158,12 +158,12 @@ func (s *site) changeSettings(t *rapid.T) []model.HostName {
 	ca := rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca")
 	// The store keeps records in memory even if it cannot save them. So the test needs no folder, and copies the records to the new store.
 	next := loneHost(os.DevNull, ca, &s.now)
-	if s.acmeHost != nil {
-		for _, r := range s.acmeHost.store.All() {
+	if s.scheduler != nil {
+		for _, r := range s.scheduler.store.All() {
 			next.store.Merge(r)
 		}
 	}
-	s.acmeHost = next
+	s.scheduler = next
 	return nil
 }
 
@@ -174,32 +174,32 @@ func drawLifetime(t *rapid.T) time.Duration {
 // order carries out the orders that are due. Each may fail.
 func (s *site) order(t *rapid.T) []model.HostName {
 	ca := s.trusted
-	if s.acmeHost.cfg.CA == "staging" {
+	if s.scheduler.cfg.CA == "staging" {
 		ca = s.untrusted
 	}
 	for _, order := range s.result.Orders {
 		name := string(order.Name)
-		if !s.acmeHost.isDue(s.acmeHost.store.Get(name), s.now) {
+		if !s.scheduler.isDue(s.scheduler.store.Get(name), s.now) {
 			continue
 		}
 		var certificate ImportRequest // stays empty if the order fails
 		if rapid.Bool().Draw(t, "the order of "+name+" succeeds") {
 			certificate = ca.issue(s.now, drawLifetime(t), name)
 		}
-		s.acmeHost.finishOrder(t.Context(), name, certificate)
+		s.scheduler.finishOrder(t.Context(), name, certificate)
 	}
 	return nil
 }
 
 func (s *site) passTime(t *rapid.T) []model.HostName {
 	s.now = s.now.Add(rapid.SampledFrom([]time.Duration{time.Hour, 5 * day, 31 * day}).Draw(t, "time"))
-	_ = s.acmeHost.store.Expire(func(r *replica.Record) bool { return isObsolete(r, s.now) }) // there are no files to remove
+	_ = s.scheduler.store.Expire(func(r *replica.Record) bool { return isObsolete(r, s.now) }) // there are no files to remove
 	return nil
 }
 
 func (s *site) importCertificate(t *rapid.T) []model.HostName {
 	name := rapid.SampledFrom(append([]model.HostName{wildcardName}, siteHosts...)).Draw(t, "imported name")
-	if _, err := s.acmeHost.Import(t.Context(), s.trusted.issue(s.now, drawLifetime(t), string(name))); err != nil {
+	if _, err := s.scheduler.Import(t.Context(), s.trusted.issue(s.now, drawLifetime(t), string(name))); err != nil {
 		t.Fatal(err)
 	}
 	return nil
@@ -218,7 +218,7 @@ func (s *site) renewSecret(t *rapid.T) []model.HostName {
 	s.world.Put(secretName(host), &snapshot.Secret{
 		Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte(certificate.Chain), "tls.key": []byte(certificate.Key)},
 	})
-	if s.references[host] {
+	if s.referencesSecret[host] {
 		block, _ := pem.Decode([]byte(certificate.Chain))
 		s.secrets[host], _ = x509.ParseCertificate(block.Bytes)
 	}
@@ -233,8 +233,8 @@ func (s *site) removeSecret(t *rapid.T) []model.HostName {
 }
 
 func (s *site) toggleGrant(*rapid.T) []model.HostName {
-	s.granted = !s.granted
-	if s.granted {
+	s.hasReferenceGrant = !s.hasReferenceGrant
+	if s.hasReferenceGrant {
 		s.world.Spec("ReferenceGrant vault/gateways",
 			"from: [{group: gateway.networking.k8s.io, kind: Gateway, namespace: a}], to: [{group: '', kind: Secret}]")
 		return nil
@@ -245,8 +245,8 @@ func (s *site) toggleGrant(*rapid.T) []model.HostName {
 
 // objects returns the Kubernetes objects together with the certificates from ACME.
 func (s *site) objects() *snapshot.Snapshot {
-	s.acmeHost.publish()
-	objects, _ := s.acmeHost.overlay.Over(s.world.Snapshot)
+	s.scheduler.publish()
+	objects, _ := s.scheduler.overlay.Over(s.world.Snapshot)
 	return objects
 }
 

@@ -11,10 +11,10 @@ import (
 // These constants limit concurrent ACME orders. They apply separately to each lane (see below), and one namespace may use at most half
 // of each limit.
 const (
-	// maxOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just waiting
+	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just waiting
 	// for the CA or for DNS, which can take up to an hour.
-	maxOrders    = 16
-	startupPhase = 2 * time.Second
+	maxStartingOrders = 16
+	startupPhase      = 2 * time.Second
 	// maxOpenOrders limits all orders in progress, including the waiting orders.
 	maxOpenOrders = 128
 )
@@ -52,8 +52,8 @@ type candidate struct {
 // lane is a class of orders with its own limits. Separate lanes keep failing names, and names that wait for a slow DNS provider, from
 // blocking other names.
 type lane struct {
-	prospect prospect
-	byDNS    bool
+	prospect  prospect
+	usesDNS01 bool
 }
 
 // openOrder is an order that this host is working on.
@@ -82,8 +82,8 @@ func (s *scheduler) hasRoomFor(next openOrder) bool {
 			}
 		}
 	}
-	laneHasRoom := open < maxOpenOrders && starting < maxOrders
-	namespaceHasRoom := namespaceOpen < maxOpenOrders/2 && namespaceStarting < maxOrders/2
+	laneHasRoom := open < maxOpenOrders && starting < maxStartingOrders
+	namespaceHasRoom := namespaceOpen < maxOpenOrders/2 && namespaceStarting < maxStartingOrders/2
 	return laneHasRoom && namespaceHasRoom
 }
 
@@ -106,14 +106,14 @@ func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 // admit adds the order of a name to s.openOrders, and returns false instead if the order has to wait.
 func (s *scheduler) admit(c candidate) bool {
 	next := openOrder{
-		lane:      lane{prospect: c.prospect, byDNS: s.challengeFor(c.Name) == config.DNS01},
+		lane:      lane{prospect: c.prospect, usesDNS01: s.challengeFor(c.Name) == config.DNS01},
 		namespace: c.namespace,
 		started:   time.Now(),
 	}
 	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
 	// is not enough, because the other order may run on another host.
 	twin := twinOf(c.Name)
-	sharesTXTRecord := next.lane.byDNS && s.challengeFor(twin) == config.DNS01
+	sharesTXTRecord := next.lane.usesDNS01 && s.challengeFor(twin) == config.DNS01
 	if sharesTXTRecord && s.isBeingOrdered(s.store.Get(twin)) {
 		return false
 	}

@@ -58,14 +58,14 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 type prospectCounts [prospectCount]int
 
 // atLeastAsGood returns the number of names whose prospect is p or better.
-func (t prospectCounts) atLeastAsGood(p prospect) (count int) {
-	for _, n := range t[:p+1] {
+func (c prospectCounts) atLeastAsGood(p prospect) (count int) {
+	for _, n := range c[:p+1] {
 		count += n
 	}
 	return count
 }
 
-func countIn[K comparable](tallies map[K]prospectCounts, key K, p prospect) {
+func incrementProspectCount[K comparable](tallies map[K]prospectCounts, key K, p prospect) {
 	t := tallies[key]
 	t[p]++
 	tallies[key] = t
@@ -83,19 +83,19 @@ func (s *scheduler) countOrders(now time.Time) namespaceQuota {
 	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]prospectCounts{}}
 	for _, r := range s.store.All() {
 		switch {
-		case !quota.includes(r):
+		case !quota.alreadyCounts(r):
 			continue
 		case r.Leaf() != nil: // the order has succeeded
-			countIn(quota.used, r.State.Namespace, likelyToSucceed)
+			incrementProspectCount(quota.used, r.State.Namespace, likelyToSucceed)
 		default:
-			countIn(quota.used, r.State.Namespace, s.prospectOf(r))
+			incrementProspectCount(quota.used, r.State.Namespace, s.prospectOf(r))
 		}
 	}
 	return quota
 }
 
-// includes reports whether a name already counts against the quota, so that another attempt costs nothing.
-func (n namespaceQuota) includes(r *replica.Record) bool {
+// alreadyCounts reports whether a name already counts against the quota, so that another attempt costs nothing.
+func (n namespaceQuota) alreadyCounts(r *replica.Record) bool {
 	return !r.State.Renewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
@@ -103,7 +103,7 @@ func (n namespaceQuota) includes(r *replica.Record) bool {
 // most twice the limit.
 func (n namespaceQuota) denyReason(c candidate) string {
 	isRenewal := c.Leaf() != nil
-	if isRenewal || n.includes(c.Record) {
+	if isRenewal || n.alreadyCounts(c.Record) {
 		return ""
 	}
 	used := n.used[c.namespace]
@@ -120,8 +120,8 @@ func (n namespaceQuota) add(c candidate) int {
 	if c.Leaf() != nil {
 		return 0
 	}
-	if !n.includes(c.Record) {
-		countIn(n.used, c.namespace, c.prospect)
+	if !n.alreadyCounts(c.Record) {
+		incrementProspectCount(n.used, c.namespace, c.prospect)
 	}
 	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1)
 }
@@ -134,9 +134,9 @@ type domainQuota struct {
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
 	// issued counts the new certificates of the last week. The other two maps count the orders that are running or admitted.
-	issued    map[domainAndNamespace]int
-	ordered   map[string]prospectCounts
-	orderedBy map[domainAndNamespace]prospectCounts
+	issued            map[domainAndNamespace]int
+	ordersByDomain    map[string]prospectCounts
+	ordersByNamespace map[domainAndNamespace]prospectCounts
 }
 
 type domainAndNamespace struct{ domain, namespace string }
@@ -164,8 +164,8 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	}
 	quota := domainQuota{
 		limit: rateLimit{tokens: perWeek, refill: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
-		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordered: map[string]prospectCounts{},
-		orderedBy: map[domainAndNamespace]prospectCounts{},
+		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordersByDomain: map[string]prospectCounts{},
+		ordersByNamespace: map[domainAndNamespace]prospectCounts{},
 	}
 	var issued []*replica.Record
 	for _, r := range s.store.All() {
@@ -201,8 +201,8 @@ func (d domainQuota) denyReason(c candidate) string {
 	key := domainAndNamespace{domain, c.namespace}
 	// free is the number of tokens left for the domain, and own is the number that this namespace has used or is about to use.
 	spent := d.limit.spent(d.fullAt[domain], d.now)
-	free := d.limit.tokens - spent - d.ordered[domain].atLeastAsGood(c.prospect)
-	own := min(d.issued[key], spent) + d.orderedBy[key].atLeastAsGood(c.prospect)
+	free := d.limit.tokens - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
+	own := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
 	if own < 4*free { // the same as own < 4/5 * (own + free)
 		return ""
 	}
@@ -222,7 +222,7 @@ func (d domainQuota) denyReason(c candidate) string {
 func (d domainQuota) add(c candidate) {
 	if d.appliesTo(c) {
 		domain := registeredDomain(c.Name)
-		countIn(d.ordered, domain, c.prospect)
-		countIn(d.orderedBy, domainAndNamespace{domain, c.namespace}, c.prospect)
+		incrementProspectCount(d.ordersByDomain, domain, c.prospect)
+		incrementProspectCount(d.ordersByNamespace, domainAndNamespace{domain, c.namespace}, c.prospect)
 	}
 }

@@ -120,8 +120,8 @@ func (m *Manager) currentSettings() settingsVersion {
 	relevant := m.cfg.ACME
 	relevant.Domains, relevant.Namespaces, relevant.Wildcards = nil, nil, nil // these select names, and cannot make an order fail
 	text, _ := json.Marshal([]any{relevant, m.cfg.Resolver, m.cfg.Listeners}) // cannot fail for these types
-	for _, named := range (config.Config{ACME: relevant}).Paths() {
-		for _, path := range named.Paths {
+	for _, setting := range (config.Config{ACME: relevant}).Paths() {
+		for _, path := range setting.Paths {
 			if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 				owner := info.Sys().(*syscall.Stat_t)
 				text = fmt.Appendln(text, path, info.Size(), info.ModTime().UnixNano(), info.Mode(), owner.Uid, owner.Gid)

@@ -20,15 +20,15 @@ import (
 const shop, otherAddress = "shop.example.com", "198.51.100.1"
 
 // failThreeTimes lets three orders of shop fail, which starts a backoff of 16 minutes. The name resolves to address.
-func (w *testEnv) failThreeTimes(address string) {
-	w.t.Helper()
-	w.start()
-	w.setValidation(fails, address, shop)
-	w.requestNames("a", shop)
-	w.advance(6 * time.Minute)
-	w.wantState(shop, Failing, "connection refused", "port 80")
-	if got := len(w.ordersOf(shop)); got != 3 {
-		w.t.Fatalf("%d orders in six minutes, want 3", got)
+func (e *testEnv) failThreeTimes(address string) {
+	e.t.Helper()
+	e.start()
+	e.setValidation(fails, address, shop)
+	e.requestNames("a", shop)
+	e.advance(6 * time.Minute)
+	e.wantState(shop, Failing, "connection refused", "port 80")
+	if got := len(e.ordersOf(shop)); got != 3 {
+		e.t.Fatalf("%d orders in six minutes, want 3", got)
 	}
 }
 

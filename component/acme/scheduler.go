@@ -43,7 +43,7 @@ type scheduler struct {
 
 // seenLock tracks another host's lock, so that it can time out. orderStarted identifies the order.
 type seenLock struct {
-	started, since time.Time
+	orderStarted, firstSeen time.Time
 }
 
 // runRound starts the orders that are due, and publishes the current certificates, problems and faults.
@@ -268,8 +268,8 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 		return isRunning
 	}
 	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
-	if !s.locks[r.Name].started.Equal(r.State.Started) {
+	if !s.locks[r.Name].orderStarted.Equal(r.State.Started) {
 		s.locks[r.Name] = seenLock{r.State.Started, time.Now()}
 	}
-	return time.Since(s.locks[r.Name].since) < s.timeoutOf(r.Name)+requestTimeout
+	return time.Since(s.locks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout
 }

@@ -83,7 +83,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		stubGroup := struct{ Group }{} // is never called; it only shows that host b is not alone
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
 		hostA := &member{reachable: c.aIsReachable, agrees: c.aIsReachable}
-		groupOfB := &group{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
+		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, locks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)
 		r.State.Started = issuedAt

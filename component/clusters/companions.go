@@ -50,7 +50,7 @@ type companions struct {
 
 	// lastServices (by cluster) and lastBackends are the inputs of the previous call of distribute, to detect changes.
 	lastServices map[string][]*snapshot.Service
-	backends     sorted.List[*reach.Backend]
+	lastBackends sorted.List[*reach.Backend]
 
 	mu          sync.Mutex                    // guards reconcilers and their fields
 	reconcilers map[string]*clusterReconciler // by the cluster's name, which is "" if the configuration lists no clusters
@@ -76,8 +76,8 @@ func (c *companions) reconfigure(*config.Config) {
 	}
 }
 
-func (c *companions) afterSync(run component.Sync) {
-	c.pending.Store(&run)
+func (c *companions) afterSync(synced component.Sync) {
+	c.pending.Store(&synced)
 	wakeup.Send(c.wake)
 }
 
@@ -89,8 +89,8 @@ func (c *companions) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-c.wake:
-			if run := c.pending.Swap(nil); run != nil {
-				c.distribute(ctx, run, &running)
+			if synced := c.pending.Swap(nil); synced != nil {
+				c.distribute(ctx, synced, &running)
 			}
 		}
 	}
@@ -98,25 +98,25 @@ func (c *companions) run(ctx context.Context) error {
 
 // distribute tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions is
 // off, a reconciler runs only until it has removed the remaining companions.
-func (c *companions) distribute(ctx context.Context, run *component.Sync, running *sync.WaitGroup) {
+func (c *companions) distribute(ctx context.Context, synced *component.Sync, running *sync.WaitGroup) {
 	// A backend is a Service port in one cluster, and says whether it needs a companion. With the setting off, the list stays empty.
 	var backends sorted.List[*reach.Backend]
-	if run.Config.Reach.Companions {
-		backends = run.Result.Backends
+	if synced.Config.Reach.Companions {
+		backends = synced.Result.Backends
 	}
-	sameBackends := companion.SameDemands(c.backends, backends)
-	c.backends = backends
-	all := run.Objects.Clusters
-	if len(all) == 0 { // only one cluster is configured
-		all = []*snapshot.Cluster{{Home: true}}
+	sameBackends := companion.SameDemands(c.lastBackends, backends)
+	c.lastBackends = backends
+	allClusters := synced.Objects.Clusters
+	if len(allClusters) == 0 { // only one cluster is configured
+		allClusters = []*snapshot.Cluster{{Home: true}}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	active := map[string]*clusterReconciler{}
 	previousServices := c.lastServices
 	c.lastServices = map[string][]*snapshot.Service{}
-	for _, cluster := range all {
-		services := run.Objects.Services
+	for _, cluster := range allClusters {
+		services := synced.Objects.Services
 		if !cluster.Home {
 			services = cluster.Objects.Services
 		}
@@ -189,7 +189,7 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	var problems []problem.Problem
 	for name, reconciler := range c.reconcilers {
 		if !c.host.CurrentConfig().Reach.Companions {
-			problems = append(problems, reconciler.stillNeeded(name, result.Backends.Slice())...)
+			problems = append(problems, reconciler.warnIfStillNeeded(name, result.Backends.Slice())...)
 		}
 		refusals := reconciler.Refusals() // why the API server rejected a companion, by Service
 		if len(refusals) == 0 {
@@ -207,9 +207,9 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	return result.WithProblems(problems)
 }
 
-// stillNeeded warns about the Services that will be unreachable once their companions are removed.
-func (k *clusterReconciler) stillNeeded(name string, backends []*reach.Backend) (problems []problem.Problem) {
-	cluster := snapshot.Cluster{Name: name, Home: k.isHome}
+// warnIfStillNeeded warns about the Services that will be unreachable once their companions are removed.
+func (r *clusterReconciler) warnIfStillNeeded(clusterName string, backends []*reach.Backend) (problems []problem.Problem) {
+	cluster := snapshot.Cluster{Name: clusterName, Home: r.isHome}
 	needed := map[snapshot.Key]bool{}
 	for _, b := range backends {
 		if b.Companion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() { // it uses a companion and still needs it
@@ -217,19 +217,19 @@ func (k *clusterReconciler) stillNeeded(name string, backends []*reach.Backend) 
 		}
 	}
 	const why = "reach.companions is off, but the pods cannot be reached without it; turn it on again, or give the Service a NodePort"
-	for _, service := range k.services {
+	for _, service := range r.services {
 		if needed[service.Key] {
-			problems = append(problems, k.problemOf(name, service, "will be removed", why))
+			problems = append(problems, r.problemOf(clusterName, service, "will be removed", why))
 		}
 	}
 	return problems
 }
 
 // problemOf describes a problem with a Service's companion. It is only a warning, because an unreachable Service is reported separately.
-func (k *clusterReconciler) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
+func (r *clusterReconciler) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
 	object := problem.ObjectOf("Service", &service.Meta)
 	where := ""
-	if !k.isHome {
+	if !r.isHome {
 		where = " in cluster " + cluster
 		object.UID = "" // Events are written in the home, which has no object with this UID
 	}

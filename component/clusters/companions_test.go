@@ -13,11 +13,11 @@ import (
 func TestACompanionThatIsStillNeededIsReported(t *testing.T) {
 	reconciler := clusterReconciler{services: shopWith(greenPod).Services}
 	backend := &reach.Backend{BackendSettings: reach.BackendSettings{Service: reconciler.services[0].Key, Cluster: "green", Companion: true}}
-	if got := reconciler.stillNeeded("green", []*reach.Backend{backend}); len(got) > 0 {
+	if got := reconciler.warnIfStillNeeded("green", []*reach.Backend{backend}); len(got) > 0 {
 		t.Errorf("the pods can be reached, but there are problems: %v", got)
 	}
 	backend.NeedsCompanion = true
-	got := reconciler.stillNeeded("green", []*reach.Backend{backend})
+	got := reconciler.warnIfStillNeeded("green", []*reach.Backend{backend})
 	if len(got) != 1 || !strings.Contains(got[0].Message, "headgate-np-web will be removed in cluster green") {
 		t.Errorf("got %v, want a warning about the companion of web", got)
 	}

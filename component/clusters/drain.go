@@ -73,8 +73,8 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
 	}
 	// Fail at once if waiting is pointless, because the cluster will keep getting traffic.
-	if run, c := m.servedCluster(in.Name); c != nil {
-		if why := cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c)); why != "" {
+	if applied, c := m.servedCluster(in.Name); c != nil {
+		if why := cmp.Or(whyNeverDrains(applied.Result, c), whyStillNeeded(applied, c)); why != "" {
 			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
 		}
 	}
@@ -84,10 +84,10 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 
 // servedCluster returns the configuration that the proxy runs, and the named cluster in it. Both are nil if it has no such cluster.
 func (m *Manager) servedCluster(name string) (*component.Sync, *snapshot.Cluster) {
-	if run := m.lastSync.Load(); run != nil {
-		for _, c := range run.Objects.Clusters {
+	if applied := m.lastSync.Load(); applied != nil {
+		for _, c := range applied.Objects.Clusters {
 			if c.Name == name {
-				return run, c
+				return applied, c
 			}
 		}
 	}
@@ -121,9 +121,9 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 
 // whyStillNeeded returns a reason if no other cluster can serve some Service, or "". That happens when a standby cluster has taken a
 // Service over. The Service may have no traffic now, but would fail without the cluster.
-func whyStillNeeded(run *component.Sync, c *snapshot.Cluster) string {
-	others := slices.DeleteFunc(slices.Clone(run.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
-	if lost := newCoverage(run).servicesLostWith(others); len(lost) > 0 {
+func whyStillNeeded(applied *component.Sync, c *snapshot.Cluster) string {
+	others := slices.DeleteFunc(slices.Clone(applied.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
+	if lost := newCoverage(applied).servicesLostWith(others); len(lost) > 0 {
 		return fmt.Sprintf("cluster %s is the only one that can serve %s: deploy them in another cluster first", c.Name, firstFew(lost))
 	}
 	return ""

@@ -20,24 +20,24 @@ import (
 // after its traffic was shifted to other clusters.
 func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	h := HostDrain{Name: m.host.Name}
-	run, c := m.servedCluster(name)
+	applied, c := m.servedCluster(name)
 	if c == nil {
 		h.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
 		return h
 	}
 	// Counting is pointless while the cluster still gets new traffic, or is the only one that can serve some Service.
-	h.Error = cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c))
+	h.Error = cmp.Or(whyNeverDrains(applied.Result, c), whyStillNeeded(applied, c))
 	if h.Error != "" {
 		return h
 	}
-	addresses := backendAddresses(run, c)
-	err := m.countSockets(ctx, &h, run.Result.Model, name, addresses)
+	addresses := backendAddresses(applied, c)
+	err := m.countSockets(ctx, &h, applied.Result.Model, name, addresses)
 	// Some TCP and UDP Services are forwarded by the kernel. Their connections have no sockets, so read the kernel's counters.
-	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
+	if err == nil && slices.ContainsFunc(applied.Result.Model.Streams, (*model.Stream).InKernel) {
 		var counters map[forward.Key]forward.Stats
 		counters, err = m.host.ForwardingStats(ctx)
 		if err == nil {
-			err = h.countKernelFlows(run.Result.Model, counters, addresses)
+			err = h.countKernelFlows(applied.Result.Model, counters, addresses)
 		}
 	}
 	if err != nil {
@@ -48,7 +48,7 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 
 // backendAddresses returns the pod and NodePort addresses of a cluster. It includes pods that are no longer ready, because they keep
 // their connections. Each node is also listed with port 0, which is how flows with direct server return are counted.
-func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPort]bool {
+func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
 		for _, ip := range ips {
@@ -58,13 +58,13 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
 	usedServices := map[snapshot.Key]bool{}
 	nodePorts := map[uint16]bool{0: true}
-	for b := range run.Result.Backends.All() {
+	for b := range applied.Result.Backends.All() {
 		if b.Cluster == c.Qualifier() {
 			usedServices[b.Service] = true
 			nodePorts[b.NodePort] = true
 		}
 	}
-	objects := cmp.Or(c.Objects, run.Objects) // c.Objects is nil for the main (home) cluster
+	objects := cmp.Or(c.Objects, applied.Objects) // c.Objects is nil for the main (home) cluster
 	for slice := range objects.EndpointSlices.All() {
 		if !usedServices[slice.Service] {
 			continue
@@ -83,7 +83,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 	}
 	// The pod networks of two clusters may overlap. If the proxy's configuration assigns an address only to other clusters, exclude it.
 	inThisCluster := map[netip.AddrPort]bool{}
-	for u := range run.Result.Model.Upstreams.All() {
+	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
 			inThisCluster[p.Address] = inThisCluster[p.Address] || u.ClusterOf(p) == c.Name
 			addresses[p.Address] = inThisCluster[p.Address]

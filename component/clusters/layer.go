@@ -107,11 +107,11 @@ func (m *Manager) catchUp(ctx context.Context) error {
 }
 
 // afterSync remembers the configuration that the proxy has accepted.
-func (m *Manager) afterSync(run component.Sync) {
-	if len(run.Objects.Clusters) == 0 {
+func (m *Manager) afterSync(applied component.Sync) {
+	if len(applied.Objects.Clusters) == 0 {
 		m.lastSync.Store(nil)
 	} else {
-		m.lastSync.Store(new(run))
+		m.lastSync.Store(new(applied))
 	}
 }
 

@@ -125,7 +125,7 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 		previous := before[cluster.Name]
 		switch {
 		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
-		case previous != nil && previous.identity == identityOf(c, cluster): // same kubeconfig and namespaces
+		case previous != nil && previous.watchSettings == watchSettingsOf(c, cluster): // same kubeconfig and namespaces
 			previous.guard.SetLimits(assemble.LossGuard(*c), 0)
 			previous.source.ConfirmKubeconfig()
 			members[cluster.Name] = previous

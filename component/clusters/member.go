@@ -34,13 +34,13 @@ const saveInterval = 10 * time.Second
 // The daemon itself watches the home cluster, which defines the routes. The home still has a member, so that its endpoints are
 // available at once when another cluster becomes the home.
 type member struct {
-	name       string
-	kubeconfig string
-	identity   string // see watchSettingsOf
-	folder     string // holds the cache file
-	log        *slog.Logger
-	source     *kubewatch.Source
-	guard      *lossguard.Guard // holds back mass deletions that may come from a faulty API server
+	name          string
+	kubeconfig    string
+	watchSettings string // see watchSettingsOf
+	folder        string // holds the cache file
+	log           *slog.Logger
+	source        *kubewatch.Source
+	guard         *lossguard.Guard // holds back mass deletions that may come from a faulty API server
 
 	endpoints atomic.Pointer[endpoints] // never nil
 	unsaved   chan struct{}             // signals that endpoints must be written to disk
@@ -75,15 +75,15 @@ func WatchedNamespaces(c *config.Config, cluster config.Cluster) []string {
 	return cluster.Namespaces
 }
 
-// identityOf combines the settings whose change requires a new watch.
-func identityOf(c *config.Config, cluster config.Cluster) string {
+// watchSettingsOf combines the settings whose change requires a new watch.
+func watchSettingsOf(c *config.Config, cluster config.Cluster) string {
 	return cluster.Kubeconfig + " " + strings.Join(WatchedNamespaces(c, cluster), ",")
 }
 
 // newMember creates a member. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
 func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *member) (*member, error) {
-	next := &member{
-		name: cluster.Name, kubeconfig: cluster.Kubeconfig, identity: identityOf(c, cluster),
+	created := &member{
+		name: cluster.Name, kubeconfig: cluster.Kubeconfig, watchSettings: watchSettingsOf(c, cluster),
 		folder: memberFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
 	}
 	// Besides Services and endpoints, only the objects that are needed to reach the pods are read.
@@ -91,27 +91,27 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 		return f != snapshot.NodeAddresses && f != snapshot.PodBlocks
 	})
 	var err error
-	next.source, err = kubewatch.New(kubewatch.Config{
+	created.source, err = kubewatch.New(kubewatch.Config{
 		Kubeconfig: cluster.Kubeconfig, Namespaces: WatchedNamespaces(c, cluster), Features: features, EndpointsOnly: true,
-		ServersFile: ServersFile(c.StateDir, cluster.Name), SaveServers: true, Version: m.host.Version, Logger: next.log,
+		ServersFile: ServersFile(c.StateDir, cluster.Name), SaveServers: true, Version: m.host.Version, Logger: created.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
 	}
-	next.source.SetKubeconfigValidator(m.VetKubeconfig)
-	next.guard = lossguard.New(lossguard.Config{
-		Source: next.source, Relist: next.source.Relist, Limits: assemble.LossGuard(*c),
-		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(next.source.Health()) },
-		File:   filepath.Join(next.folder, "guard.json"), Identity: next.identity, Logger: next.log,
+	created.source.SetKubeconfigValidator(m.VetKubeconfig)
+	created.guard = lossguard.New(lossguard.Config{
+		Source: created.source, Relist: created.source.Relist, Limits: assemble.LossGuard(*c),
+		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(created.source.Health()) },
+		File:   filepath.Join(created.folder, "guard.json"), Identity: created.watchSettings, Logger: created.log,
 	})
 	if previous == nil {
-		next.load()
+		created.load()
 	} else {
 		inherited := *previous.endpoints.Load()
 		inherited.live = false
-		next.endpoints.Store(&inherited)
+		created.endpoints.Store(&inherited)
 	}
-	return next, nil
+	return created, nil
 }
 
 // EachWatch calls visit with the connection to each configured cluster.
@@ -136,14 +136,14 @@ func (m *member) load() {
 
 func parseEndpoints(text []byte) (endpoints, error) {
 	stored, err := statefile.JSON[endpoints](text)
-	s := stored.Objects
-	if err != nil || s == nil {
+	objects := stored.Objects
+	if err != nil || objects == nil {
 		return endpoints{}, err
 	}
 	// A null in the file would become a nil pointer, and crash the code that uses the objects.
-	blockAffinities := slices.Concat(s.BlockAffinities, s.BlockAffinitiesV3) // Calico's pod subnets, in two API versions
-	hasNullNode := slices.Contains(s.Nodes, nil) || slices.Contains(s.CiliumNodes, nil)
-	if hasNullNode || slices.Contains(s.Services, nil) || slices.Contains(blockAffinities, nil) {
+	blockAffinities := slices.Concat(objects.BlockAffinities, objects.BlockAffinitiesV3) // Calico's pod subnets, in two API versions
+	hasNullNode := slices.Contains(objects.Nodes, nil) || slices.Contains(objects.CiliumNodes, nil)
+	if hasNullNode || slices.Contains(objects.Services, nil) || slices.Contains(blockAffinities, nil) {
 		return endpoints{}, errors.New("a list of objects contains null")
 	}
 	return stored, nil
@@ -152,11 +152,11 @@ func parseEndpoints(text []byte) (endpoints, error) {
 // run watches the cluster until ctx ends, and calls changed after each change.
 func (m *member) run(ctx context.Context, changed func()) {
 	_ = os.MkdirAll(m.folder, folderMode) // save tries again, and reports a failure
-	var parts sync.WaitGroup
-	defer parts.Wait()
-	parts.Go(func() { _ = m.source.Run(ctx) }) // both report their faults through Health, and return nil
-	parts.Go(func() { _ = m.guard.Run(ctx) })
-	parts.Go(func() { m.saveLoop(ctx) })
+	var goroutines sync.WaitGroup
+	defer goroutines.Wait()
+	goroutines.Go(func() { _ = m.source.Run(ctx) }) // both report their faults through Health, and return nil
+	goroutines.Go(func() { _ = m.guard.Run(ctx) })
+	goroutines.Go(func() { m.saveLoop(ctx) })
 	for {
 		select {
 		case <-ctx.Done():

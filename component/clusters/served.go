@@ -22,11 +22,11 @@ type SecondaryCluster struct {
 
 // SecondariesInUse returns the secondary clusters in the configuration that the proxy runs, sorted by name.
 func (m *Manager) SecondariesInUse() (others []SecondaryCluster) {
-	run := m.lastSync.Load()
-	if run == nil {
+	applied := m.lastSync.Load()
+	if applied == nil {
 		return nil
 	}
-	for _, c := range run.Objects.Clusters {
+	for _, c := range applied.Objects.Clusters {
 		if watcher := m.state.Load().members[c.Name]; watcher != nil && !c.Home && c.InUse() {
 			holding := !watcher.guard.Condition().Since.IsZero() // Since is when the guard began to hold deletions back
 			others = append(others, SecondaryCluster{Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding})
@@ -48,13 +48,13 @@ type Division struct {
 }
 
 // Division describes the traffic shares in a configuration that the proxy has accepted. applied may be nil.
-func (m *Manager) Division(run *component.Sync) (d Division) {
-	if run == nil {
+func (m *Manager) Division(applied *component.Sync) (d Division) {
+	if applied == nil {
 		return d
 	}
 	s := m.state.Load()
-	servedShares := fingerprint(run.Objects.Clusters)
-	if slices.ContainsFunc(run.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
+	servedShares := fingerprint(applied.Objects.Clusters)
+	if slices.ContainsFunc(applied.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
 		d.Shares = servedShares
 	}
 	// The record holds the group's replicated shares and home. This host applies it in full if it has all the clusters that the record
@@ -64,7 +64,7 @@ func (m *Manager) Division(run *component.Sync) (d Division) {
 		d.Shift = s.record.Number
 	}
 	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows
-		d.ChangingHome = s.homeOf(run.Objects) != s.record.Home
+		d.ChangingHome = s.homeOf(applied.Objects) != s.record.Home
 		if !d.ChangingHome {
 			d.ChosenHome = s.record.Home
 		}

@@ -163,9 +163,9 @@ func (m *Manager) unknownNamespace(shift Shift) string {
 	if shift.Namespace == "" || shift.Reset {
 		return ""
 	}
-	run := m.lastSync.Load()
+	lastSync := m.lastSync.Load()
 	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
-	if run == nil || run.Result.Backends.ContainsFunc(inNamespace) {
+	if lastSync == nil || lastSync.Result.Backends.ContainsFunc(inNamespace) {
 		return ""
 	}
 	return "no Service of namespace " + shift.Namespace + " is served"
@@ -179,15 +179,15 @@ func (m *Manager) whyCannotApply(r Record) string {
 			return "its configuration has no cluster " + name + " (add it, and run `headgate reload`)"
 		}
 	}
-	run := m.lastSync.Load()
+	lastSync := m.lastSync.Load()
 	switch {
 	case len(clusters) == 0:
 		return ""
-	case run == nil:
+	case lastSync == nil:
 		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
 	}
 	proposed := r.effectiveClusters(clusters, m.Home())
-	if lost := newCoverage(run).servicesLostWith(proposed); len(lost) > 0 {
+	if lost := newCoverage(lastSync).servicesLostWith(proposed); len(lost) > 0 {
 		return "these Services would lose all their endpoints: " + firstFew(lost)
 	}
 	return ""

@@ -41,7 +41,7 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 		Stamp:   func() any { return stampOf(h) },       // a cheap value that changes whenever the facts may have changed
 	})
 	files := missingfiles.New(missingfiles.Config{
-		File:      h.Paths.Expected,
+		File:      h.Paths.ExpectedFiles,
 		IsNew:     h.FirstStart && !h.Private && h.Config.InGroup(),
 		Channel:   h.Channel(filesTopic),
 		Installed: func() ([]string, bool) { return installedFiles(h) },

@@ -38,11 +38,11 @@ type pluginState struct {
 
 // served returns the last good version. If there is none, for example because the proxy has not started yet, it returns the untested
 // version.
-func (f *pluginState) served() *snapshot.Plugin {
-	if f.good != nil {
-		return f.good
+func (s *pluginState) served() *snapshot.Plugin {
+	if s.good != nil {
+		return s.good
 	}
-	return f.newest
+	return s.newest
 }
 
 // goodFile returns the path of the file that stores the source of each plugin's last good version, so that it survives a restart.

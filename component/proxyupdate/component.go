@@ -23,7 +23,7 @@ func Component(h *component.Host) component.Component {
 	if h.Private { // the temporary gateway of a command is never upgraded
 		return c
 	}
-	files := &fileComparer{askProxy: h.Proxy.LoadedFiles}
+	files := &fileComparer{fetchLoadedFiles: h.Proxy.LoadedFiles}
 	w := &watcher{
 		compare:    func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.LoopStatus().Proxy) },
 		enabled:    func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },

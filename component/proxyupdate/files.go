@@ -30,31 +30,31 @@ type comparison struct {
 
 // fileComparer makes comparisons. While nothing changes, a comparison costs one stat(2) for each file, and no request to the proxy.
 type fileComparer struct {
-	askProxy func(context.Context) (luapush.LoadedFiles, error)
-	paths    []string // the files that nginx has loaded, as last reported
-	workers  string   // identifies the workers that have reported paths; a reload can add a module
-	last     comparison
+	fetchLoadedFiles func(context.Context) (luapush.LoadedFiles, error)
+	paths            []string // the files that nginx has loaded, as last reported
+	workersID        string   // identifies the workers that have reported paths; a reload can add a module
+	last             comparison
 }
 
 func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (comparison, error) {
 	// The stamp is taken before the request, so that the next call notices a file that changes in between.
 	found := comparison{masterPID: proxy.MasterPID, diskStamp: stampOf(c.paths)}
 	// Generation changes with nginx.conf, and Boot with a new start of nginx.
-	workers := proxy.Generation + "/" + proxy.Boot
+	workersID := proxy.Generation + "/" + proxy.Boot
 	comparedBefore := c.paths != nil
-	unchanged := workers == c.workers && found.diskStamp == c.last.diskStamp
+	unchanged := workersID == c.workersID && found.diskStamp == c.last.diskStamp
 	if comparedBefore && unchanged && len(c.last.replaced) == 0 {
 		return found, nil // the proxy is still up to date
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	loaded, err := c.askProxy(ctx)
+	loaded, err := c.fetchLoadedFiles(ctx)
 	if err != nil {
 		return comparison{}, err
 	}
 	found.replaced = replacedFiles(loaded)
 	c.paths = slices.Concat(slices.Sorted(maps.Keys(loaded.Binaries)), slices.Sorted(maps.Keys(loaded.LuaLibraries)))
-	c.workers = workers
+	c.workersID = workersID
 	c.last = found
 	return found, nil
 }

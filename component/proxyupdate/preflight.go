@@ -42,8 +42,8 @@ func missingFeaturesOf(state luapush.State) MissingFeatures {
 	lacking := MissingFeatures{}
 	for _, worker := range state.Workers {
 		for _, entry := range worker.Errors {
-			pointer, explanation, _ := strings.Cut(entry, ": ")
-			if feature, ok := strings.CutPrefix(pointer, "nginx/"); ok {
+			subject, explanation, _ := strings.Cut(entry, ": ")
+			if feature, ok := strings.CutPrefix(subject, "nginx/"); ok {
 				lacking[feature] = explanation
 			}
 		}

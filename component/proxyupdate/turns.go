@@ -49,9 +49,9 @@ func (t *turns) handler() http.Handler {
 
 // take returns "" if this host may switch now, and the caller must then call release. Otherwise it returns what the host waits for.
 func (t *turns) take(ctx context.Context) (obstacle string) {
-	listing, cancel := context.WithTimeout(ctx, askTimeout)
+	listCtx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	members, err := t.channel.Members(listing)
+	members, err := t.channel.Members(listCtx)
 	if len(members) > 0 {
 		select {
 		case <-ctx.Done():

@@ -138,7 +138,7 @@ func (g *Guard) followClusters(ctx context.Context) error {
 			return nil
 		case <-tick.After(time.Second):
 		}
-		g.applyRules(g.unconfirmedClusters())
+		g.updateQuarantine(g.unconfirmedClusters())
 		if current := g.quarantined.Load(); current != saved {
 			err := g.save(*current)
 			if err == nil {
@@ -158,10 +158,10 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// applyRules updates the quarantine from the probe results, and from withheld listings.
+// updateQuarantine updates the quarantine from the probe results, and from withheld listings.
 // A withheld listing is one that the loss guard distrusts, so the proxy keeps its stored endpoints. If the proxy sends shop's requests
 // to 10.244.1.7, and the listing gives that address to payroll, the endpoint is quarantined at once.
-func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
+func (g *Guard) updateQuarantine(unconfirmed map[string]clusterState) {
 	var reassigned []Endpoint
 	for _, state := range unconfirmed {
 		if state.withheld {

@@ -53,7 +53,7 @@ func (g *Guard) probeAll(ctx context.Context, targets []Endpoint) {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			if accepted {
-				g.tracker.noteAccepted(time.Now(), e)
+				g.tracker.noteConnected(time.Now(), e)
 			} else if conclusive { // an inconclusive probe says nothing about the endpoint
 				g.tracker.noteFailure(time.Now(), e)
 			}

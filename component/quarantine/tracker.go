@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// silenceLimit is how long an endpoint must refuse connections to be quarantined. It is longer than the restart of a container, and
+	// maxDowntime is how long an endpoint must refuse connections to be quarantined. It is longer than the restart of a container, and
 	// shorter than the rebuild of a cluster.
-	silenceLimit = 30 * time.Second
+	maxDowntime = 30 * time.Second
 	// minFailures keeps a single lost probe from causing a quarantine on a large site, where one round of probes can exceed maxDowntime.
 	minFailures = 2
 )
@@ -36,8 +36,8 @@ type clusterState struct {
 
 // history is what the probes of one endpoint have shown.
 type history struct {
-	lastAccepted time.Time
-	failures     int // in a row
+	lastConnected time.Time
+	failures      int // in a row
 	// vouchedFor exempts the endpoint from quarantine. It is set by `headgate accept`, and lasts until the endpoint accepts a connection.
 	vouchedFor bool
 }
@@ -46,40 +46,40 @@ type history struct {
 // cluster that may have been rebuilt, because an unrelated pod may then get its address. The tracker has no clock, does no I/O, and is
 // not safe for concurrent use.
 type tracker struct {
-	// suspect has the clusters that have presented an unknown CA since their last listing was served.
-	suspect     map[string]bool
-	histories   map[Endpoint]history
-	quarantined map[Endpoint]bool
+	// maybeRebuilt has the clusters that have presented an unknown CA since their last listing was served.
+	maybeRebuilt map[string]bool
+	histories    map[Endpoint]history
+	quarantined  map[Endpoint]bool
 }
 
 func newTracker(quarantined []Endpoint) *tracker {
-	t := &tracker{suspect: map[string]bool{}, histories: map[Endpoint]history{}, quarantined: map[Endpoint]bool{}}
+	t := &tracker{maybeRebuilt: map[string]bool{}, histories: map[Endpoint]history{}, quarantined: map[Endpoint]bool{}}
 	for _, e := range quarantined {
 		t.quarantined[e] = true
 	}
 	return t
 }
 
-// noteAccepted records a probe that has connected. That does not end a quarantine, because another pod may have responded.
-func (t *tracker) noteAccepted(now time.Time, e Endpoint) {
-	t.quarantineIfSilent(now, e) // the downtime that ends now may have been long enough
-	t.histories[e] = history{lastAccepted: now}
+// noteConnected records a probe that has connected. That does not end a quarantine, because another pod may have responded.
+func (t *tracker) noteConnected(now time.Time, e Endpoint) {
+	t.quarantineIfDownTooLong(now, e) // the downtime that ends now may have been long enough
+	t.histories[e] = history{lastConnected: now}
 }
 
 // noteFailure records a probe that has not connected.
 func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 	h := t.histories[e]
-	h.lastAccepted = cmp.Or(h.lastAccepted, now) // without any success, count from the first failure
+	h.lastConnected = cmp.Or(h.lastConnected, now) // without any success, count from the first failure
 	h.failures++
 	t.histories[e] = h
 }
 
-func (t *tracker) quarantineIfSilent(now time.Time, e Endpoint) {
+func (t *tracker) quarantineIfDownTooLong(now time.Time, e Endpoint) {
 	h := t.histories[e]
-	if !t.suspect[e.Cluster] || h.vouchedFor {
+	if !t.maybeRebuilt[e.Cluster] || h.vouchedFor {
 		return
 	}
-	if h.failures >= minFailures && now.Sub(h.lastAccepted) >= silenceLimit {
+	if h.failures >= minFailures && now.Sub(h.lastConnected) >= maxDowntime {
 		t.quarantined[e] = true
 	}
 }
@@ -87,9 +87,9 @@ func (t *tracker) quarantineIfSilent(now time.Time, e Endpoint) {
 // update starts and ends quarantines. A cluster that is missing from unconfirmed is up to date, so all its quarantines end.
 func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	for name, state := range unconfirmed {
-		t.suspect[name] = t.suspect[name] || state.unknownCA
+		t.maybeRebuilt[name] = t.maybeRebuilt[name] || state.unknownCA
 	}
-	maps.DeleteFunc(t.suspect, func(name string, _ bool) bool {
+	maps.DeleteFunc(t.maybeRebuilt, func(name string, _ bool) bool {
 		_, stays := unconfirmed[name]
 		return !stays
 	})
@@ -106,7 +106,7 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return confirmed(e) })
 	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return confirmed(e) })
 	for e := range t.histories {
-		t.quarantineIfSilent(now, e)
+		t.quarantineIfDownTooLong(now, e)
 	}
 }
 

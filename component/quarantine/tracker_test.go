@@ -51,7 +51,7 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 			switch word {
 			case "up":
 				now = now.Add(10 * time.Second)
-				tracker.noteAccepted(now, pod)
+				tracker.noteConnected(now, pod)
 			case "down":
 				now = now.Add(10 * time.Second)
 				tracker.noteFailure(now, pod)

@@ -162,12 +162,12 @@ type throttledLog struct {
 	logged time.Time
 }
 
-func (r *throttledLog) warn(err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if time.Since(r.logged) >= warningPeriod {
-		r.logged = time.Now()
-		r.log.Warn("a scrape of the metrics is refused", "err", err)
+func (l *throttledLog) warn(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.logged) >= warningPeriod {
+		l.logged = time.Now()
+		l.log.Warn("a scrape of the metrics is refused", "err", err)
 	}
 }
 

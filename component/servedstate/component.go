@@ -63,70 +63,70 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 	if h.Private {
 		return c, nil
 	}
-	k := &Monitor{host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1)}
-	k.clusters = manager
-	k.tracker = served.NewTracker(time.Now(), served.Memory{})
-	c.Tasks = []component.Task{{Start: k.load, Run: k.observe}, {Run: k.exchange}, {Run: k.saveLoop}}
-	c.AfterSync = k.afterSync
-	c.Conditions = k.conditions
-	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.respond)}
-	return c, k
+	monitor := &Monitor{host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1)}
+	monitor.clusters = manager
+	monitor.tracker = served.NewTracker(time.Now(), served.Memory{})
+	c.Tasks = []component.Task{{Start: monitor.load, Run: monitor.observe}, {Run: monitor.exchange}, {Run: monitor.saveLoop}}
+	c.AfterSync = monitor.afterSync
+	c.Conditions = monitor.conditions
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)}
+	return c, monitor
 }
 
-func (k *Monitor) afterSync(run component.Sync) {
-	k.lastRun.Store(&run)
-	if k.host.InGroup() {
-		wakeup.Send(k.synced)
+func (monitor *Monitor) afterSync(run component.Sync) {
+	monitor.lastRun.Store(&run)
+	if monitor.host.InGroup() {
+		wakeup.Send(monitor.synced)
 	}
 }
 
 // withTracker calls use under the lock, and schedules a save if the tracker's state has changed.
-func (k *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	before := k.tracker.Memory()
-	use(k.tracker, time.Now())
-	if k.tracker.Memory() != before {
-		wakeup.Send(k.unsaved)
+func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) {
+	monitor.mu.Lock()
+	defer monitor.mu.Unlock()
+	before := monitor.tracker.Memory()
+	use(monitor.tracker, time.Now())
+	if monitor.tracker.Memory() != before {
+		wakeup.Send(monitor.unsaved)
 	}
 }
 
-func (k *Monitor) load(context.Context) error {
-	memory, err := statefile.Load(k.host.Paths.Served, statefile.JSON[served.Memory])
+func (monitor *Monitor) load(context.Context) error {
+	memory, err := statefile.Load(monitor.host.Paths.Served, statefile.JSON[served.Memory])
 	if err != nil {
-		k.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
+		monitor.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
-	if k.host.FirstStart { // the proxy starts empty, so keep only what the file says about the group
+	if monitor.host.FirstStart { // the proxy starts empty, so keep only what the file says about the group
 		memory = served.Memory{Group: memory.Group}
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.tracker = served.NewTracker(time.Now(), memory)
-	k.expected = k.host.Config.Gossip.OtherMembers(k.host.Name)
-	k.tracker.SetMembers(nil, k.expected)
+	monitor.mu.Lock()
+	defer monitor.mu.Unlock()
+	monitor.tracker = served.NewTracker(time.Now(), memory)
+	monitor.expected = monitor.host.Config.Gossip.OtherMembers(monitor.host.Name)
+	monitor.tracker.SetMembers(nil, monitor.expected)
 	return nil
 }
 
 // saveLoop saves the tracker's state after each change. A full disk is not fatal: the status already reports it, and an outdated file
 // only makes this host's state look older than it is.
-func (k *Monitor) saveLoop(ctx context.Context) error {
+func (monitor *Monitor) saveLoop(ctx context.Context) error {
 	failing := false
 	save := func() {
 		var memory served.Memory
-		k.withTracker(func(t *served.Tracker, _ time.Time) { memory = t.Memory() })
-		err := statefile.Save(k.host.Paths.Served, memory, 0o640)
+		monitor.withTracker(func(t *served.Tracker, _ time.Time) { memory = t.Memory() })
+		err := statefile.Save(monitor.host.Paths.Served, memory, 0o640)
 		if err != nil && !failing {
-			k.log.Warn("cannot save the record of the served state", "err", err)
+			monitor.log.Warn("cannot save the record of the served state", "err", err)
 		}
 		failing = err != nil
 		if failing {
-			wakeup.Send(k.unsaved) // try again after the pause
+			wakeup.Send(monitor.unsaved) // try again after the pause
 		}
 	}
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-k.unsaved:
+		case <-monitor.unsaved:
 			save()
 		}
 		select {
@@ -134,22 +134,22 @@ func (k *Monitor) saveLoop(ctx context.Context) error {
 		case <-tick.After(savePause):
 		}
 	}
-	if len(k.unsaved) > 0 { // save the last change before stopping
+	if len(monitor.unsaved) > 0 { // save the last change before stopping
 		save()
 	}
 	return nil
 }
 
 // Summary returns the description of the served state that goes into this host's heartbeats, and any fault that the comparison has found.
-func (k *Monitor) Summary() (s served.Summary, found served.Finding) {
-	if !k.host.InGroup() {
+func (monitor *Monitor) Summary() (s served.Summary, found served.Finding) {
+	if !monitor.host.InGroup() {
 		return s, found
 	}
-	hasSynced := !k.host.LoopStatus().LastPass.IsZero()
-	k.withTracker(func(t *served.Tracker, now time.Time) {
+	hasSynced := !monitor.host.LoopStatus().LastPass.IsZero()
+	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		found = t.Finding(now)
-		if hasSynced && !k.observed { // the summary still describes the state from before the restart
+		if hasSynced && !monitor.observed { // the summary still describes the state from before the restart
 			s.Flags |= served.Unchecked
 		}
 	})
@@ -157,9 +157,9 @@ func (k *Monitor) Summary() (s served.Summary, found served.Finding) {
 }
 
 // Accept carries out `headgate accept`. It returns a sentence about what has changed, or "".
-func (k *Monitor) Accept() (accepted string, err error) {
+func (monitor *Monitor) Accept() (accepted string, err error) {
 	var fault served.Fault
-	k.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })
+	monitor.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })
 	switch fault {
 	case served.OtherCluster:
 		return "the cluster of this host is now the group's, and hosts that read another one hand over their addresses", nil
@@ -170,35 +170,35 @@ func (k *Monitor) Accept() (accepted string, err error) {
 	}
 }
 
-func (k *Monitor) conditions() health.List {
-	_, found := k.Summary()
+func (monitor *Monitor) conditions() health.List {
+	_, found := monitor.Summary()
 	return Conditions(found)
 }
 
 // Conditions explains a finding to the operator.
 func Conditions(found served.Finding) health.List {
 	var code health.Code
-	var what, advice string
+	var description, advice string
 	switch found.Fault {
 	case served.OtherCluster:
 		code = health.WrongCluster
-		what = "this host reads another cluster than its group"
+		description = "this host reads another cluster than its group"
 		advice = "correct its configuration or kubeconfig and run `headgate reload`; to move the group to this cluster, run `headgate accept`"
 	case served.OutdatedShares:
 		code = health.SharesOutdated
-		what = "this host does not divide the traffic between the clusters as " + found.Partner + " does"
+		description = "this host does not divide the traffic between the clusters as " + found.Partner + " does"
 		advice = "copy the key clusters and its kubeconfigs from that host, and run `headgate reload`"
 	case served.MissingRoutes:
 		code = health.RoutesMissing
-		what = fmt.Sprintf("this host lacks most of the routes that %s serves", found.Partner)
+		description = fmt.Sprintf("this host lacks most of the routes that %s serves", found.Partner)
 		advice = "check its kubeconfig or manifests; if the routes are gone on purpose, run `headgate accept` on each host"
 	case served.MissedChanges:
 		code = health.BehindPartner
-		what = fmt.Sprintf("%s serves changes that this host has not applied", found.Partner)
+		description = fmt.Sprintf("%s serves changes that this host has not applied", found.Partner)
 		advice = "check this host's connection to the API server, including any proxy that could delay watches"
 	default:
 		return nil
 	}
 	// A lower health grade makes this host hand its virtual IPs to a better host.
-	return health.List{health.New(code, "%s: %s", what, advice).LoweringGrade(what)}
+	return health.List{health.New(code, "%s: %s", description, advice).LoweringGrade(description)}
 }

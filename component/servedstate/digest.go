@@ -15,10 +15,10 @@ import (
 //
 // Each object adds its checksum to one of several buckets. So an update only has to subtract and add the objects that have changed.
 type digest struct {
-	// local is set if the objects come from manifests instead of a cluster.
-	local bool
-	sums  served.Sums
-	last  map[string]*snapshot.Snapshot // the previous objects, by cluster name; "" is the main (home) cluster
+	// fromManifests is set if the objects come from manifests instead of a cluster.
+	fromManifests bool
+	sums          served.Sums
+	last          map[string]*snapshot.Snapshot // the previous objects, by cluster name; "" is the main (home) cluster
 }
 
 // update returns the sums of a snapshot and of the other clusters that it uses.
@@ -77,8 +77,8 @@ func (d *digest) checksum(o snapshot.Object) uint32 {
 	if meta.UID != "" { // an object from a cluster
 		return hash(meta.UID, meta.ResourceVersion, meta.Generation)
 	}
-	isManifest := meta.Origin != "" // Origin is the file
-	if !isManifest || !d.local {    // manifests count only if they are the source of the routes
+	isManifest := meta.Origin != ""      // Origin is the file
+	if !isManifest || !d.fromManifests { // manifests count only if they are the source of the routes
 		return 0
 	}
 	// A manifest has no version, so its content counts. Its file and the time at which it was first seen differ between hosts.

@@ -43,49 +43,49 @@ type partnerState struct {
 	sent     served.Report // the last report that the partner has received
 	sentAt   time.Time
 	failures int
-	pause    time.Duration // the current backoff
+	backoff  time.Duration // the current backoff
 	retryAt  time.Time
 }
 
 // ownMessage returns this host's report. The tracker holds the reports of all hosts, and withTracker locks it.
-func (k *Monitor) ownMessage() (m group.Message[message]) {
-	k.withTracker(func(t *served.Tracker, now time.Time) {
-		m.Head = message{From: k.host.Name, Clock: t.Clock(now), Report: t.Report()}
+func (monitor *Monitor) ownMessage() (m group.Message[message]) {
+	monitor.withTracker(func(t *served.Tracker, now time.Time) {
+		m.Head = message{From: monitor.host.Name, Clock: t.Clock(now), Report: t.Report()}
 	})
 	return m
 }
 
-func (k *Monitor) handleMessage(m message) {
-	k.withTracker(func(t *served.Tracker, now time.Time) {
-		if !slices.Contains(k.members, m.From) { // a partner may call before this host has listed it
-			k.members = append(slices.Clip(k.members), m.From)
-			t.SetMembers(k.members, k.expected)
+func (monitor *Monitor) handleMessage(m message) {
+	monitor.withTracker(func(t *served.Tracker, now time.Time) {
+		if !slices.Contains(monitor.members, m.From) { // a partner may call before this host has listed it
+			monitor.members = append(slices.Clip(monitor.members), m.From)
+			t.SetMembers(monitor.members, monitor.expected)
 		}
 		t.ReceiveReport(now, m.From, m.Clock, m.Report)
 	})
 }
 
-func (k *Monitor) respond(_ context.Context, request group.Message[message]) group.Message[message] {
-	k.handleMessage(request.Head)
-	return k.ownMessage()
+func (monitor *Monitor) respond(_ context.Context, request group.Message[message]) group.Message[message] {
+	monitor.handleMessage(request.Head)
+	return monitor.ownMessage()
 }
 
 // exchange sends this host's report to its partners until ctx ends. A partner that hangs does not delay the others.
-func (k *Monitor) exchange(ctx context.Context) error {
+func (monitor *Monitor) exchange(ctx context.Context) error {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	partners := map[string]*partnerState{}
 	var listedAt time.Time
 	for {
-		partnersMissing := len(partners) < k.expected
+		partnersMissing := len(partners) < monitor.expected
 		listingIsDue := partnersMissing || time.Since(listedAt) >= membersInterval
-		if k.host.InGroup() && listingIsDue {
+		if monitor.host.InGroup() && listingIsDue {
 			listedAt = time.Now()
-			k.updateMembers(ctx, partners)
+			monitor.updateMembers(ctx, partners)
 		}
 		for name, partner := range partners {
 			if partner.busy.CompareAndSwap(false, true) {
-				sending.Go(func() { k.send(ctx, name, partner) })
+				sending.Go(func() { monitor.send(ctx, name, partner) })
 			}
 		}
 		select {
@@ -96,10 +96,10 @@ func (k *Monitor) exchange(ctx context.Context) error {
 	}
 }
 
-func (k *Monitor) updateMembers(ctx context.Context, partners map[string]*partnerState) {
+func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*partnerState) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	names, err := k.host.Channel(topic).Members(ctx)
+	names, err := monitor.host.Channel(topic).Members(ctx)
 	maps.DeleteFunc(partners, func(name string, _ *partnerState) bool { return !slices.Contains(names, name) })
 	if err != nil {
 		return // the local process that knows the members is down, so do not conclude that they are gone
@@ -109,19 +109,19 @@ func (k *Monitor) updateMembers(ctx context.Context, partners map[string]*partne
 			partners[name] = &partnerState{}
 		}
 	}
-	k.withTracker(func(t *served.Tracker, _ time.Time) {
-		k.members = names
-		t.SetMembers(names, k.expected)
+	monitor.withTracker(func(t *served.Tracker, _ time.Time) {
+		monitor.members = names
+		t.SetMembers(names, monitor.expected)
 		// A starting host normally compares itself with a partner before it takes virtual IPs. Without partners, skip that check.
-		if k.expected == 0 && len(names) == 0 {
+		if monitor.expected == 0 && len(names) == 0 {
 			t.SkipCheck()
 		}
 	})
 }
 
-func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) {
+func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerState) {
 	defer partner.busy.Store(false)
-	request := k.ownMessage()
+	request := monitor.ownMessage()
 	sentRecently := request.Head.Report == partner.sent && time.Since(partner.sentAt) < repeatInterval
 	inBackoff := time.Now().Before(partner.retryAt)
 	if sentRecently || inBackoff {
@@ -129,22 +129,22 @@ func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	response, err := group.SendMessage[message](ctx, k.host.Channel(topic), name, request)
+	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
 		// Given ErrOlderRelease, Backoff would pause very long. Pass nil instead, because the partner needs the report as soon as it is
 		// upgraded.
-		partner.pause = group.Backoff(partner.pause, nil)
-		partner.retryAt = time.Now().Add(partner.pause)
+		partner.backoff = group.Backoff(partner.backoff, nil)
+		partner.retryAt = time.Now().Add(partner.backoff)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {
 			// No comparison is possible, so let a starting host take virtual IPs without it.
-			k.withTracker(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })
+			monitor.withTracker(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })
 		}
 		return
 	}
 	partner.sent = request.Head.Report
 	partner.sentAt = time.Now()
 	partner.failures = 0
-	partner.pause = 0
-	k.handleMessage(response.Head)
+	partner.backoff = 0
+	monitor.handleMessage(response.Head)
 }

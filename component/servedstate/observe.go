@@ -30,19 +30,19 @@ type observer struct {
 	lastBeatAt time.Time
 }
 
-func (k *Monitor) observe(ctx context.Context) error {
-	o := observer{Monitor: k, digest: digest{local: k.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
-	if o.digest.local { // the routes come from manifest files, which count as listed from the start
+func (monitor *Monitor) observe(ctx context.Context) error {
+	o := observer{Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
+	if o.digest.fromManifests { // the routes come from manifest files, which count as listed from the start
 		o.readings[""] = kubewatch.Reading{Began: time.Now()}
 	}
 	for {
-		if k.host.InGroup() {
+		if monitor.host.InGroup() {
 			o.step()
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-k.synced:
+		case <-monitor.synced:
 		case <-tick.After(time.Second):
 		}
 	}
@@ -83,7 +83,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
 		Sources: []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
-		Local:   o.digest.local && len(others) == 0,
+		Local:   o.digest.fromManifests && len(others) == 0,
 		Holding: o.daemon.Holding(), // a suspicious mass deletion is being held back
 		Busy:    time.Since(o.lastBeatAt) > busyAfter,
 		// A change of the home counts only while the watch reports no problem with its kubeconfig.
@@ -107,7 +107,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	namespaces := slices.Sorted(slices.Values(c.Namespaces))
 	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
 	// Only hosts with the same Scope can compare their checksums. The value 0 is reserved for "unknown".
-	o.state.Scope = max(1, hash(o.host.Version, o.digest.local, home.Cluster, namespaces, readsGateways, names))
+	o.state.Scope = max(1, hash(o.host.Version, o.digest.fromManifests, home.Cluster, namespaces, readsGateways, names))
 	o.state.Cluster = home.Cluster
 	o.state.Shares = division.Shares
 	o.state.Shift = division.Shift

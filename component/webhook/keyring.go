@@ -29,76 +29,76 @@ type keyring struct {
 }
 
 // restore loads the copy from disk, unless the cluster has already been read.
-func (r *keyring) restore() {
-	keys, err := statefile.Load(r.config.File, ParseKeys)
+func (k *keyring) restore() {
+	keys, err := statefile.Load(k.config.File, ParseKeys)
 	if err != nil {
-		r.log.Warn("the webhook does not answer until the cluster has been read", "err", err)
+		k.log.Warn("the webhook does not answer until the cluster has been read", "err", err)
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.clusterRead {
-		r.keys = keys
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !k.clusterRead {
+		k.keys = keys
 	}
 }
 
 // update reads the keys from the Secret in a complete snapshot of the cluster. If the Secret is malformed, the current keys stay.
-func (r *keyring) update(s *snapshot.Snapshot) {
+func (k *keyring) update(s *snapshot.Snapshot) {
 	var text []byte
 	kind, _ := snapshot.KindNamed("Secret")
-	secret, exists := kind.Find(s, r.config.Secret).(*snapshot.Secret)
+	secret, exists := kind.Find(s, k.config.Secret).(*snapshot.Secret)
 	if exists {
 		text = secret.Data[SecretKey]
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.clusterRead && bytes.Equal(text, r.text) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.clusterRead && bytes.Equal(text, k.text) {
 		return
 	}
-	r.clusterRead = true
-	r.text = text
+	k.clusterRead = true
+	k.text = text
 	var err error
 	keys, parseErr := ParseKeys(text)
 	switch {
 	case !exists:
-		r.log.Warn("the webhook is not registered: run headgate webhook install", "secret", r.config.Secret.String())
-		r.keys = nil
-		err = statefile.Remove(r.config.File)
+		k.log.Warn("the webhook is not registered: run headgate webhook install", "secret", k.config.Secret.String())
+		k.keys = nil
+		err = statefile.Remove(k.config.File)
 	case parseErr != nil:
-		r.log.Error("the Secret of the webhook cannot be used: run headgate webhook uninstall, then install",
-			"secret", r.config.Secret.String(), "err", parseErr)
+		k.log.Error("the Secret of the webhook cannot be used: run headgate webhook uninstall, then install",
+			"secret", k.config.Secret.String(), "err", parseErr)
 	default:
-		r.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
-		r.keys = keys
-		r.serving = nil // issue a new certificate from the new CA
-		err = statefile.Write(r.config.File, text, 0o600)
+		k.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
+		k.keys = keys
+		k.serving = nil // issue a new certificate from the new CA
+		err = statefile.Write(k.config.File, text, 0o600)
 	}
 	if err != nil {
-		r.log.Warn("the keys of the webhook are not stored for a restart", "err", err)
+		k.log.Warn("the keys of the webhook are not stored for a restart", "err", err)
 	}
 }
 
 // current returns the keys, or nil if there are none.
-func (r *keyring) current() *Keys {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.keys
+func (k *keyring) current() *Keys {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.keys
 }
 
 // certificate returns the serving certificate. It issues a new certificate after half of the lifetime, or if the clock was set back to
 // before the certificate was issued.
-func (r *keyring) certificate(now time.Time) (_ *tls.Certificate, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.keys == nil {
+func (k *keyring) certificate(now time.Time) (_ *tls.Certificate, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.keys == nil {
 		return nil, errNoKeys
 	}
 	// Round(0) drops the monotonic reading, so that the comparisons use the wall clock.
 	now = now.Round(0)
-	issuedAt := r.renewAt.Add(-servingLifetime / 2)
-	if r.serving == nil || now.After(r.renewAt) || now.Before(issuedAt) {
-		r.serving, err = r.keys.issue(now)
-		r.renewAt = now.Add(servingLifetime / 2)
+	issuedAt := k.renewAt.Add(-servingLifetime / 2)
+	if k.serving == nil || now.After(k.renewAt) || now.Before(issuedAt) {
+		k.serving, err = k.keys.issue(now)
+		k.renewAt = now.Add(servingLifetime / 2)
 	}
-	return r.serving, err
+	return k.serving, err
 }

@@ -72,7 +72,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	refusals, warnings := describe(verdict, kind.Name, change.New.Metadata().Name)
 	response.Warnings = warnings
 	if isDryRun(r) && len(refusals) == 0 {
-		response.Warnings = append(response.Warnings, describeChecks(verdict, kind.Name, change.New.Metadata().Key)...)
+		response.Warnings = append(response.Warnings, describeAccessChecks(verdict, kind.Name, change.New.Metadata().Key)...)
 	}
 	switch {
 	case len(refusals) > 0:
@@ -150,9 +150,9 @@ func describe(v admission.Verdict, kind, name string) (refusals, warnings []stri
 	return firstLines(refusals), firstLines(warnings)
 }
 
-// describeChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
+// describeAccessChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
 // It hides which requests are exempt from another namespace's policy.
-func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
+func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
 	isOwnRouteWithPolicy := func(r *model.Route) bool {
 		isOwn := r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
 		return isOwn && len(r.Policies) > 0

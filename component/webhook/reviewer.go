@@ -50,19 +50,19 @@ type reviewer struct {
 }
 
 // run rebuilds in the background after each pass of the daemon, until ctx ends.
-func (c *reviewer) run(ctx context.Context) error {
+func (r *reviewer) run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.passChanged:
+		case <-r.passChanged:
 		}
-		c.lock <- struct{}{}
+		r.lock <- struct{}{}
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
-		_ = c.withRecover(func() { c.rebuild(limited, c.lastPass.Load()) }) // the panic is logged, and the next review tries again
+		_ = r.withRecover(func() { r.rebuild(limited, r.lastPass.Load()) }) // the panic is logged, and the next review tries again
 		cancel()
-		<-c.lock
-		c.ready.Store(true)
+		<-r.lock
+		r.ready.Store(true)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -72,61 +72,61 @@ func (c *reviewer) run(ctx context.Context) error {
 }
 
 // rebuild brings the validator up to date, and replaces it if the options have changed. The caller holds the lock.
-func (c *reviewer) rebuild(ctx context.Context, p *Pass) {
-	if p.Options != c.options {
-		c.options = p.Options
-		c.validator = admission.New(admission.Config{
-			Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup,
+func (r *reviewer) rebuild(ctx context.Context, p *Pass) {
+	if p.Options != r.options {
+		r.options = p.Options
+		r.validator = admission.New(admission.Config{
+			Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: r.config.Proxy, Lookup: r.config.Lookup,
 		})
 	}
-	c.state.OwnAddresses, c.state.APIServers = c.config.Addresses()
-	c.refreshObjects(p)
-	c.validator.Sync(ctx, c.state, time.Now())
+	r.state.OwnAddresses, r.state.APIServers = r.config.Addresses()
+	r.refreshObjects(p)
+	r.validator.Sync(ctx, r.state, time.Now())
 }
 
 // refreshObjects takes the newest objects from the watch. The objects of the last pass could be too old, because one "kubectl apply"
 // may create a Service and then its Ingress before the next pass.
-func (c *reviewer) refreshObjects(p *Pass) {
-	objects := *c.config.Objects()
+func (r *reviewer) refreshObjects(p *Pass) {
+	objects := *r.config.Objects()
 	// The DNS results for ExternalName Services and the list of classless Ingresses come from the last pass.
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
-	c.state.Objects = &objects
-	c.state.Served = p.Result
+	r.state.Objects = &objects
+	r.state.Served = p.Result
 }
 
-func (c *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
-	if c.lastPass.Load() == nil {
+func (r *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
+	if r.lastPass.Load() == nil {
 		return admission.Verdict{}, errNotSynced
 	}
 	select {
-	case c.lock <- struct{}{}:
-		defer func() { <-c.lock }()
+	case r.lock <- struct{}{}:
+		defer func() { <-r.lock }()
 	case <-ctx.Done():
 		return admission.Verdict{}, errBusy
 	}
 	var verdict admission.Verdict
-	err := c.withRecover(func() {
-		if p := c.lastPass.Load(); p.Options != c.options {
-			c.rebuild(ctx, p)
+	err := r.withRecover(func() {
+		if p := r.lastPass.Load(); p.Options != r.options {
+			r.rebuild(ctx, p)
 		} else {
-			c.refreshObjects(p)
+			r.refreshObjects(p)
 		}
-		verdict = c.validator.Review(ctx, c.state, change, time.Now())
+		verdict = r.validator.Review(ctx, r.state, change, time.Now())
 	})
 	return verdict, err
 }
 
 // withRecover runs build, and turns a panic into errPanic so that it does not crash the daemon. The caller holds the lock.
-func (c *reviewer) withRecover(build func()) (err error) {
+func (r *reviewer) withRecover(build func()) (err error) {
 	defer func() {
 		cause := recover()
-		if cause != nil && !c.panicked { // log only the first of consecutive panics
-			c.config.Log.Error("the build of the admission webhook has panicked", "err", cause, "stack", string(debug.Stack()))
+		if cause != nil && !r.panicked { // log only the first of consecutive panics
+			r.config.Log.Error("the build of the admission webhook has panicked", "err", cause, "stack", string(debug.Stack()))
 		}
-		c.panicked = cause != nil
-		if c.panicked {
-			c.options = nil // forces a new validator, because this one may be only partly updated
+		r.panicked = cause != nil
+		if r.panicked {
+			r.options = nil // forces a new validator, because this one may be only partly updated
 			err = errPanic
 		}
 	}()

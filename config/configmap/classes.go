@@ -21,7 +21,7 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 			continue
 		}
 		ofClass := &classApplier{name: class.Name, applier: applier{
-			file: r.file, snapshot: r.snapshot, last: lastGood[class.Name], keys: r.keys, namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
+			file: r.file, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys, namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
 		}}
 		ofClass.apply(class.ConfigMap, verify)
 		ofClass.reportConflicts(r.Config)
@@ -59,44 +59,44 @@ type classApplier struct {
 
 // reportConflicts warns about each setting that is global in nginx, but differs between the class and the common configuration.
 // That includes a setting that only the common ConfigMap changes.
-func (r *classApplier) reportConflicts(common config.Config) {
+func (a *classApplier) reportConflicts(common config.Config) {
 	reported := map[string]bool{}
-	names := slices.Sorted(maps.Keys(r.keys))
+	names := slices.Sorted(maps.Keys(a.keys))
 	// Several keys can map to one setting. Visit the keys that the class's ConfigMap contains first, so that the warning names one of them.
-	isWritten := func(name string) bool { _, has := r.Kept.Values[name]; return has }
+	isWritten := func(name string) bool { _, has := a.Kept.Values[name]; return has }
 	written := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !isWritten(name) })
 	for _, name := range slices.Concat(written, slices.DeleteFunc(names, isWritten)) {
-		for _, setting := range r.keys[name].Settings {
-			if config.PerClass(setting) || r.Config.Text(setting) == common.Text(setting) {
+		for _, setting := range a.keys[name].Settings {
+			if config.PerClass(setting) || a.Config.Text(setting) == common.Text(setting) {
 				continue
 			}
-			if setting == "modsecurity.block" && r.Config.ModSecurity.Block { // a class can turn blocking on for itself, but not off
+			if setting == "modsecurity.block" && a.Config.ModSecurity.Block { // a class can turn blocking on for itself, but not off
 				continue
 			}
 			// The class's value has no effect, unless it is a block list, which is merged with the others.
 			if !isBlockList(setting) {
-				r.Applied = slices.DeleteFunc(r.Applied, func(applied string) bool { return applied == name })
+				a.Applied = slices.DeleteFunc(a.Applied, func(applied string) bool { return applied == name })
 			}
 			if !reported[setting] {
 				reported[setting] = true
-				r.reportConflict(name, setting, common)
+				a.reportConflict(name, setting, common)
 			}
 		}
 	}
 }
 
-func (r *classApplier) reportConflict(key, setting string, common config.Config) {
+func (a *classApplier) reportConflict(key, setting string, common config.Config) {
 	if isBlockList(setting) {
-		r.warn(key, problem.SharedSetting, "%s differs between class %s and the other classes, but nginx has that list only once; "+
-			"every class refuses the entries of all lists; write the same list for all classes", key, r.name)
+		a.warn(key, problem.SharedSetting, "%s differs between class %s and the other classes, but nginx has that list only once; "+
+			"every class refuses the entries of all lists; write the same list for all classes", key, a.name)
 		return
 	}
 	values := "another value"
 	if config.IsSafeToShow(setting) {
-		values = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(r.Config.Text(setting)))
+		values = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(a.Config.Text(setting)))
 	}
-	r.warn(key, problem.SharedSetting, "%s cannot differ for class %s, because nginx has that setting only once; the class gets %s; "+
-		"choose one value for all classes, and write it as %s in headgate.yaml", key, r.name, values, setting)
+	a.warn(key, problem.SharedSetting, "%s cannot differ for class %s, because nginx has that setting only once; the class gets %s; "+
+		"choose one value for all classes, and write it as %s in headgate.yaml", key, a.name, values, setting)
 }
 
 func isBlockList(setting string) bool {

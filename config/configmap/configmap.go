@@ -52,7 +52,7 @@ func VerifyTLS(accepted config.TLS, try Verify) Verify {
 // Apply combines the configuration file with the ConfigMaps in s. An invalid value is replaced by its last good value from last.
 // If a ConfigMap is missing or unreadable, all its last good values apply. verify may be nil.
 func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
-	r := &applier{file: file, snapshot: s, last: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
+	r := &applier{file: file, snapshot: s, lastGood: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
 	r.apply(file.Compat.IngressNginx.ConfigMap, verify)
 	r.applyClasses(last.Classes, verify)
 	r.keepPorts(last.Ports) // also saves the ConfigMaps of TCP and UDP ports
@@ -63,10 +63,10 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 // apply applies the ConfigMap "namespace/name". If configMap is "", the result is the unchanged file.
 func (r *applier) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
-	if r.last.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
-		r.last = Kept{servedWithout: r.last.servedWithout} // keep only whether the host has served traffic without a ConfigMap
+	if r.lastGood.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
+		r.lastGood = Kept{servedWithout: r.lastGood.servedWithout} // keep only whether the host has served traffic without a ConfigMap
 	}
-	r.last.Classes = nil // applyClasses handles the values of the classes
+	r.lastGood.Classes = nil // applyClasses handles the values of the classes
 	r.Config = r.file
 	r.object = problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
 	if named {
@@ -122,7 +122,7 @@ type applier struct {
 	Result
 	file     config.Config
 	snapshot *snapshot.Snapshot
-	last     Kept           // the result of the previous Apply
+	lastGood Kept           // the result of the previous Apply
 	keys     map[string]Key // all known ConfigMap keys
 	// namedBy is the key of headgate.yaml that names the ConfigMap, for messages.
 	namedBy string
@@ -170,7 +170,7 @@ func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]st
 // fallBackToLastGood uses the last good values for a missing or unreadable ConfigMap, and reports the problem.
 // placeholder is nil if the source has no such ConfigMap.
 func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.ConfigMap) {
-	r.Kept = r.last
+	r.Kept = r.lastGood
 	// Find out whether the ConfigMap exists but cannot be read. `unreadable` stays empty if it does not exist.
 	unreadable := ""
 	isFault := func(f snapshot.Fault) bool { return f.Kind == "ConfigMap" && f.Key == name && !f.Warning }
@@ -179,7 +179,7 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 	} else if placeholder != nil {
 		unreadable = placeholder.Unreadable
 	}
-	wasReadBefore := r.last.ConfigMap != ""
+	wasReadBefore := r.lastGood.ConfigMap != ""
 	switch {
 	case unreadable != "" && wasReadBefore:
 		r.fail("", "it cannot be read: %s; until then its last values apply", unreadable)
@@ -189,7 +189,7 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 		r.fail("", "it cannot be read: %s; until then none of its keys applies", unreadable)
 	case wasReadBefore:
 		r.fail("", "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
-	case r.last.servedWithout: // this host has already served traffic without ever seeing it
+	case r.lastGood.servedWithout: // this host has already served traffic without ever seeing it
 		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
 			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
 	default:
@@ -222,9 +222,9 @@ func (r *applier) acceptEntry(name, value string) {
 		err = key.validate(value)
 	}
 	// A snippet of nginx configuration can make all paths fail closed. Treat it as invalid if a harmless previous version can replace it.
-	previous, hasPrevious := r.last.Values[name]
+	previous, hasPrevious := r.lastGood.Values[name]
 	if err == nil && hasPrevious {
-		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.last.Values) == nil
+		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.lastGood.Values) == nil
 		if previousIsHarmless {
 			err = checkSnippetKeepsPathsOpen(name, value, r.Kept.Values)
 		}
@@ -242,8 +242,8 @@ func (r *applier) substitute(key Key, value string, err error, check func(string
 	delete(r.Kept.Values, key.Name)
 	meanwhile := "the default applies"
 	// Broken lists the access restrictions that had no good value. What was stored for them is a stopgap, and no last good value.
-	last, found := r.last.Values[key.Name]
-	hasLastGood := found && !slices.Contains(r.last.Broken, key.Name)
+	last, found := r.lastGood.Values[key.Name]
+	hasLastGood := found && !slices.Contains(r.lastGood.Broken, key.Name)
 	switch {
 	case r.file.IsSetByAdmin(key.Settings[0]):
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"

@@ -39,7 +39,7 @@ func Send(message string) error {
 // Run feeds the watchdog only while that counter rises, so systemd kills a daemon whose loop hangs.
 func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint64, send func(message string) error) error {
 	pollInterval := startupInterval
-	ready := false
+	readySent := false
 	lastLine := ""
 	lastHeartbeat := uint64(0)
 	for {
@@ -52,8 +52,8 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 		s := status()
 		// Serving the routes from disk counts as ready, so that a host can finish booting while its cluster is down.
 		serving := s.Ready || s.LastKnownGood
-		if serving && !ready {
-			ready = true
+		if serving && !readySent {
+			readySent = true
 			pollInterval = interval
 			if err := send(daemon.SdNotifyReady); err != nil {
 				return err

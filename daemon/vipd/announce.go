@@ -28,7 +28,7 @@ type routers struct {
 	plan       atomic.Pointer[bgpconfig.Plan]
 	kernelOnly atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
 	changed    chan struct{}                       // signals that the results of Path may have changed; capacity 1
-	waiting    *atomic.Bool                        // set during startup, while nothing may be announced yet
+	startingUp *atomic.Bool                        // set during startup, while nothing may be announced yet
 	rejoined   func(since time.Time) bool          // reports whether the host may announce again after being isolated
 	isolated   atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
 
@@ -141,7 +141,7 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 		Impeded:    bfdFailed || onlyARPWorks, // Other hosts are then preferred.
 		Refusal:    loopbackErrors[a],         // "" if the address could be added
 		Excluded:   hosts != nil && !slices.Contains(hosts, r.host),
-		Connected:  reach != bgp.Unreachable && !r.waiting.Load() && !r.isolated.Load(),
+		Connected:  reach != bgp.Unreachable && !r.startingUp.Load() && !r.isolated.Load(),
 		KernelOnly: (*r.kernelOnly.Load())[a],
 	}
 }
@@ -212,7 +212,7 @@ func (p *Process) holdBGPAddresses(groups []speaker.VIP) {
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	addresses = slices.Compact(addresses)
 	// An address that has just switched from ARP to BGP may still be on the loopback interface for connection draining. End that first.
-	if err := p.flows.stopDraining(p.flows.filterDraining(addresses)); err != nil {
+	if err := p.drainer.stopDraining(p.drainer.filterDraining(addresses)); err != nil {
 		p.log.Warn("connection draining does not end for addresses that BGP announces now", "err", err)
 	}
 	p.routers.loopback.setAddresses(addresses)

@@ -57,9 +57,9 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	s := p.services
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.configured = next.BGPPlan()
+	s.configuredBGP = next.BGPPlan()
 	// If the TCP and UDP services are known, and were set up with other BGP settings, set them up again.
-	if s.updateBGPPlan(); s.desired != nil && !s.served.Load().plan.Equal(s.plan()) {
+	if s.updateBGPPlan(); s.desired != nil && !s.served.Load().plan.Equal(s.bgpPlan()) {
 		s.reconcile(ctx, nil)
 	}
 	return "the BGP settings are in force", nil
@@ -81,7 +81,7 @@ func keysForRestart(running, next config.Config) (keys []string) {
 // updateBGPPlan merges the BGP settings from headgate.yaml with those that the daemon has read from the cluster, and applies them.
 // The caller must hold s.mu.
 func (s *services) updateBGPPlan() {
-	plan := s.configured
+	plan := s.configuredBGP
 	if s.desired != nil {
 		plan = plan.Merge(s.desired.Peering)
 	}

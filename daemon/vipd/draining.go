@@ -30,20 +30,20 @@ import (
 // the packet finds its socket. If no ring is possible, they form a chain of previous owners: C forwards to B, and B to A.
 // The "speaker" is the state machine that moves the VIPs, and calls the drainer.
 type drainer struct {
-	throttle          func()         // called between kernel updates
-	flows             *drain.Drainer // programs the kernel; nil if draining is off
+	yieldCPU          func()         // called between kernel updates
+	kernel            *drain.Drainer // programs the kernel; nil if draining is off
 	keepDuration      time.Duration  // how long connections are kept after a move
 	log               *slog.Logger
 	configured        drainableVIPs                 // the VIPs from headgate.yaml
 	current           atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
 	interfacesChanged chan struct{}                 // signals that the interfaces in current have changed; capacity 1
-	unavailable       map[bool]string               // by IP family, as in whyUnavailable[address.Is6()]
+	whyUnavailable    map[bool]string               // by IP family, as in whyUnavailable[address.Is6()]
 	queue             chan forwardUpdate            // updates that run applies in the background
 	host              election.Host
 	addressesOf       func(host string) []netip.Addr // returns the addresses of another host
 
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
-	holders     map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
+	ringMembers map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
 	nextHops    map[string]nextHop
 	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host
 
@@ -84,10 +84,10 @@ var errNoAddress = errors.New("the old owner reported no address in a network of
 func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throttle func()) *drainer {
 	d := &drainer{
 		keepDuration: time.Duration(c.VIP.KeepFlows), log: log, interfacesChanged: make(chan struct{}, 1),
-		configured:  drainableVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
-		unavailable: map[bool]string{}, queue: make(chan forwardUpdate, maxQueued), lastSequence: map[string]int{}, owned: map[string]bool{},
-		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
-		addressesOf: func(string) []netip.Addr { return nil }, throttle: throttle,
+		configured:     drainableVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
+		whyUnavailable: map[bool]string{}, queue: make(chan forwardUpdate, maxQueued), lastSequence: map[string]int{}, owned: map[string]bool{},
+		host: election.Host(host), ringMembers: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
+		addressesOf: func(string) []netip.Addr { return nil }, yieldCPU: throttle,
 	}
 	// OnLink selects the VIPs that are announced by ARP or NDP, and not by BGP.
 	for _, g := range c.OnLink().All() {
@@ -108,37 +108,37 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
 		const ipv4, ipv6 = false, true
-		d.unavailable[ipv4] = err.Error()
-		d.unavailable[ipv6] = err.Error()
+		d.whyUnavailable[ipv4] = err.Error()
+		d.whyUnavailable[ipv6] = err.Error()
 		return d
 	}
-	d.flows = f
+	d.kernel = f
 	d.checkKernelSupport()
 	return d
 }
 
 // checkKernelSupport records, for each IP family in use, whether the kernel supports draining.
-func (k *drainer) checkKernelSupport() {
+func (d *drainer) checkKernelSupport() {
 	for _, ipv6 := range []bool{false, true} {
-		i := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+		i := slices.IndexFunc(d.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 		if i < 0 {
 			continue
 		}
-		if err := k.flows.Available(k.configured.all[i]); err != nil {
-			k.unavailable[ipv6] = err.Error()
-			k.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
+		if err := d.kernel.Available(d.configured.all[i]); err != nil {
+			d.whyUnavailable[ipv6] = err.Error()
+			d.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
 		}
 	}
 }
 
 // ownAddresses returns the addresses at which other hosts can reach this host on the VIPs' networks.
-func (k *drainer) ownAddresses() []netip.Addr {
-	if k.flows == nil {
+func (d *drainer) ownAddresses() []netip.Addr {
+	if d.kernel == nil {
 		return nil
 	}
 	var list []netip.Addr
-	for _, name := range distinctValues(k.current.Load().interfaces) {
-		v4, v6, err := k.flows.LocalAddresses(name, k.current.Load().all)
+	for _, name := range distinctValues(d.current.Load().interfaces) {
+		v4, v6, err := d.kernel.LocalAddresses(name, d.current.Load().all)
 		if err != nil {
 			continue // A missing interface has no VIPs either.
 		}
@@ -162,87 +162,87 @@ func distinctValues(names map[string]string) []string {
 
 // onTransition updates draining when this host gains or loses a VIP. It runs in the speaker's goroutine, because the kernel must be
 // ready before the addresses are announced or removed.
-func (k *drainer) onTransition(t speaker.Transition) {
+func (d *drainer) onTransition(transition speaker.Transition) {
 	now := time.Now()
-	k.mu.Lock()
-	k.owned[t.VIP] = t.To == speaker.Active
-	k.mu.Unlock()
-	delete(k.takeoverIDs, t.VIP)
-	if t.To == speaker.Active && t.Reason == speaker.HandedOver {
-		k.takeoverIDs[t.VIP] = rand.Uint32() | 1 // only needs to be new and nonzero
+	d.mu.Lock()
+	d.owned[transition.VIP] = transition.To == speaker.Active
+	d.mu.Unlock()
+	delete(d.takeoverIDs, transition.VIP)
+	if transition.To == speaker.Active && transition.Reason == speaker.HandedOver {
+		d.takeoverIDs[transition.VIP] = rand.Uint32() | 1 // only needs to be new and nonzero
 	}
 	switch {
-	case k.flows == nil, len(k.addresses(t.VIP)) == 0: // Draining is off, or does not apply to this VIP.
-	case t.Reason == speaker.HandedOver && t.From == speaker.Active: // This host hands the VIP over.
-		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keepDuration)); err != nil {
-			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
+	case d.kernel == nil, len(d.addresses(transition.VIP)) == 0: // Draining is off, or does not apply to this VIP.
+	case transition.Reason == speaker.HandedOver && transition.From == speaker.Active: // This host hands the VIP over.
+		if err := d.kernel.Keep(d.addresses(transition.VIP), now.Add(d.keepDuration)); err != nil {
+			d.log.Warn("open connections may not survive the move", "vip", transition.VIP, "err", err)
 		}
-		if k.hasRing(t.VIP) { // A chain needs no update on the old owner.
-			k.forwardToNextInRing(t.VIP, k.applyAsync)
+		if d.hasRing(transition.VIP) { // A chain needs no update on the old owner.
+			d.forwardToNextInRing(transition.VIP, d.applyAsync)
 		}
-	case t.Reason == speaker.HandedOver && k.hasRing(t.VIP): // This host receives the VIP.
-		k.forwardToNextInRing(t.VIP, k.applyNow)
-	case t.Reason == speaker.HandedOver: // Without a ring, forward to the previous owner.
-		k.forward(t.VIP, t.Member, drain.Ring{TakeoverID: k.takeoverIDs[t.VIP]}, k.applyNow)
-	case t.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
-		delete(k.nextHops, t.VIP) // The crashed host rejoins the ring after its restart.
-		k.forwardToCrashedOwner(forwardUpdate{
-			vip: t.VIP, targets: k.addressesOf(string(t.Member)), until: now.Add(min(k.keepDuration, crashGrace)),
+	case transition.Reason == speaker.HandedOver && d.hasRing(transition.VIP): // This host receives the VIP.
+		d.forwardToNextInRing(transition.VIP, d.applyNow)
+	case transition.Reason == speaker.HandedOver: // Without a ring, forward to the previous owner.
+		d.forward(transition.VIP, transition.Member, drain.Ring{TakeoverID: d.takeoverIDs[transition.VIP]}, d.applyNow)
+	case transition.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
+		delete(d.nextHops, transition.VIP) // The crashed host rejoins the ring after its restart.
+		d.forwardToCrashedOwner(forwardUpdate{
+			vip: transition.VIP, targets: d.addressesOf(string(transition.Member)), until: now.Add(min(d.keepDuration, crashGrace)),
 		})
-	case t.To == speaker.Active && k.hasRing(t.VIP): // This host takes the VIP without a handover.
-		k.forwardToNextInRing(t.VIP, k.applyAsync)
+	case transition.To == speaker.Active && d.hasRing(transition.VIP): // This host takes the VIP without a handover.
+		d.forwardToNextInRing(transition.VIP, d.applyAsync)
 	}
 }
 
 // setHolders records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
-func (k *drainer) setHolders(vip string, holders []speaker.Holder) {
-	k.holders[vip] = holders
+func (d *drainer) setHolders(vip string, holders []speaker.Holder) {
+	d.ringMembers[vip] = holders
 	// If another host is taking over this host's VIP, onTransition is about to update the ring.
-	beingTakenOver := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
-	if beingTakenOver || k.flows == nil {
+	beingTakenOver := d.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
+	if beingTakenOver || d.kernel == nil {
 		return
 	}
-	if k.hasRing(vip) && k.ownsOrDrains(vip) {
-		k.forwardToNextInRing(vip, k.applyAsync)
+	if d.hasRing(vip) && d.ownsOrDrains(vip) {
+		d.forwardToNextInRing(vip, d.applyAsync)
 	}
 }
 
 // hasRing reports whether the hosts of a VIP form a ring.
-func (k *drainer) hasRing(vip string) bool {
-	return k.holders[vip] != nil && len(k.holders[vip]) < drain.MaxHosts
+func (d *drainer) hasRing(vip string) bool {
+	return d.ringMembers[vip] != nil && len(d.ringMembers[vip]) < drain.MaxHosts
 }
 
 // ownsOrDrains reports whether this host owns the VIP, or drains its connections.
-func (k *drainer) ownsOrDrains(vip string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	all := k.addresses(vip)
+func (d *drainer) ownsOrDrains(vip string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	all := d.addresses(vip)
 	if len(all) == 0 {
 		return false
 	}
-	return k.owned[vip] || k.flows.KeptUntil(all[0]).After(time.Now())
+	return d.owned[vip] || d.kernel.KeptUntil(all[0]).After(time.Now())
 }
 
-func (k *drainer) owns(vip string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.owned[vip]
+func (d *drainer) owns(vip string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.owned[vip]
 }
 
 // forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, it keeps forwarding to the last
 // one briefly, in case that host returns. After that, packets of unknown connections get a reset.
-func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
-	holders := k.holders[vip]
-	if next := speaker.Next(k.host, holders); next != "" {
-		ring := drain.Ring{Hosts: len(holders) + 1, Copies: k.canSendCopies(vip), TakeoverID: k.takeoverIDs[vip]}
-		k.forward(vip, next, ring, apply)
+func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
+	holders := d.ringMembers[vip]
+	if next := speaker.Next(d.host, holders); next != "" {
+		ring := drain.Ring{Hosts: len(holders) + 1, Copies: d.canSendCopies(vip), TakeoverID: d.takeoverIDs[vip]}
+		d.forward(vip, next, ring, apply)
 		return
 	}
-	if last := k.nextHops[vip]; last.to != "" {
-		delete(k.nextHops, vip)
+	if last := d.nextHops[vip]; last.to != "" {
+		delete(d.nextHops, vip)
 		last.ring.Copies = false // That host may still act as the owner, and would then reset the connection of a copied packet.
 		apply(forwardUpdate{
-			vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keepDuration, crashGrace)),
+			vip: vip, targets: d.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(d.keepDuration, crashGrace)),
 		})
 	}
 }
@@ -250,14 +250,14 @@ func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 // canSendCopies reports whether copies of packets may be sent around the ring. A host sends a copy if it is unsure whether a
 // packet belongs to one of its own connections. That requires that all hosts except the owner have reported a handover,
 // because any other host would reset the connection.
-func (k *drainer) canSendCopies(vip string) bool {
+func (d *drainer) canSendCopies(vip string) bool {
 	owners := 0
-	for _, h := range k.holders[vip] {
+	for _, h := range d.ringMembers[vip] {
 		if h.Owner {
 			owners++
 		}
 	}
-	if k.owns(vip) {
+	if d.owns(vip) {
 		owners++
 	}
 	return owners <= 1
@@ -265,65 +265,65 @@ func (k *drainer) canSendCopies(vip string) bool {
 
 // forwardToCrashedOwner applies the update immediately if the VIP has no forwarding yet, which takes 0.5 ms per IP family.
 // Replacing existing forwarding takes 15 ms, so that is done in the background, to avoid delaying the failover.
-func (k *drainer) forwardToCrashedOwner(update forwardUpdate) {
-	if k.flows.Forwards(k.addresses(update.vip)) {
-		k.applyAsync(update)
+func (d *drainer) forwardToCrashedOwner(update forwardUpdate) {
+	if d.kernel.Forwards(d.addresses(update.vip)) {
+		d.applyAsync(update)
 		return
 	}
-	k.applyNow(update)
+	d.applyNow(update)
 }
 
 // applyAsync queues an update for run, so that it delays neither clients nor other hosts.
-func (k *drainer) applyAsync(update forwardUpdate) {
-	update.sequence = k.nextSequence(update.vip)
+func (d *drainer) applyAsync(update forwardUpdate) {
+	update.sequence = d.nextSequence(update.vip)
 	select {
-	case k.queue <- update:
+	case d.queue <- update:
 	default:
-		k.applyToKernel(update)
+		d.applyToKernel(update)
 	}
 }
 
 // applyNow applies an update synchronously, and supersedes any queued update for the VIP.
-func (k *drainer) applyNow(update forwardUpdate) {
-	k.nextSequence(update.vip)
-	k.applyToKernel(update)
+func (d *drainer) applyNow(update forwardUpdate) {
+	d.nextSequence(update.vip)
+	d.applyToKernel(update)
 }
 
-func (k *drainer) nextSequence(vip string) int {
-	k.updateMu.Lock()
-	defer k.updateMu.Unlock()
-	k.lastSequence[vip]++
-	return k.lastSequence[vip]
+func (d *drainer) nextSequence(vip string) int {
+	d.updateMu.Lock()
+	defer d.updateMu.Unlock()
+	d.lastSequence[vip]++
+	return d.lastSequence[vip]
 }
 
 // forward makes the kernel forward a VIP's packets to a host. It skips an update that has just been made, because a VIP can consist of
 // a thousand addresses.
-func (k *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
+func (d *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
 	const recent = time.Second
 	next := nextHop{to, ring, time.Now()}
-	before := k.nextHops[vip]
-	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, k.keepDuration/2) {
+	before := d.nextHops[vip]
+	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, d.keepDuration/2) {
 		return
 	}
-	k.nextHops[vip] = next
-	apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(to)), ring: ring, until: next.updatedAt.Add(k.keepDuration)})
+	d.nextHops[vip] = next
+	apply(forwardUpdate{vip: vip, targets: d.addressesOf(string(to)), ring: ring, until: next.updatedAt.Add(d.keepDuration)})
 }
 
-func (k *drainer) applyToKernel(update forwardUpdate) {
-	vips := k.addresses(update.vip)
+func (d *drainer) applyToKernel(update forwardUpdate) {
+	vips := d.addresses(update.vip)
 	for _, ipv6 := range []bool{false, true} {
 		inFamily := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
-		if len(inFamily) == 0 || k.unavailable[ipv6] != "" {
+		if len(inFamily) == 0 || d.whyUnavailable[ipv6] != "" {
 			continue
 		}
-		if err := k.forwardTo(inFamily, update); err != nil {
-			k.log.Warn("open connections do not survive the move", "vip", update.vip, "addresses", update.targets, "err", err)
+		if err := d.forwardTo(inFamily, update); err != nil {
+			d.log.Warn("open connections do not survive the move", "vip", update.vip, "addresses", update.targets, "err", err)
 		}
 	}
 }
 
 // forwardTo tries each address of the next host, until it finds one on a directly connected network.
-func (k *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
+func (d *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 	err := errNoAddress
 	for _, a := range update.targets {
 		if a.Is6() != vips[0].Is6() {
@@ -332,30 +332,30 @@ func (k *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 		// A link-local address needs its interface as the zone. It can be IPv4 too, if the host has no other address on that link.
 		// Only IPv6 addresses can have a zone, so convert it to that form.
 		if a.IsLinkLocalUnicast() {
-			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[update.vip])
+			a = netip.AddrFrom16(a.As16()).WithZone(d.current.Load().interfaces[update.vip])
 		}
-		if err = k.flows.ForwardInRing(vips, a, update.ring, update.until); err == nil {
+		if err = d.kernel.ForwardInRing(vips, a, update.ring, update.until); err == nil {
 			return nil
 		}
 	}
 	return err
 }
 
-func (k *drainer) run(ctx context.Context) error {
-	if k.flows == nil {
+func (d *drainer) run(ctx context.Context) error {
+	if d.kernel == nil {
 		<-ctx.Done()
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return k.flows.Run(ctx) })
+	g.Go(func() error { return d.kernel.Run(ctx) })
 	g.Go(func() error {
 		for {
 			select {
 			case <-ctx.Done():
 				return nil
-			case update := <-k.queue:
-				k.applyQueued(update)
-				k.throttle()
+			case update := <-d.queue:
+				d.applyQueued(update)
+				d.yieldCPU()
 			}
 		}
 	})
@@ -363,35 +363,35 @@ func (k *drainer) run(ctx context.Context) error {
 }
 
 // applyQueued applies a queued update, unless a newer update has superseded it.
-func (k *drainer) applyQueued(update forwardUpdate) {
-	k.updateMu.Lock()
-	defer k.updateMu.Unlock()
-	if update.sequence == k.lastSequence[update.vip] {
-		k.applyToKernel(update)
+func (d *drainer) applyQueued(update forwardUpdate) {
+	d.updateMu.Lock()
+	defer d.updateMu.Unlock()
+	if update.sequence == d.lastSequence[update.vip] {
+		d.applyToKernel(update)
 	}
 }
 
 // close releases resources, but leaves the kernel's state in place. Draining continues until its deadlines.
-func (k *drainer) close() {
-	if k.flows != nil {
-		k.flows.Close()
+func (d *drainer) close() {
+	if d.kernel != nil {
+		d.kernel.Close()
 	}
 }
 
 // status lists the VIPs that are being drained.
-func (k *drainer) status() []vipclient.Flow {
+func (d *drainer) status() []vipclient.Flow {
 	list := []vipclient.Flow{}
-	if k.flows == nil {
+	if d.kernel == nil {
 		return list
 	}
-	owned := make(map[netip.Addr]bool, len(k.current.Load().all))
-	for vip, all := range k.current.Load().vips {
-		owns := k.owns(vip)
+	owned := make(map[netip.Addr]bool, len(d.current.Load().all))
+	for vip, all := range d.current.Load().vips {
+		owns := d.owns(vip)
 		for _, a := range all {
 			owned[a] = owns
 		}
 	}
-	for _, f := range k.flows.Status() {
+	for _, f := range d.kernel.Status() {
 		// In a ring, a host can have both roles at once. Show only "forwarding" for the owner, and only the other role for a former owner.
 		isForwarding := f.Role == drain.Forwarding
 		if owned[f.VIP] != isForwarding {
@@ -407,27 +407,27 @@ func (k *drainer) status() []vipclient.Flow {
 }
 
 // drainDeadlines returns when draining ends for each VIP that this host has handed over, possibly before a restart.
-func (k *drainer) drainDeadlines() map[string]time.Time {
-	list := map[string]time.Time{}
-	if k.flows == nil {
-		return list
+func (d *drainer) drainDeadlines() map[string]time.Time {
+	deadlines := map[string]time.Time{}
+	if d.kernel == nil {
+		return deadlines
 	}
-	for vip, all := range k.current.Load().vips {
+	for vip, all := range d.current.Load().vips {
 		for _, a := range all {
-			if t := k.flows.KeptUntil(a); t.After(list[vip]) {
-				list[vip] = t
+			if t := d.kernel.KeptUntil(a); t.After(deadlines[vip]) {
+				deadlines[vip] = t
 			}
 		}
 	}
-	return list
+	return deadlines
 }
 
 // drainDuration returns how long this host stays in the ring after a planned move, or 0 if it cannot drain.
-func (k *drainer) drainDuration() time.Duration {
-	if k.flows == nil || len(k.unavailable) > 0 {
+func (d *drainer) drainDuration() time.Duration {
+	if d.kernel == nil || len(d.whyUnavailable) > 0 {
 		return 0
 	}
-	return k.keepDuration
+	return d.keepDuration
 }
 
 // drainAfterCrash lets nginx finish its current requests after the VIP process has died. It must run before the addresses are removed.

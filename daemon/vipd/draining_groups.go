@@ -21,7 +21,7 @@ type drainableVIPs struct {
 
 // setGroups rebuilds the list from the configured VIPs and the given groups of Service addresses.
 // A Service address is only drained if it is announced by ARP, and a local process such as nginx accepts TCP connections on it.
-func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
+func (d *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
 	local := map[netip.Addr]bool{}
 	for key, s := range services {
 		if s.Local && key.Transport == model.TCP {
@@ -29,9 +29,9 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 		}
 	}
 	next := &drainableVIPs{
-		vips:       maps.Clone(k.configured.vips),
-		interfaces: maps.Clone(k.configured.interfaces),
-		all:        slices.Clone(k.configured.all),
+		vips:       maps.Clone(d.configured.vips),
+		interfaces: maps.Clone(d.configured.interfaces),
+		all:        slices.Clone(d.configured.all),
 	}
 	for _, g := range groups {
 		for _, a := range g.Addresses {
@@ -43,24 +43,24 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 			}
 		}
 	}
-	old := k.current.Swap(next)
+	old := d.current.Swap(next)
 	if !maps.Equal(old.interfaces, next.interfaces) {
-		wakeup.Send(k.interfacesChanged)
+		wakeup.Send(d.interfacesChanged)
 	}
 }
 
-func (k *drainer) addresses(vip string) []netip.Addr { return k.current.Load().vips[vip] }
+func (d *drainer) addresses(vip string) []netip.Addr { return d.current.Load().vips[vip] }
 
 // filterDraining returns the given addresses that this host is currently draining.
-func (k *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {
-	isNotDraining := func(a netip.Addr) bool { return k.flows == nil || k.flows.KeptUntil(a).IsZero() }
+func (d *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {
+	isNotDraining := func(a netip.Addr) bool { return d.kernel == nil || d.kernel.KeptUntil(a).IsZero() }
 	return slices.DeleteFunc(slices.Clone(addresses), isNotDraining)
 }
 
 // stopDraining ends the draining of the addresses immediately, and removes them from the loopback interface.
-func (k *drainer) stopDraining(addresses []netip.Addr) error {
-	if k.flows == nil || len(addresses) == 0 {
+func (d *drainer) stopDraining(addresses []netip.Addr) error {
+	if d.kernel == nil || len(addresses) == 0 {
 		return nil
 	}
-	return k.flows.Expire(addresses)
+	return d.kernel.Expire(addresses)
 }

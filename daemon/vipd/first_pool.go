@@ -24,14 +24,14 @@ func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	socket.WriteJSON(w, http.StatusOK, vipclient.Done{Message: "the VIP process starts over"})
-	wakeup.Send(p.startOver)
+	wakeup.Send(p.firstVIPConfigured)
 }
 
 func (p *Process) awaitStartOver(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-p.startOver:
+	case <-p.firstVIPConfigured:
 		return ErrStartOver
 	}
 }

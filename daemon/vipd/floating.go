@@ -39,7 +39,7 @@ func (p *Process) openFloatingIPs() {
 		return
 	}
 	// The hook applies to the configured VIPs that are announced by ARP (OnLink). The connection drainer, p.flows, has that list.
-	f := &floatingIPs{process: p, addresses: p.flows.configured.vips, timeout: time.Duration(p.config.VIP.HookTimeout)}
+	f := &floatingIPs{process: p, addresses: p.drainer.configured.vips, timeout: time.Duration(p.config.VIP.HookTimeout)}
 	var names []string
 	for _, g := range p.config.OnLink().All() {
 		names = append(names, g.Name)
@@ -47,7 +47,7 @@ func (p *Process) openFloatingIPs() {
 	f.assigner = floating.NewAssigner(p.host, names, f.runHook, p.log.With("component", "hook"))
 	f.watcher = floating.NewWatcher(f)
 	// Do not probe these addresses for conflicts, because the provider's router may answer ARP for any address.
-	p.wire.unprobed = p.flows.configured.all
+	p.wire.unprobed = p.drainer.configured.all
 	p.floating = f
 }
 
@@ -125,7 +125,7 @@ func (p *Process) handleFloatingQuery() ([]byte, error) {
 // Accept implements floating.Group. It keeps the VIP on the loopback interface, because the provider may still route it to this host.
 func (f *floatingIPs) Accept(vip string) {
 	// Use the mechanism of connection draining, which is nil if draining is off. Renew the deadline only when half of it has passed.
-	kernelDrainer := f.process.flows.flows
+	kernelDrainer := f.process.drainer.kernel
 	addresses := f.addresses[vip]
 	if kernelDrainer == nil || time.Until(kernelDrainer.KeptUntil(addresses[0])) > acceptDuration/2 {
 		return

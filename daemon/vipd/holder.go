@@ -53,16 +53,16 @@ func (p *Process) holderOf(vip netip.Addr) string {
 	}
 	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
 	address := vip.String()
-	v := findVIP(vipclient.Status{Status: p.speaker.Status()}, address)
-	if v == nil {
+	vipStatus := findVIP(vipclient.Status{Status: p.speaker.Status()}, address)
+	if vipStatus == nil {
 		return ""
 	}
-	occupied := slices.ContainsFunc(v.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
-	worksHere := v.State == speaker.Active && !occupied && !v.Unrouted
-	if string(v.Owner) == p.host && !worksHere {
+	occupied := slices.ContainsFunc(vipStatus.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
+	worksHere := vipStatus.State == speaker.Active && !occupied && !vipStatus.Unrouted
+	if string(vipStatus.Owner) == p.host && !worksHere {
 		return ""
 	}
-	return string(v.Owner)
+	return string(vipStatus.Owner)
 }
 
 // handleHolderQuery is the remote side of serveHolder. It passes the request to the local daemon, if this host holds the VIP.

@@ -27,8 +27,8 @@ type kernel struct {
 	longLifetime time.Duration // the address lifetime that means that no other host could take over
 	log          *slog.Logger
 	markerExists bool
-	ipv4         map[string]bool       // the interfaces that have IPv4 VIPs
-	bareVIPs     map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
+	hasIPv4VIPs  map[string]bool       // the interfaces that have IPv4 VIPs
+	slash32VIPs  map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
 	muteReasons  map[string]string     // the most recently logged reason, by interface
 	muteStates   map[string]muteState  // by interface
 	recheckTimer *time.Timer           // checks the mute interfaces again
@@ -37,7 +37,7 @@ type kernel struct {
 func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
 	k := &kernel{
 		addresses: addresses, markerFile: markerFile, longLifetime: longLifetime, log: log,
-		ipv4: map[string]bool{}, bareVIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{},
+		hasIPv4VIPs: map[string]bool{}, slash32VIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{},
 		recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
 	}
 	k.recheckTimer.Stop() // muteReason starts it when needed.
@@ -47,9 +47,9 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 			if err != nil || p.Addr().Is6() {
 				continue // Only IPv4 is affected. The text was validated when the configuration was loaded.
 			}
-			k.ipv4[g.Interface] = true
+			k.hasIPv4VIPs[g.Interface] = true
 			if p.IsSingleIP() {
-				k.bareVIPs[g.Interface] = p.Addr()
+				k.slash32VIPs[g.Interface] = p.Addr()
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 // prepareInterfaces makes sure that the interfaces with IPv4 VIPs keep their routes when those VIPs are removed.
 // The kernel would drop the routes of an interface that loses its last IPv4 address.
 func (k *kernel) prepareInterfaces() {
-	for name := range k.ipv4 {
+	for name := range k.hasIPv4VIPs {
 		if err := k.addresses.PrepareInterface(name); err != nil {
 			k.log.Debug("interface not prepared for VIPs", "iface", name, "err", err)
 		}
@@ -119,7 +119,7 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 		return speaker.Link{}, fmt.Errorf("read interface: %w", err)
 	}
 	link := speaker.Link{Up: l.Up, HardwareAddr: l.HardwareAddr}
-	if vip, bare := k.bareVIPs[name]; bare && link.Up {
+	if vip, hasSlash32 := k.slash32VIPs[name]; hasSlash32 && link.Up {
 		link.UnreachableReason = k.muteReason(name, vip)
 	}
 	return link, nil

@@ -27,7 +27,7 @@ type members struct {
 	detector          *heartbeat.Detector
 	port              uint16                     // for heartbeats
 	events            chan<- speaker.MemberEvent // to the speaker
-	own               func() []netip.Addr        // this host's addresses on the VIPs' networks
+	ownAddresses      func() []netip.Addr        // this host's addresses on the VIPs' networks
 	log               *slog.Logger
 	interfacesChanged <-chan struct{} // signals that ownAddresses may have changed
 	direct            *dsr.Manager    // direct server return; must be set before run
@@ -44,10 +44,10 @@ type members struct {
 // member is a host that gossip has reported at some time. It stays monitored after gossip has lost it, because gossip may be blocked
 // while heartbeats still get through.
 type member struct {
-	gossip  netip.AddrPort
-	address netip.AddrPort // where its heartbeat detector listens
-	own     []netip.Addr   // its addresses on the VIPs' networks
-	lostAt  time.Time      // when gossip lost the host, or zero
+	gossip           netip.AddrPort
+	heartbeatAddress netip.AddrPort // where its heartbeat detector listens
+	linkAddresses    []netip.Addr   // its addresses on the VIPs' networks
+	lostAt           time.Time      // when gossip lost the host, or zero
 
 	lacksHook bool // its metadata says that it has no vip.hook
 }
@@ -71,7 +71,7 @@ func (m *members) publishMetadata() {
 	if m.floating != nil {
 		text += " " + hookWord
 	}
-	for _, a := range m.own() {
+	for _, a := range m.ownAddresses() {
 		// Gossip limits the size of the metadata, so leave out the addresses that do not fit.
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {
 			text = longer
@@ -92,19 +92,19 @@ func (m *members) requestPublish() { wakeup.Send(m.metadataChanged) }
 
 // parseMember parses a host's metadata. Heartbeats use the same IP address as gossip.
 func parseMember(g gossip.Member, defaultPort uint16) member {
-	m := member{gossip: g.Address, address: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
+	m := member{gossip: g.Address, heartbeatAddress: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
 	text, found := strings.CutPrefix(string(g.Meta), metadataPrefix)
 	words := strings.Fields(text)
 	if !found || len(words) == 0 {
 		return m
 	}
 	if n, err := strconv.ParseUint(words[0], 10, 16); err == nil && n > 0 {
-		m.address = netip.AddrPortFrom(g.Address.Addr(), uint16(n))
+		m.heartbeatAddress = netip.AddrPortFrom(g.Address.Addr(), uint16(n))
 	}
 	m.lacksHook = !slices.Contains(words, hookWord)
 	for _, w := range words[1:] {
 		if a, err := netip.ParseAddr(w); err == nil {
-			m.own = append(m.own, a)
+			m.linkAddresses = append(m.linkAddresses, a)
 		}
 	}
 	return m
@@ -118,10 +118,10 @@ func (m *members) find(host string) member {
 }
 
 // addresses returns the addresses at which a host accepts forwarded connections, or nil if it has reported none.
-func (m *members) addresses(host string) []netip.Addr { return m.find(host).own }
+func (m *members) addresses(host string) []netip.Addr { return m.find(host).linkAddresses }
 
 // address returns a host's gossip IP address, or the zero value for an unknown host.
-func (m *members) address(host string) netip.Addr { return m.find(host).address.Addr() }
+func (m *members) address(host string) netip.Addr { return m.find(host).heartbeatAddress.Addr() }
 
 // run keeps the detector's list of hosts in sync with gossip, and forwards the detector's events, until ctx ends.
 func (m *members) run(ctx context.Context) error {
@@ -170,10 +170,10 @@ func (m *members) syncDetector(ctx context.Context) {
 			forgotten = append(forgotten, name)
 		}
 	}
-	changed := !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.address == b.address })
+	changed := !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.heartbeatAddress == b.heartbeatAddress })
 	hosts := make([]heartbeat.Member, 0, len(m.known))
 	for name, entry := range m.known {
-		hosts = append(hosts, heartbeat.Member{Host: name, Address: entry.address})
+		hosts = append(hosts, heartbeat.Member{Host: name, Address: entry.heartbeatAddress})
 	}
 	m.mu.Unlock()
 	if !changed {

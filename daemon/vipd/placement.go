@@ -58,29 +58,29 @@ type hostNetwork struct {
 	reach.Host // its Addresses, its subnets (Networks) and its default routes (Defaults)
 	links      []net.Interface
 	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
-	tunnels map[string][]string
-	edge    []netip.Addr // the addresses of the gateway hosts
+	tunnels      map[string][]string
+	gatewayHosts []netip.Addr // the addresses of the gateway hosts
 }
 
-// networkOf returns the index of the network that holds an address, or -1.
-func (s hostNetwork) networkOf(a netip.Addr) int {
-	return slices.IndexFunc(s.Networks, func(n reach.Network) bool { return n.Prefix.Contains(a) })
+// subnetIndexOf returns the index of the network that holds an address, or -1.
+func (h hostNetwork) subnetIndexOf(a netip.Addr) int {
+	return slices.IndexFunc(h.Networks, func(n reach.Network) bool { return n.Prefix.Contains(a) })
 }
 
 // uplink guesses the interface on which packets for BGP addresses arrive: the interface towards a BGP peer, or else the interface of a
 // default route. It returns "" if there is neither.
-func (s hostNetwork) uplink(plan bgpconfig.Plan) string {
+func (h hostNetwork) uplink(plan bgpconfig.Plan) string {
 	for _, peer := range plan.Peers {
 		// An unnumbered peer is configured by its interface instead of an address.
-		if peer.Unnumbered() && slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
+		if peer.Unnumbered() && slices.ContainsFunc(h.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
 			return peer.Interface()
 		}
-		if at := s.networkOf(peer.Address.Addr()); at >= 0 {
-			return s.Networks[at].Interface
+		if at := h.subnetIndexOf(peer.Address.Addr()); at >= 0 {
+			return h.Networks[at].Interface
 		}
 	}
-	if len(s.Defaults) > 0 {
-		return s.Defaults[0].Interface
+	if len(h.Defaults) > 0 {
+		return h.Defaults[0].Interface
 	}
 	return ""
 }
@@ -88,17 +88,17 @@ func (s hostNetwork) uplink(plan bgpconfig.Plan) string {
 // placement assigns the shared addresses to network interfaces and failover groups. It is immutable once it has been built.
 // It validates the addresses again, because the daemon derives them from untrusted objects, and the network may differ after a reboot.
 type placement struct {
-	network    *nat.Network          // the input for the kernel's NAT rules
-	plan       bgpconfig.Plan        // the BGP settings
-	groups     []speaker.VIP         // the failover groups of the service addresses
-	elected    int                   // number of groups that do not just follow a configured VIP
-	offLink    []netip.Addr          // addresses outside the host's subnets, and not known to be routed to it
-	vipOf      map[netip.Addr]string // the name of the VIP or group of each shared address
-	interfaces map[netip.Addr]string
-	modes      map[netip.Addr]speaker.Mode // ARP or BGP
-	refused    map[netip.Addr]error        // the service addresses that cannot be served, with the reason
-	taken      map[netip.Addr]string       // addresses that no service may use, with the reason
-	own        map[netip.Addr]bool         // all addresses of the gateway hosts, including shared addresses
+	network          *nat.Network          // the input for the kernel's NAT rules
+	plan             bgpconfig.Plan        // the BGP settings
+	groups           []speaker.VIP         // the failover groups of the service addresses
+	electedGroups    int                   // number of groups that do not just follow a configured VIP
+	offLink          []netip.Addr          // addresses outside the host's subnets, and not known to be routed to it
+	vipOf            map[netip.Addr]string // the name of the VIP or group of each shared address
+	interfaces       map[netip.Addr]string
+	modes            map[netip.Addr]speaker.Mode // ARP or BGP
+	refused          map[netip.Addr]error        // the service addresses that cannot be served, with the reason
+	reserved         map[netip.Addr]string       // addresses that no service may use, with the reason
+	gatewayAddresses map[netip.Addr]bool         // all addresses of the gateway hosts, including shared addresses
 
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
@@ -108,7 +108,7 @@ type placement struct {
 func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addresses map[netip.Addr]string) *placement {
 	p := &placement{
 		network: &nat.Network{Links: host.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
-		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, taken: map[netip.Addr]string{}, own: map[netip.Addr]bool{},
+		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{}, gatewayAddresses: map[netip.Addr]bool{},
 	}
 	host.Networks = slices.Clone(host.Networks)
 	configured := c.VIP.All()
@@ -127,12 +127,12 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		}
 	}
 	// Reserve the addresses that no service may take.
-	for _, a := range slices.Concat(host.Addresses, host.edge, p.network.VIPs) {
-		p.taken[a] = "an address of an edge host"
-		p.own[a] = true
+	for _, a := range slices.Concat(host.Addresses, host.gatewayHosts, p.network.VIPs) {
+		p.reserved[a] = "an address of an edge host"
+		p.gatewayAddresses[a] = true
 	}
 	for _, d := range host.Defaults {
-		p.taken[d.Via] = "the default gateway"
+		p.reserved[d.Via] = "the default gateway"
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(addresses), netip.Addr.Compare) {
 		if p.vipOf[a] != "" { // A pool may contain a configured VIP, which has been placed above.
@@ -157,8 +157,8 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 	switch {
 	case !forward.Routable(a):
 		return errors.New("it is not a routable unicast address: take it out of its pool")
-	case p.taken[a] != "":
-		return fmt.Errorf("it is %s: take it out of its pool", p.taken[a])
+	case p.reserved[a] != "":
+		return fmt.Errorf("it is %s: take it out of its pool", p.reserved[a])
 	case len(p.network.Pooled) == ipam.MaxAddresses: // Pooled lists the service addresses so far.
 		return fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
 	}
@@ -173,7 +173,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 	}
 	// An address that is also announced by BGP does not have to be in one of this host's subnets.
 	alsoByBGP := p.plan.AddsToARP(a)
-	if alsoByBGP && host.networkOf(a) < 0 {
+	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.plan))
 	}
 	if !group.Mode.BGP() {
@@ -186,22 +186,22 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 	}
 	if group.Mode.BGP() {
 		p.interfaces[a] = cmp.Or(iface, host.uplink(p.plan), c.VIP.Interface)
-	} else if !address.Routed && !alsoByBGP && host.networkOf(a) < 0 {
+	} else if !address.Routed && !alsoByBGP && host.subnetIndexOf(a) < 0 {
 		p.offLink = append(p.offLink, a)
 	}
 	return nil
 }
 
 // interfaceOf chooses the interface for an ARP address: the pool's interface, else the interface of its subnet, else vip.interface.
-func (s hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
-	if at := s.networkOf(a); at >= 0 {
+func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
+	if at := h.subnetIndexOf(a); at >= 0 {
 		// Within its subnet, the address must pass the same validation as a configured VIP.
-		withPrefixLength := netip.PrefixFrom(a, s.Networks[at].Prefix.Bits())
+		withPrefixLength := netip.PrefixFrom(a, h.Networks[at].Prefix.Bits())
 		if _, err := config.ParseVIP(withPrefixLength.String()); err != nil {
 			return "", err
 		}
 		if iface == "" {
-			iface = s.Networks[at].Interface
+			iface = h.Networks[at].Interface
 		}
 	}
 	if iface == "" {
@@ -210,7 +210,7 @@ func (s hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (s
 	if iface == "" {
 		return "", errors.New("it is in no network of this host: give its pool an interface")
 	}
-	if !slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == iface && len(l.HardwareAddr) > 0 }) {
+	if !slices.ContainsFunc(h.links, func(l net.Interface) bool { return l.Name == iface && len(l.HardwareAddr) > 0 }) {
 		return "", fmt.Errorf("this host has no Ethernet interface %q: correct the interface of its pool", iface)
 	}
 	return iface, nil
@@ -227,11 +227,11 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 		p.groups = append(p.groups, group)
 	case slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == name }):
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", name)
-	case len(configured)+p.elected >= speaker.MaxVIPs:
+	case len(configured)+p.electedGroups >= speaker.MaxVIPs:
 		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", speaker.MaxVIPs-2*groupsPerFamily)
 	default: // Create a group with its own election.
 		at = len(p.groups)
-		p.elected++
+		p.electedGroups++
 		group.Priority = uint8(c.Priority)
 		group.NoPreempt = c.NoPreempt
 		group.PreemptDelay = time.Duration(c.PreemptDelay)
@@ -240,7 +240,7 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	p.groups[at].Addresses = append(p.groups[at].Addresses, a)
 	p.network.Pooled = append(p.network.Pooled, a.IP)
 	p.vipOf[a.IP] = name
-	p.own[a.IP] = true
+	p.gatewayAddresses[a.IP] = true
 	p.interfaces[a.IP] = a.Interface
 	p.modes[a.IP] = group.Mode
 	return nil
@@ -248,15 +248,15 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 
 // returnPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
 // By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
-func (s hostNetwork) returnPaths(snatMode string) (list []nat.Return) {
+func (h hostNetwork) returnPaths(snatMode string) (list []nat.Return) {
 	switch snatMode {
 	case config.SNATVIP:
 		return []nat.Return{{}} // The zero value matches all interfaces.
 	case config.SNATHost:
 		return nil
 	}
-	for _, n := range s.Networks {
-		for _, iface := range append([]string{n.Interface}, s.tunnels[n.Interface]...) {
+	for _, n := range h.Networks {
+		for _, iface := range append([]string{n.Interface}, h.tunnels[n.Interface]...) {
 			if r := (nat.Return{Interface: iface, Network: n.Prefix}); !slices.Contains(list, r) {
 				list = append(list, r)
 			}
@@ -277,7 +277,7 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 			return true
 		}
 		otherFamily := ip.Is4() != s.Address.Addr().Is4()
-		return otherFamily || p.own[ip]
+		return otherFamily || p.gatewayAddresses[ip]
 	}
 	at := slices.IndexFunc(s.Peers, isForbidden)
 	if at < 0 {

@@ -86,14 +86,14 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 	}
 	source, _ := netip.ParseAddrPort(route.LocalAddr().String())
 	_ = route.Close() // nothing was written
-	if s := t.service; s != nil {
-		if s.Restricted && !anyContains(s.Sources, source.Addr()) {
+	if service := t.service; service != nil {
+		if service.Restricted && !anyContains(service.Sources, source.Addr()) {
 			return skippedSourceNotAllowed
 		}
 		// A forwarded service refuses connections if it has no endpoints (peers), or if one of its weighted backends has none.
-		hasEmptyBackend := slices.ContainsFunc(s.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })
-		lacksEndpoints := len(s.Peers) == 0 || hasEmptyBackend
-		if !s.Local && lacksEndpoints {
+		hasEmptyBackend := slices.ContainsFunc(service.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })
+		lacksEndpoints := len(service.Peers) == 0 || hasEmptyBackend
+		if !service.Local && lacksEndpoints {
 			return skippedNoPods
 		}
 	}

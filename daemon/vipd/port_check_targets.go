@@ -106,14 +106,14 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 	// Each host's list has its gossip address first, and then its heartbeat address.
 	ports := map[string][]netip.AddrPort{p.host: {p.gossip.Address(), p.detector.Address()}}
 	for _, m := range group.Members {
-		if known := p.members.find(string(m.Host)); m.Alive && known.address.IsValid() {
-			ports[string(m.Host)] = []netip.AddrPort{known.gossip, known.address}
+		if known := p.members.find(string(m.Host)); m.Alive && known.heartbeatAddress.IsValid() {
+			ports[string(m.Host)] = []netip.AddrPort{known.gossip, known.heartbeatAddress}
 		}
 	}
 	for host, hostPorts := range ports {
 		hostIP := hostPorts[0].Addr()
 		// The port for replicating connection tracking entries only matters if the kernel forwards any service.
-		if c := p.services.copier; c != nil && p.services.served.Load().countInKernel() > 0 {
+		if c := p.services.flowReplicator; c != nil && p.services.served.Load().countInKernel() > 0 {
 			hostPorts = append(hostPorts, netip.AddrPortFrom(hostIP, c.Listen.Port()))
 		}
 		for _, addrPort := range hostPorts {
@@ -132,8 +132,8 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr {
 	hosts := map[string][]netip.Addr{p.host: {p.gossip.Address().Addr()}}
 	for _, m := range group.Members {
-		if known := p.members.find(string(m.Host)); m.Alive && known.address.IsValid() {
-			hosts[string(m.Host)] = append([]netip.Addr{known.gossip.Addr()}, known.own...)
+		if known := p.members.find(string(m.Host)); m.Alive && known.heartbeatAddress.IsValid() {
+			hosts[string(m.Host)] = append([]netip.Addr{known.gossip.Addr()}, known.linkAddresses...)
 		}
 	}
 	return hosts

@@ -52,31 +52,31 @@ type Process struct {
 	log     *slog.Logger
 	paths   vipclient.Paths
 
-	scheduler        string    // such as "SCHED_RR 10", for the status
-	throttle         *throttle // nil unless the process has real-time priority
-	socket           *socket.Socket
-	metrics          *component.Set      // nil if metrics are off
-	addresses        *addr.Set           // the VIPs that are on the interfaces
-	kernel           *kernel             // the speaker's access to those addresses
-	wire             *wire               // ARP and NDP
-	bgp              *bgp.Speaker        // the BGP sessions
-	routers          *routers            // the speaker's access to BGP
-	rehash           *rehash             // keeps connections alive when BGP routers pick another host
-	gossip           *gossip.Gossip      // nil on a single host
-	detector         *heartbeat.Detector // nil on a single host
-	members          *members            // connects gossip and heartbeats to the speaker
-	proxy            *proxyCheck         // the health check of nginx
-	grader           *grader             // fetches the host's health from the daemon
-	hooks            *hooks              // runs the program vip.notify
-	floating         *floatingIPs        // nil without vip.hook
-	flows            *drainer            // keeps connections alive when a VIP moves
-	transitionCounts *transitionCounts
-	routes           *noderoutes.Reconciler // the IP routes to pods
-	services         *services              // the kernel's TCP and UDP services
-	keys             *keys                  // the group's shared secrets
-	startOver        chan struct{}          // capacity 1
-	speaker          *speaker.Speaker       // nil without VIPs; then only socket, routes and services exist
-	faults           []string               // wrong kernel settings that were found at startup
+	scheduler          string    // such as "SCHED_RR 10", for the status
+	throttle           *throttle // nil unless the process has real-time priority
+	socket             *socket.Socket
+	metrics            *component.Set      // nil if metrics are off
+	addresses          *addr.Set           // the VIPs that are on the interfaces
+	kernel             *kernel             // the speaker's access to those addresses
+	wire               *wire               // ARP and NDP
+	bgp                *bgp.Speaker        // the BGP sessions
+	routers            *routers            // the speaker's access to BGP
+	rehash             *rehash             // keeps connections alive when BGP routers pick another host
+	gossip             *gossip.Gossip      // nil on a single host
+	detector           *heartbeat.Detector // nil on a single host
+	members            *members            // connects gossip and heartbeats to the speaker
+	proxyHealth        *proxyCheck         // the health check of nginx
+	grader             *grader             // fetches the host's health from the daemon
+	hooks              *hooks              // runs the program vip.notify
+	floating           *floatingIPs        // nil without vip.hook
+	drainer            *drainer            // keeps connections alive when a VIP moves
+	transitionCounts   *transitionCounts
+	routes             *noderoutes.Reconciler // the IP routes to pods
+	services           *services              // the kernel's TCP and UDP services
+	keys               *keys                  // the group's shared secrets
+	firstVIPConfigured chan struct{}          // capacity 1
+	speaker            *speaker.Speaker       // nil without VIPs; then only socket, routes and services exist
+	sysctlFaults       []string               // wrong kernel settings that were found at startup
 
 	// These channels tell the speaker about the other hosts, and about the health of nginx.
 	memberEvents chan speaker.MemberEvent
@@ -97,7 +97,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	p := &Process{
 		config: c, host: host, version: version, started: time.Now(), log: log, paths: vipclient.PathsOf(c), scheduler: Scheduler(),
 		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), throttle: newThrottle(isRealtime()),
-		startOver: make(chan struct{}, 1),
+		firstVIPConfigured: make(chan struct{}, 1),
 	}
 	p.Reread = func() (config.Config, error) { return c, nil }
 	if err := p.open(ctx); err != nil {
@@ -121,17 +121,17 @@ func (p *Process) open(ctx context.Context) error {
 	}
 	p.prepareMetrics()
 	onLink := p.config.OnLink() // the VIPs that are announced by ARP or NDP
-	p.faults = p.applySysctls(onLink.Interfaces())
+	p.sysctlFaults = p.applySysctls(onLink.Interfaces())
 	p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Yield: p.throttle.yield})
 	if err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
 	p.wire.openEarly(onLink.All())
-	p.proxy = newProxyCheck(p.config, p.log.With("component", "proxy"))
+	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
-	p.flows = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
+	p.drainer = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
 	p.openFloatingIPs()
 	p.kernel = newKernel(p.addresses, p.paths.Keep, onLink.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // this only opens ports, and needs no context
@@ -142,7 +142,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRehash()
 	p.openServices(ctx)
 	// The host must accept packets for its BGP addresses before the speaker announces them.
-	p.holdBGPAddresses(p.services.announced.groups)
+	p.holdBGPAddresses(p.services.speakerPlacement.groups)
 	return p.openSpeaker()
 }
 
@@ -169,8 +169,8 @@ func (p *Process) applySysctls(interfaces []string) (faults []string) {
 
 // openMembers sets up gossip and heartbeats, unless no other host is configured.
 func (p *Process) openMembers() error {
-	g := p.config.Gossip
-	if len(g.Peers) == 0 {
+	gossipConfig := p.config.Gossip
+	if len(gossipConfig.Peers) == 0 {
 		return nil
 	}
 	secrets, err := p.configuredSecrets()
@@ -183,29 +183,29 @@ func (p *Process) openMembers() error {
 	keys := &keys{}
 	p.keys = keys
 	// Do not serve while another host has the same name, because each would mistake the other's messages for its own.
-	p.proxy.veto = func() string { return p.gossip.Clash() }
+	p.proxyHealth.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Yield:   p.throttle.yield,
-		Cluster: g.Cluster, Host: p.host, Bind: g.Listen, Peers: g.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
-		MTU: g.MTU, JoinInterval: time.Second, OnKeys: keys.setSecrets, Log: p.log.With("component", "gossip"),
+		Cluster: gossipConfig.Cluster, Host: p.host, Bind: gossipConfig.Listen, Peers: gossipConfig.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
+		MTU: gossipConfig.MTU, JoinInterval: time.Second, OnKeys: keys.setSecrets, Log: p.log.With("component", "gossip"),
 	})
 	if err != nil {
 		return err
 	}
-	v := p.config.VIP
-	listen := v.Listen
+	vipConfig := p.config.VIP
+	listen := vipConfig.Listen
 	if listen.Addr().IsUnspecified() {
 		// Use the gossip address, which always belongs to this host and is never a VIP.
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string
 	// Only expect link-layer heartbeats with plain ARP. With BGP or floating IPs, the hosts may be on different links.
-	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
-		links = v.Interfaces()
+	if vipConfig.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
+		links = vipConfig.Interfaces()
 	}
 	p.detector, err = heartbeat.New(heartbeat.Config{
 		Host: p.host, Keys: keys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links,
-		Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
+		Interval: time.Duration(vipConfig.Heartbeat), Misses: vipConfig.Misses,
 		Log: p.log.With("component", "detect"),
 	})
 	if err != nil {
@@ -214,13 +214,13 @@ func (p *Process) openMembers() error {
 	p.addOptionalHeartbeatLinks(nil)
 	keys.attachDetector(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.ownAddresses,
-		interfacesChanged: p.flows.interfacesChanged,
+		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
+		interfacesChanged: p.drainer.interfacesChanged,
 		log:               p.log.With("component", "members"), known: map[string]member{}, metadataChanged: make(chan struct{}, 1),
 	}
 	p.members.floating = p.floating
 	p.members.history = loadMemberHistory(p.paths.Members, p.gossip.Members, p.members.log)
-	p.flows.addressesOf = p.members.addresses
+	p.drainer.addressesOf = p.members.addresses
 	p.members.publishMetadata()
 	return nil
 }
@@ -236,7 +236,7 @@ func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
 // ownAddresses returns this host's own addresses on the VIPs' networks. It first adds an address to any interface that has none.
 func (p *Process) ownAddresses() []netip.Addr {
 	p.kernel.prepareInterfaces()
-	return p.flows.ownAddresses()
+	return p.drainer.ownAddresses()
 }
 
 func (p *Process) openSpeaker() error {
@@ -250,15 +250,15 @@ func (p *Process) openSpeaker() error {
 		Timing: speaker.Timing{LongLifetime: longLifetime},
 
 		VIPs:        p.routers.configured,
-		Groups:      p.services.announced.groups,    // the addresses of Services
-		Impeded:     p.services.blocked.Load().vips, // the VIPs that this host cannot fully serve
-		Grade:       initialGrade(),                 // the host's health level
+		Groups:      p.services.speakerPlacement.groups, // the addresses of Services
+		Impeded:     p.services.blocked.Load().vips,     // the VIPs that this host cannot fully serve
+		Grade:       initialGrade(),                     // the host's health level
 		IgnoreGrade: !p.config.VIP.MoveByGrade,
 
 		// The speaker's outputs.
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
 		// Connection draining.
-		KeepFlows: p.flows.drainDuration(), DrainDeadlines: p.flows.drainDeadlines(), OnHoldersChange: p.flows.setHolders,
+		KeepFlows: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setHolders,
 		// BGP.
 		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
 		// The events to which the speaker reacts.
@@ -278,7 +278,7 @@ func (p *Process) Publish(state []byte) {
 		return
 	}
 	// A new state may move a VIP, so replicate the newest connection tracking entries to the other hosts without delay.
-	if c := p.services.copier; c != nil {
+	if c := p.services.flowReplicator; c != nil {
 		c.Flush()
 	}
 	if err := p.detector.Publish(state); err != nil { // This should not happen: the speaker limits the state's size.
@@ -294,9 +294,9 @@ func (p *Process) onTransition(t speaker.Transition) {
 		p.floating.onTransition(t)
 	}
 	p.throttle.yield() // Pause briefly if this real-time process has been running for long.
-	p.flows.onTransition(t)
-	if p.services != nil && p.services.copier != nil && t.To == speaker.Active {
-		p.services.copier.NotifyTakeover()
+	p.drainer.onTransition(t)
+	if p.services != nil && p.services.flowReplicator != nil && t.To == speaker.Active {
+		p.services.flowReplicator.NotifyTakeover()
 	}
 }
 
@@ -314,7 +314,7 @@ func (p *Process) Run(ctx context.Context) error {
 	} else {
 		shutdown.StartStage(first, g, endSecond, p.runSpeaker)
 		secondStage = append(secondStage, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
-		secondStage = append(secondStage, p.runProxyCheck, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
+		secondStage = append(secondStage, p.runProxyCheck, p.hooks.run, p.drainer.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.floating != nil {
 		secondStage = append(secondStage, p.floating.assigner.Run, p.floating.watcher.Run)
@@ -351,8 +351,8 @@ func (p *Process) close() error {
 	if p.routers != nil {
 		p.routers.loopback.close()
 	}
-	if p.flows != nil {
-		p.flows.close()
+	if p.drainer != nil {
+		p.drainer.close()
 	}
 	if p.addresses != nil {
 		p.addresses.Close()
@@ -363,8 +363,8 @@ func (p *Process) close() error {
 	if p.routes != nil {
 		p.routes.Close()
 	}
-	if p.proxy != nil {
-		p.proxy.close()
+	if p.proxyHealth != nil {
+		p.proxyHealth.close()
 	}
 	if p.socket != nil {
 		errs = append(errs, p.socket.Close())

@@ -261,8 +261,8 @@ func runnable() int {
 func (p *Process) runProxyCheck(ctx context.Context) error {
 	var checks sync.WaitGroup
 	defer checks.Wait()
-	checks.Go(func() { p.proxy.relay.run(ctx, assemble.PathsOf(p.config)) })
-	return p.proxy.run(ctx, func(h speaker.Health) {
+	checks.Go(func() { p.proxyHealth.relay.run(ctx, assemble.PathsOf(p.config)) })
+	return p.proxyHealth.run(ctx, func(h speaker.Health) {
 		select {
 		case p.health <- h:
 		case <-ctx.Done():

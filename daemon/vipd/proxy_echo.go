@@ -31,10 +31,10 @@ type echoer interface {
 // echoSession is a series of echoes to one worker. A failed echo does not make nginx unhealthy, because other workers may still serve.
 // It only triggers a poll of the full state.
 type echoSession struct {
-	conn       echoer
-	unanswered atomic.Bool
-	last       atomic.Bool   // end the session after the next reply
-	ended      chan struct{} // closed when readReplies has returned
+	conn          echoer
+	unanswered    atomic.Bool
+	endAfterReply atomic.Bool   // end the session after the next reply
+	ended         chan struct{} // closed when readReplies has returned
 }
 
 // runEchoSession sends echoes until the state must be polled again. That is the case if the worker closes the connection or replies
@@ -70,7 +70,7 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 		default:
 			sentAt = now
 			// End the session right after a reply. Otherwise a hang that begins between that reply and the poll would be detected late.
-			e.last.Store(p.newWorkers || now.After(pollAt))
+			e.endAfterReply.Store(p.newWorkers || now.After(pollAt))
 			e.unanswered.Store(true)
 			_ = conn.Ping() // readReplies notices a broken connection.
 		}
@@ -86,7 +86,7 @@ func (e *echoSession) readReplies() error {
 	defer close(e.ended)
 	for {
 		err := e.conn.AwaitReply()
-		last := e.last.Load() // Read this first, because the next line allows another echo.
+		last := e.endAfterReply.Load() // Read this first, because the next line allows another echo.
 		e.unanswered.Store(false)
 		if err != nil || last {
 			return err

@@ -30,16 +30,16 @@ const (
 // of vip/drain. rehash tells that tunnel the hosts and addresses. It also gives each host its own range of NAT source ports, so that a
 // pod's reply can be traced to the right host.
 type rehash struct {
-	p       *Process
-	tunnel  *drain.Tunnel                // nil on a single host, or if vip.flowPort is 0
-	shares  atomic.Pointer[drain.Shares] // how the source ports are divided among the hosts
-	waiting atomic.Bool                  // set until this host may announce its addresses
-	wake    chan struct{}                // capacity 1
+	process    *Process
+	tunnel     *drain.Tunnel                // nil on a single host, or if vip.flowPort is 0
+	portShares atomic.Pointer[drain.Shares] // how the source ports are divided among the hosts
+	waiting    atomic.Bool                  // set until this host may announce its addresses
+	wake       chan struct{}                // capacity 1
 }
 
 func (p *Process) openRehash() {
-	r := &rehash{p: p, wake: make(chan struct{}, 1)}
-	r.shares.Store(&drain.Shares{p.host})
+	r := &rehash{process: p, wake: make(chan struct{}, 1)}
+	r.portShares.Store(&drain.Shares{p.host})
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		r.waiting.Store(!p.routers.alone)
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
@@ -48,7 +48,7 @@ func (p *Process) openRehash() {
 		})
 	}
 	p.rehash = r
-	p.routers.waiting = &r.waiting
+	p.routers.startingUp = &r.waiting
 	p.routers.rejoined = r.rejoined
 }
 
@@ -69,13 +69,13 @@ func (r *rehash) expectRehash() {
 }
 
 func (r *rehash) setShares(s drain.Shares) {
-	r.shares.Store(&s)
-	r.p.services.copier.NotifyPortsReassigned()
+	r.portShares.Store(&s)
+	r.process.services.flowReplicator.NotifyPortsReassigned()
 	r.refresh()
 }
 
 // ownerOfPort returns the host whose range contains a NAT source port.
-func (r *rehash) ownerOfPort(port uint16) string { return r.shares.Load().HostOfPort(port) }
+func (r *rehash) ownerOfPort(port uint16) string { return r.portShares.Load().HostOfPort(port) }
 
 // run keeps the tunnel and the range of source ports up to date until ctx ends. Without BGP addresses, it only waits for a change.
 func (r *rehash) run(ctx context.Context) error {
@@ -84,20 +84,20 @@ func (r *rehash) run(ctx context.Context) error {
 		r.tunnel.Set(r.plan()) // Set the plan first, or Run would remove the previous process's tunnel.
 		g.Go(func() error { return r.tunnel.Run(ctx) })
 	} else if err := drain.RemoveTunnel(); err != nil {
-		r.p.log.Warn("the tunnel of an earlier configuration stays", "err", err)
+		r.process.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
 	var joinDeadline time.Time // zero until there is a BGP address
 	var recheck <-chan time.Time
 	for {
 		plan := r.plan()
-		var next <-chan time.Time
+		var nextPoll <-chan time.Time
 		if r.tunnel != nil {
 			r.tunnel.Set(plan)
 		}
 		hasBGPAddresses := len(plan.Routed) > 0
 		if hasBGPAddresses {
-			r.p.services.setPorts(r.sourcePortRange())
-			next = tick.After(time.Second)
+			r.process.services.setPorts(r.sourcePortRange())
+			nextPoll = tick.After(time.Second)
 		}
 		if hasBGPAddresses && r.tunnel != nil {
 			if joinDeadline.IsZero() {
@@ -105,7 +105,7 @@ func (r *rehash) run(ctx context.Context) error {
 				g.Go(func() error { return r.watchTables(ctx) })
 			}
 			if !r.tryJoin(joinDeadline) {
-				next = time.After(joinPollInterval)
+				nextPoll = time.After(joinPollInterval)
 			}
 		}
 		select {
@@ -114,7 +114,7 @@ func (r *rehash) run(ctx context.Context) error {
 		case <-r.wake:
 			recheck = time.After(joinPollInterval) // Check again soon, because the VIP status lags behind the notification.
 		case <-recheck:
-		case <-next:
+		case <-nextPoll:
 		}
 	}
 }
@@ -122,7 +122,7 @@ func (r *rehash) run(ctx context.Context) error {
 // watchTables has the tunnel verify its rules whenever nftables changes.
 func (r *rehash) watchTables(ctx context.Context) error {
 	if err := nat.Watch(ctx, r.tunnel.Check); err != nil {
-		r.p.log.Warn("checking the nftables rules of the tunnel only once a second, because their changes are not reported", "err", err)
+		r.process.log.Warn("checking the nftables rules of the tunnel only once a second, because their changes are not reported", "err", err)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !r.waiting.Load() {
 		return true
 	}
-	initializing := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
+	initializing := slices.ContainsFunc(r.process.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
 		return v.Mode.BGP() && v.State == speaker.Init
 	})
 	ready := !initializing && r.prepared()
@@ -141,13 +141,15 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 		return false
 	}
 	r.waiting.Store(false)
-	r.p.routers.signalChange()
+	r.process.routers.signalChange()
 	return true
 }
 
 // prepared reports whether this host can receive traffic without breaking the connections of other hosts. All hosts must have it
 // in their rings, and for direct server return, it must know to which node each open connection belongs ("pins").
-func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.direct.PinsSynced() }
+func (r *rehash) prepared() bool {
+	return r.tunnel.Prepared() && r.process.services.direct.PinsSynced()
+}
 
 // rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
 // If it seems to be alone in the ring, it first waits long enough to receive heartbeats from other hosts.
@@ -159,20 +161,20 @@ func (r *rehash) rejoined(since time.Time) bool {
 	if !tunnelWorks || waited > joinTimeout {
 		return true
 	}
-	heartbeatWait := max(time.Second, time.Duration(r.p.config.VIP.Heartbeat)*time.Duration(r.p.config.VIP.Misses))
+	heartbeatWait := max(time.Second, time.Duration(r.process.config.VIP.Heartbeat)*time.Duration(r.process.config.VIP.Misses))
 	knowsOtherHosts := s.Hosts > 1 || waited > heartbeatWait
 	return r.prepared() && knowsOtherHosts
 }
 
 // plan returns the tunnel's input: the BGP addresses (Routed), those that all hosts announce at once (Spread), and the hosts.
 func (r *rehash) plan() drain.Plan {
-	network := r.p.services.served.Load().network
+	network := r.process.services.served.Load().network
 	plan := drain.Plan{Routed: network.Routed, Spread: network.Spread}
 	if r.tunnel == nil || len(plan.Routed) == 0 {
 		return plan
 	}
-	for _, m := range r.p.speaker.Status().Members {
-		if a := r.p.members.address(string(m.Host)); a.IsValid() {
+	for _, m := range r.process.speaker.Status().Members {
+		if a := r.process.members.address(string(m.Host)); a.IsValid() {
 			plan.Hosts = append(plan.Hosts, drain.Host{Name: string(m.Host), Address: a, Alive: m.Alive})
 		}
 	}
@@ -182,13 +184,13 @@ func (r *rehash) plan() drain.Plan {
 // sourcePortRange returns this host's lowest and highest NAT source port. It returns zeros if the tunnel does not work, because a
 // pod's reply could then reach a host that cannot pass it on.
 func (r *rehash) sourcePortRange() [2]uint16 {
-	if !r.p.routers.alone { // A single host needs no tunnel.
+	if !r.process.routers.alone { // A single host needs no tunnel.
 		if r.tunnel == nil || len(r.problems()) > 0 {
 			return [2]uint16{}
 		}
 	}
-	shares := *r.shares.Load()
-	lowest, highest := shares.Ports(slices.Index(shares, r.p.host))
+	shares := *r.portShares.Load()
+	lowest, highest := shares.Ports(slices.Index(shares, r.process.host))
 	return [2]uint16{lowest, highest}
 }
 
@@ -213,7 +215,7 @@ func (r *rehash) problems() (list []string) {
 		servedByHost := func(v speaker.VIPStatus) bool {
 			return slices.ContainsFunc(v.Servers, func(server speaker.Server) bool { return string(server.Host) == host })
 		}
-		if slices.ContainsFunc(r.p.speaker.Status().VIPs, servedByHost) {
+		if slices.ContainsFunc(r.process.speaker.Status().VIPs, servedByHost) {
 			list = append(list,
 				fmt.Sprintf("the tunnel to %s does not answer, so connections are cut when routers move them: open UDP port %d between the hosts",
 					host, r.tunnel.Listen.Port()))
@@ -228,21 +230,21 @@ func (r *rehash) problems() (list []string) {
 
 // addBGPAddresses tells the NAT rules which addresses are announced by BGP. autoSNAT is set if vip.snat has its default value.
 // Pods behind the uplink are then assumed to be able to reply to those addresses through the routers.
-func (p *placement) addBGPAddresses(s hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
+func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if p.modes[a].BGP() {
 			p.network.Routed = append(p.network.Routed, a)
 		}
 		// Inside a local subnet, pods would use ARP for the address and get no answer. So it cannot be the source of NAT.
-		if p.modes[a].BGP() && autoSNAT && s.networkOf(a) >= 0 {
+		if p.modes[a].BGP() && autoSNAT && host.subnetIndexOf(a) >= 0 {
 			p.network.Unanswered = append(p.network.Unanswered, a)
 		}
 		if p.modes[a] == speaker.ByAll {
 			p.network.Spread = append(p.network.Spread, a)
 		}
 	}
-	if uplink := s.uplink(p.plan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
-		for _, iface := range append([]string{uplink}, s.tunnels[uplink]...) {
+	if uplink := host.uplink(p.plan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
+		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) {
 			p.network.Returns = append(p.network.Returns, nat.Return{Interface: iface, Routed: true})
 		}
 	}
@@ -255,10 +257,10 @@ func (s *services) isECMP(a netip.Addr) bool { return s.served.Load().modes[a] =
 func (s *services) setPorts(ports [2]uint16) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ports == ports {
+	if s.sourcePortRange == ports {
 		return
 	}
-	s.ports = ports
+	s.sourcePortRange = ports
 	if s.rules == nil { // The ports are applied when the rules are created.
 		return
 	}

@@ -34,14 +34,14 @@ func TestMessagesOfRelease04(t *testing.T) {
 func TestMemberMetadataOfRelease04(t *testing.T) {
 	sample := samples.Messages(t, "testdata/0.4/metadata.txt", "metadata")[0]
 	got := parseMember(gossip.Member{Meta: sample}, 1) // 1 is the default port, which the metadata must override
-	if port := got.address.Port(); port != 7947 {
+	if port := got.heartbeatAddress.Port(); port != 7947 {
 		t.Errorf("%q: the heartbeat port is %d, want 7947", sample, port)
 	}
 	if got.lacksHook {
 		t.Errorf("%q: the host's vip.hook was not recognized", sample)
 	}
-	if len(got.own) != 2 {
-		t.Errorf("%q: the host's addresses are %v, want two", sample, got.own)
+	if len(got.linkAddresses) != 2 {
+		t.Errorf("%q: the host's addresses are %v, want two", sample, got.linkAddresses)
 	}
 }
 

@@ -79,7 +79,7 @@ func (s *services) reapply(ctx context.Context) {
 
 // adaptDirect decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
 func (s *services) adaptDirect(state *serviceState) {
-	state.admitted = maps.Clone(state.services) // Save the validated services, because Adapt replaces entries of the map.
+	state.validated = maps.Clone(state.services) // Save the validated services, because Adapt replaces entries of the map.
 	// The returned "pins" keep open connections on the nodes that have them.
 	pins := s.direct.Adapt(state.services, func(service *forward.Service) dsr.Place {
 		return dsr.Place{
@@ -105,13 +105,13 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 	if state.vipOf[address] == "" {
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
 	}
-	// networkOf returns the index of this host's subnet that contains the address, or -1.
-	serviceNetwork := s.localNetwork.networkOf(address)
+	// subnetIndexOf returns the index of this host's subnet that contains the address, or -1.
+	serviceNetwork := s.localNetwork.subnetIndexOf(address)
 	for _, n := range service.Direct.Nodes {
 		node := n.Address.Addr()
-		nodeNetwork := s.localNetwork.networkOf(node)
+		nodeNetwork := s.localNetwork.subnetIndexOf(node)
 		switch {
-		case state.own[node]:
+		case state.gatewayAddresses[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeNetwork < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",

@@ -29,7 +29,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 			return nil
 		case <-s.changed:
 		}
-		if s.copier != nil && s.served.Load().countInKernel() > 0 {
+		if s.flowReplicator != nil && s.served.Load().countInKernel() > 0 {
 			startCopier()
 		}
 		if !s.hasStaleFlows.Swap(false) {
@@ -49,9 +49,9 @@ func (s *services) maintainFlows(ctx context.Context) error {
 // copyFlows runs the copier, and restarts it after an error.
 func (s *services) copyFlows(ctx context.Context) {
 	for ctx.Err() == nil {
-		s.copyError.Store("")
-		if err := s.copier.Run(ctx); err != nil {
-			s.copyError.Store(err.Error())
+		s.replicationError.Store("")
+		if err := s.flowReplicator.Run(ctx); err != nil {
+			s.replicationError.Store(err.Error())
 		}
 		select {
 		case <-ctx.Done():
@@ -83,45 +83,45 @@ func (s *services) deleteStaleFlows() error {
 //
 // f.Service is the destination that the client used, and f.Peer is the destination after NAT. A Local service is served by a process
 // on this host, and is not forwarded.
-func (v *serviceState) isStale(f conntrack.Flow) bool {
-	s := v.serviceOf(f)
+func (ss *serviceState) isStale(f conntrack.Flow) bool {
+	service := ss.serviceOf(f)
 	switch {
-	case v.err != nil: // The last update has failed, so the kernel may have other services.
+	case ss.err != nil: // The last update has failed, so the kernel may have other services.
 		return false
 	case !f.Marked:
 		// headgate's rules did not create this flow. A UDP flow that is older than its service would bypass the service for as long as the
 		// client keeps sending.
-		if s == nil || s.Local || f.Protocol != unix.IPPROTO_UDP {
+		if service == nil || service.Local || f.Protocol != unix.IPPROTO_UDP {
 			return false
 		}
 		bypassesNAT := f.Peer == f.Service
-		isInbound := v.own[f.Service.Addr()] && !v.own[f.Client.Addr()]
+		isInbound := ss.gatewayAddresses[f.Service.Addr()] && !ss.gatewayAddresses[f.Client.Addr()]
 		return bypassesNAT && isInbound
-	case s == nil: // The service has been removed.
+	case service == nil: // The service has been removed.
 		// Its address may be gone too. Movable still recognizes such a flow, because it only tests whether the service address is also the
 		// NAT source.
-		return v.own[f.Service.Addr()] || f.Movable()
+		return ss.gatewayAddresses[f.Service.Addr()] || f.Movable()
 	}
 	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
-	return canRebalance && !s.KeepsFlowsTo(f.Peer)
+	return canRebalance && !service.KeepsFlowsTo(f.Peer)
 }
 
 // mayHaveStaleFlows reports whether the change from the old state can have made any flow stale.
-func (v *serviceState) mayHaveStaleFlows(old *serviceState) bool {
+func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 	for key, before := range old.services {
-		s := v.services[key]
-		if s == before {
+		after := ss.services[key]
+		if after == before {
 			continue
 		}
-		if s == nil || s.Local != before.Local || losesEndpoints(before, s) {
+		if after == nil || after.Local != before.Local || losesEndpoints(before, after) {
 			return true
 		}
 	}
 	// Flows can also have bypassed the rules before a service was added, while another program had flushed the rules, or
 	// while the updates were failing.
-	updatesRecovered := old.err != nil && v.err == nil
-	return len(v.services) > len(old.services) || v.flushes != old.flushes || updatesRecovered
+	updatesRecovered := old.err != nil && ss.err == nil
+	return len(ss.services) > len(old.services) || ss.flushes != old.flushes || updatesRecovered
 }
 
 // losesEndpoints reports whether flows may lead to an endpoint that next no longer allows. BypassedNodePorts get no new
@@ -132,24 +132,24 @@ func losesEndpoints(before, next *forward.Service) bool {
 }
 
 // serviceOf returns the service for a flow's destination, falling back to a wildcard address. It returns nil if there is none.
-func (v *serviceState) serviceOf(f conntrack.Flow) *forward.Service {
+func (ss *serviceState) serviceOf(f conntrack.Flow) *forward.Service {
 	key := forward.Key{Address: f.Service, Transport: model.TCP}
 	wildcard := netip.IPv6Unspecified()
 	if f.Protocol == unix.IPPROTO_UDP {
 		key.Transport = model.UDP
 	}
-	if s := v.services[key]; s != nil {
+	if s := ss.services[key]; s != nil {
 		return s
 	}
 	if f.Service.Addr().Is4() {
 		wildcard = netip.IPv4Unspecified()
 	}
 	key.Address = netip.AddrPortFrom(wildcard, f.Service.Port())
-	return v.services[key]
+	return ss.services[key]
 }
 
-func (v *serviceState) countInKernel() (n int) {
-	for _, s := range v.services {
+func (ss *serviceState) countInKernel() (n int) {
+	for _, s := range ss.services {
 		if !s.Local {
 			n++
 		}

@@ -40,7 +40,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		status.Unserved = append(status.Unserved, text)
 	}
 	hostWide := *state
-	hostWide.faults = nil // Exclude the problems of individual services.
+	hostWide.validationErrors = nil // Exclude the problems of individual services.
 	status.Unserved = hostWide.problems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
@@ -57,40 +57,40 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	for _, mac := range slices.Sorted(maps.Keys(occupied)) {
 		addOutage(health.ForwardingFailed, group.OccupiedText(mac, occupied[mac]...))
 	}
-	for _, d := range counters.firewalled {
-		text := d.String() + seeDoctor
+	for _, drop := range counters.firewalled {
+		text := drop.String() + seeDoctor
 		addOutage(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
 	// The copier replicates tracked connections to the other hosts, so that they survive a failover.
-	if s.copier == nil || status.InKernel == 0 {
+	if s.flowReplicator == nil || status.InKernel == 0 {
 		return status
 	}
-	status.Copies = s.copier.Status()
-	if why, _ := s.copyError.Load().(string); why != "" {
+	status.Copies = s.flowReplicator.Status()
+	if why, _ := s.replicationError.Load().(string); why != "" {
 		addWarning("connections are not copied, so a failover would cut some: %s", why)
 	}
 	for _, h := range status.Copies.Hosts {
 		if h.Error != "" {
 			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release",
-				h.Host, h.Error, s.copier.Listen.Port())
+				h.Host, h.Error, s.flowReplicator.Listen.Port())
 		}
 	}
 	return status
 }
 
 // serviceProblems lists the problems of individual services. It omits problems that affect the whole host or a whole address.
-func (v *serviceState) serviceProblems() []string {
-	ofServices := *v
+func (ss *serviceState) serviceProblems() []string {
+	ofServices := *ss
 	ofServices.err = nil
 	ofServices.refused = nil // the errors of whole addresses
-	ofServices.faults = maps.Clone(v.faults)
-	maps.DeleteFunc(ofServices.faults, func(key forward.Key, _ error) bool { return v.refused[key.Address.Addr()] != nil })
+	ofServices.validationErrors = maps.Clone(ss.validationErrors)
+	maps.DeleteFunc(ofServices.validationErrors, func(key forward.Key, _ error) bool { return ss.refused[key.Address.Addr()] != nil })
 	return ofServices.problems()
 }
 
-// Figures implements forwarding.Kernel. It returns the traffic counters and the error of each service.
-func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
+// Stats implements forwarding.Kernel. It returns the traffic counters and the error of each service.
+func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 	state := s.served.Load()
 	all := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
@@ -113,7 +113,7 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 	}
 	for key := range state.desired.Services {
 		//nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
-		if err := cmp.Or(state.err, state.faults[key], occupied[key.Address.Addr().String()], s.blockedHere(state, key)); err != nil {
+		if err := cmp.Or(state.err, state.validationErrors[key], occupied[key.Address.Addr().String()], s.blockedHere(state, key)); err != nil {
 			stats := all[key]
 			stats.Error = err.Error()
 			all[key] = stats

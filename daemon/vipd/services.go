@@ -41,11 +41,11 @@ const (
 // becomes nftables rules that forward the port to the pods, and a VIP 192.0.2.20 that the speaker adds to one of the hosts.
 // None of this work runs in the goroutines of the speaker or the heartbeats, so it cannot block a failover.
 type services struct {
-	p      *Process
-	log    *slog.Logger
-	server *forwarding.Server
-	copier *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
-	direct *dsr.Manager          // manages direct server return (DSR)
+	p              *Process
+	log            *slog.Logger
+	server         *forwarding.Server
+	flowReplicator *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
+	direct         *dsr.Manager          // manages direct server return (DSR)
 	// controlPlane balances the Kubernetes API servers. It is nil unless vip.controlPlane is configured.
 	controlPlane *controlplane.Balancer
 
@@ -54,21 +54,21 @@ type services struct {
 	blocked  atomic.Pointer[blockedServices]
 	counters atomic.Pointer[counters]
 
-	copyError     atomic.Value  // holds a string
-	hasStaleFlows atomic.Bool   // some conntrack flows may no longer match their service
-	changed       chan struct{} // signals a new value of served; capacity 1
-	watching      chan struct{} // closed once hostWatcher is set
+	replicationError atomic.Value  // holds a string
+	hasStaleFlows    atomic.Bool   // some conntrack flows may no longer match their service
+	changed          chan struct{} // signals a new value of served; capacity 1
+	watcherReady     chan struct{} // closed once hostWatcher is set
 
 	mu               sync.Mutex       // guards the fields below
-	configured       bgpconfig.Plan   // from the key bgp in the configuration file
+	configuredBGP    bgpconfig.Plan   // from the key bgp in the configuration file
 	desired          *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
 	rules            *nat.Rules
-	host             *hostnet.Watcher // watches the host's addresses and subnets
+	hostWatcher      *hostnet.Watcher // watches the host's addresses and subnets
 	localNetwork     hostNetwork      // the host's network, as it was last read
-	announced        *placement       // the addresses and groups that the speaker was last given
+	speakerPlacement *placement       // the addresses and groups that the speaker was last given
 	flushes          int              // how often another program has removed the rules
 	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
-	ports            [2]uint16        // for addresses that several hosts serve at once (ECMP)
+	sourcePortRange  [2]uint16        // for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
@@ -76,25 +76,25 @@ type serviceState struct {
 	*placement                                  // the interface and the failover group of each address
 	desired    forward.Desired                  // the services as the daemon has requested them
 	services   map[forward.Key]*forward.Service // the services as they were written to the kernel
-	// admitted holds the validated services, before direct server return was turned on or off for them.
-	admitted map[forward.Key]*forward.Service
-	faults   map[forward.Key]error
-	err      error // set if the update as a whole has failed
-	flushes  int   // the value of services.flushes at that time
+	// validated holds the validated services, before direct server return was turned on or off for them.
+	validated        map[forward.Key]*forward.Service
+	validationErrors map[forward.Key]error
+	err              error // set if the update as a whole has failed
+	flushes          int   // the value of services.flushes at that time
 }
 
 // openServices creates p.services and applies the services that are stored on disk. Their rules must be in the kernel before the
 // speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
-	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
+	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watcherReady: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Yield: p.throttle.yield, Log: s.log}
-	s.announced = newPlacement(p.config, s.plan(), hostNetwork{}, nil)
-	s.configured = p.config.BGPPlan()
-	s.served.Store(&serviceState{placement: s.announced})
+	s.speakerPlacement = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil)
+	s.configuredBGP = p.config.BGPPlan()
+	s.served.Store(&serviceState{placement: s.speakerPlacement})
 	s.blocked.Store(new(blockedServices))
 	s.counters.Store(new(counters))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
-		s.copier = conntracksync.New(conntracksync.Config{
+		s.flowReplicator = conntracksync.New(conntracksync.Config{
 			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Yield: p.throttle.yield,
 			Log:  p.log.With("component", "flowsync"),
 			Host: p.host, Spread: s.isECMP, Home: p.rehash.ownerOfPort,
@@ -135,7 +135,7 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 // the addresses is reused unless the addresses or the BGP plan have changed. The caller holds s.mu.
 func (s *services) reconcile(ctx context.Context, placed *placement) {
 	old := s.served.Load()
-	next := &serviceState{placement: old.placement, desired: *s.desired, services: old.services, admitted: old.admitted, flushes: s.flushes}
+	next := &serviceState{placement: old.placement, desired: *s.desired, services: old.services, validated: old.validated, flushes: s.flushes}
 	next.err = s.ensureOpen()
 	if next.err == nil {
 		if placed != nil {
@@ -144,7 +144,7 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 			next.placement = s.placeAddresses()
 		}
 		// Validate the services, decide which of them can use direct server return, and write them to the kernel.
-		next.admit(old)
+		next.validateServices(old)
 		s.adaptDirect(next)
 		// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
 		if next.placement != old.placement && old.err == nil {
@@ -180,7 +180,7 @@ func (s *services) canReusePlacement(old *serviceState) bool {
 	if old.err != nil || old.desired.Empty() {
 		return false
 	}
-	return old.plan.Equal(s.plan()) && maps.Equal(old.desired.Addresses, s.desired.Addresses)
+	return old.plan.Equal(s.bgpPlan()) && maps.Equal(old.desired.Addresses, s.desired.Addresses)
 }
 
 // ensureOpen opens the nftables rules and the network watcher on first use, because a host without services needs neither.
@@ -190,40 +190,40 @@ func (s *services) ensureOpen() (err error) {
 			return err
 		}
 		s.inheritDirect()
-		if s.copier != nil {
+		if s.flowReplicator != nil {
 			s.rules.LimitEvents() // Let the kernel skip the connection events that the replicator would discard.
 		}
-		_ = s.rules.SetPorts(s.ports[0], s.ports[1]) // cannot fail, because nothing is written before the first Apply
+		_ = s.rules.SetPorts(s.sourcePortRange[0], s.sourcePortRange[1]) // cannot fail, because nothing is written before the first Apply
 	}
-	if s.host == nil && !s.desired.Empty() {
-		if s.host, err = hostnet.NewWatcher(s.announced.network.VIPs, func() {}, s.log); err != nil {
+	if s.hostWatcher == nil && !s.desired.Empty() {
+		if s.hostWatcher, err = hostnet.NewWatcher(s.speakerPlacement.network.VIPs, func() {}, s.log); err != nil {
 			return err
 		}
-		close(s.watching)
+		close(s.watcherReady)
 	}
 	return nil
 }
 
 // refreshNetwork reads the host's network into s.localNetwork, and reports whether it has changed.
 func (s *services) refreshNetwork() bool {
-	next := hostNetwork{edge: s.p.edgeHosts()}
+	next := hostNetwork{gatewayHosts: s.p.edgeHosts()}
 	var err error
 	if next.links, next.tunnels, err = hostnet.Links(); err != nil {
 		s.log.Debug("using the last list of interfaces", "err", err)
 		return false
 	}
-	if s.host != nil {
-		next.Host = s.host.Host()
+	if s.hostWatcher != nil {
+		next.Host = s.hostWatcher.Host()
 		next.Routes = nil // Changes to other routes must not count as a change.
 	}
-	slices.SortFunc(next.edge, netip.Addr.Compare)
+	slices.SortFunc(next.gatewayHosts, netip.Addr.Compare)
 	old := s.localNetwork
 	s.localNetwork = next
 	return !reflect.DeepEqual(old, next)
 }
 
-// plan returns the current BGP plan, which is empty on a host without VIPs.
-func (s *services) plan() bgpconfig.Plan {
+// bgpPlan returns the current BGP plan, which is empty on a host without VIPs.
+func (s *services) bgpPlan() bgpconfig.Plan {
 	if s.p.routers == nil {
 		return bgpconfig.Plan{}
 	}
@@ -234,7 +234,7 @@ func (s *services) plan() bgpconfig.Plan {
 func (s *services) placeAddresses() *placement {
 	s.refreshNetwork()
 	if !s.p.config.SharesAddresses() {
-		placed := newPlacement(s.p.config, s.plan(), s.localNetwork, nil)
+		placed := newPlacement(s.p.config, s.bgpPlan(), s.localNetwork, nil)
 		for a := range s.desired.Addresses {
 			placed.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
 		}
@@ -243,37 +243,37 @@ func (s *services) placeAddresses() *placement {
 	// If no interface is in the subnet of an address, the address stays on its current interface. This happens briefly while
 	// systemd-networkd reconfigures the interface.
 	addresses := maps.Clone(s.desired.Addresses)
-	for _, g := range s.announced.groups {
+	for _, g := range s.speakerPlacement.groups {
 		for _, a := range g.Addresses {
 			iface, wanted := addresses[a.IP]
 			if !wanted || iface != "" {
 				continue // the address is being removed, or its interface is set explicitly
 			}
-			if inLocalSubnet := s.localNetwork.networkOf(a.IP) >= 0; !inLocalSubnet {
+			if inLocalSubnet := s.localNetwork.subnetIndexOf(a.IP) >= 0; !inLocalSubnet {
 				addresses[a.IP] = a.Interface
 			}
 		}
 	}
-	return newPlacement(s.p.config, s.plan(), s.localNetwork, addresses)
+	return newPlacement(s.p.config, s.bgpPlan(), s.localNetwork, addresses)
 }
 
-// admit fills in the services and their errors. It validates only the services that have changed, unless the placement is new.
-func (v *serviceState) admit(old *serviceState) {
-	v.services = make(map[forward.Key]*forward.Service, len(v.desired.Services))
-	v.faults = map[forward.Key]error{}
-	for key, service := range v.desired.Services {
-		if v.placement != old.placement || old.admitted[key] != service {
+// validateServices fills in the services and their errors. It validates only the services that have changed, unless the placement is new.
+func (ss *serviceState) validateServices(old *serviceState) {
+	ss.services = make(map[forward.Key]*forward.Service, len(ss.desired.Services))
+	ss.validationErrors = map[forward.Key]error{}
+	for key, service := range ss.desired.Services {
+		if ss.placement != old.placement || old.validated[key] != service {
 			var err error
-			if service, err = v.placement.admit(service); err != nil {
-				v.faults[key] = err
+			if service, err = ss.placement.admit(service); err != nil {
+				ss.validationErrors[key] = err
 			}
 		}
 		// The service is invalid, although its address is usable.
-		if service == nil && v.refused[key.Address.Addr()] == nil {
-			service = old.admitted[key] // keep the last valid version, so that its source ranges still apply
+		if service == nil && ss.refused[key.Address.Addr()] == nil {
+			service = old.validated[key] // keep the last valid version, so that its source ranges still apply
 		}
 		if service != nil {
-			v.services[key] = service
+			ss.services[key] = service
 		}
 	}
 }
@@ -281,10 +281,10 @@ func (v *serviceState) admit(old *serviceState) {
 // install writes the rules and updates the speaker. The rules block all ports of a pool address that belong to no service. They do so
 // before the address is added to the host, and until after it is removed.
 func (s *services) install(ctx context.Context, state *serviceState) error {
-	if state.placement != s.announced {
+	if state.placement != s.speakerPlacement {
 		// The addresses have changed. Cover both the old and the new pool addresses with rules until the speaker has switched.
 		isStillUsed := func(a netip.Addr) bool { return state.vipOf[a] != "" }
-		removed := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), isStillUsed)
+		removed := slices.DeleteFunc(slices.Clone(s.speakerPlacement.network.Pooled), isStillUsed)
 		oldAndNew := *state.network
 		oldAndNew.Pooled = slices.Concat(oldAndNew.Pooled, removed)
 		if err := s.rules.Apply(state.services, &oldAndNew); err != nil {
@@ -293,32 +293,32 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 		if err := s.setSpeakerGroups(ctx, state.groups, removed); err != nil {
 			return err
 		}
-		s.announced = state.placement
+		s.speakerPlacement = state.placement
 	}
 	if err := s.rules.Apply(state.services, state.network); err != nil {
 		return err
 	}
-	if s.p.flows != nil { // must come last: only now do the rules exempt the forwarded traffic of the new addresses
-		s.p.flows.setGroups(state.groups, state.services)
+	if s.p.drainer != nil { // must come last: only now do the rules exempt the forwarded traffic of the new addresses
+		s.p.drainer.setGroups(state.groups, state.services)
 	}
 	return nil
 }
 
 // setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker.
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, removed []netip.Addr) error {
-	known := interfacesOf(s.announced.groups)
+	known := interfacesOf(s.speakerPlacement.groups)
 	added := slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) })
 	s.p.applySysctls(added)
 	s.p.addOptionalHeartbeatLinks(groups)
 	if s.p.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
 		return nil
 	}
-	s.p.holdBGPAddresses(slices.Concat(s.announced.groups, groups)) // accept both old and new addresses during the change
+	s.p.holdBGPAddresses(slices.Concat(s.speakerPlacement.groups, groups)) // accept both old and new addresses during the change
 	if err := s.p.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}
 	s.p.holdBGPAddresses(groups)
-	return s.p.flows.stopDraining(removed)
+	return s.p.drainer.stopDraining(removed)
 }
 
 // interfacesOf returns the interfaces of all groups that are not announced by BGP.
@@ -342,8 +342,8 @@ func (s *services) run(ctx context.Context) error {
 	}
 	select {
 	case <-ctx.Done():
-	case <-s.watching:
-		g.Go(func() error { return s.host.Run(ctx) })
+	case <-s.watcherReady:
+		g.Go(func() error { return s.hostWatcher.Run(ctx) })
 		g.Go(func() error { return s.maintainFlows(ctx) })
 		g.Go(func() error { return s.watchTables(ctx) })
 		g.Go(func() error { return s.direct.Run(ctx) })
@@ -421,14 +421,14 @@ func (s *services) close() {
 }
 
 // problems returns the error messages of the state, sorted and limited to the first few.
-func (v *serviceState) problems() []string {
+func (ss *serviceState) problems() []string {
 	const maxProblems = 10
 	var list []string
-	for _, err := range v.refused {
+	for _, err := range ss.refused {
 		list = append(list, err.Error())
 	}
-	for key, err := range v.faults {
-		if v.refused[key.Address.Addr()] == nil {
+	for key, err := range ss.validationErrors {
+		if ss.refused[key.Address.Addr()] == nil {
 			list = append(list, fmt.Sprintf("%s: %v", key, err))
 		}
 	}
@@ -437,8 +437,8 @@ func (v *serviceState) problems() []string {
 	if len(list) > maxProblems {
 		list = append(list[:maxProblems], "more services have faults: see 'headgate services'")
 	}
-	if v.err != nil {
-		list = slices.Insert(list, 0, "the kernel does not have the TCP and UDP services: "+v.err.Error())
+	if ss.err != nil {
+		list = slices.Insert(list, 0, "the kernel does not have the TCP and UDP services: "+ss.err.Error())
 	}
 	return list
 }

@@ -23,17 +23,17 @@ func newTransitionCounts() *transitionCounts {
 	return &transitionCounts{counts: map[vipclient.Count]uint64{}}
 }
 
-func (a *transitionCounts) count(t speaker.Transition) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.counts[vipclient.Count{VIP: t.VIP, State: t.To.String(), Reason: t.Reason}]++
+func (tc *transitionCounts) count(t speaker.Transition) {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	tc.counts[vipclient.Count{VIP: t.VIP, State: t.To.String(), Reason: t.Reason}]++
 }
 
-func (a *transitionCounts) list() []vipclient.Count {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (tc *transitionCounts) list() []vipclient.Count {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
 	list := []vipclient.Count{}
-	for c, n := range a.counts {
+	for c, n := range tc.counts {
 		c.Count = n
 		list = append(list, c)
 	}
@@ -54,7 +54,7 @@ func (p *Process) status() vipclient.Status {
 	s.Scheduler = p.scheduler
 	s.Routes = p.countRoutes()
 	if p.speaker != nil {
-		s.Flows = p.flows.status()   // the VIPs whose connections are being drained
+		s.Flows = p.drainer.status() // the VIPs whose connections are being drained
 		s.Hook = p.floating.status() // the state of vip.hook, which moves a provider's floating IPs
 		s.Counts = p.transitionCounts.list()
 	}
@@ -68,7 +68,7 @@ func (p *Process) status() vipclient.Status {
 	s.BGP = p.bgpStatus(now).Sessions
 	toWallClock(&s, now)
 	var setupProblems health.List
-	setupProblems.AddEach(health.VIPSetupIncomplete, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems()))
+	setupProblems.AddEach(health.VIPSetupIncomplete, slices.Concat(p.rehash.problems(), p.sysctlFaults, p.metricsProblems()))
 	s.Diagnose(setupProblems...) // derives the remaining problems from the fields above
 	return s
 }

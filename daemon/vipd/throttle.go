@@ -43,24 +43,24 @@ func newThrottle(realtime bool) *throttle { //nolint:revive // flag-parameter: a
 }
 
 // yield pauses if the process has run for maxRunTime since its last pause. Call it between the small steps of long work.
-func (r *throttle) yield() {
-	if r == nil {
+func (t *throttle) yield() {
+	if t == nil {
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now, used := r.clock()
-	ran := used - r.cpuAtResume
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now, used := t.clock()
+	ran := used - t.cpuAtResume
 	switch {
-	case now-r.resumedAt-ran >= pauseLength: // the process was idle for long enough, which counts as a pause
+	case now-t.resumedAt-ran >= pauseLength: // the process was idle for long enough, which counts as a pause
 	case ran >= maxRunTime:
-		r.sleep(pauseLength)
-		now, used = r.clock()
+		t.sleep(pauseLength)
+		now, used = t.clock()
 	default:
 		return
 	}
-	r.resumedAt = now
-	r.cpuAtResume = used
+	t.resumedAt = now
+	t.cpuAtResume = used
 }
 
 func processClock() (now, used time.Duration) {

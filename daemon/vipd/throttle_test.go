@@ -13,20 +13,20 @@ type fakeProcess struct {
 	longestRun time.Duration // the longest run without a pause
 }
 
-func (b *fakeProcess) throttle() *throttle {
-	return &throttle{clock: func() (time.Duration, time.Duration) { return b.now, b.used }, sleep: b.idle}
+func (p *fakeProcess) throttle() *throttle {
+	return &throttle{clock: func() (time.Duration, time.Duration) { return p.now, p.used }, sleep: p.idle}
 }
 
-func (b *fakeProcess) idle(d time.Duration) {
-	b.now += d
+func (p *fakeProcess) idle(d time.Duration) {
+	p.now += d
 	if d >= pauseLength {
-		b.sincePause = 0
+		p.sincePause = 0
 	}
 }
 
-func (b *fakeProcess) work(d time.Duration) {
-	b.now, b.used, b.sincePause = b.now+d, b.used+d, b.sincePause+d
-	b.longestRun = max(b.longestRun, b.sincePause)
+func (p *fakeProcess) work(d time.Duration) {
+	p.now, p.used, p.sincePause = p.now+d, p.used+d, p.sincePause+d
+	p.longestRun = max(p.longestRun, p.sincePause)
 }
 
 // Whatever the size of its work steps, the process runs for at most maxRunTime plus two steps without a pause.

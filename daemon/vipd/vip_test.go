@@ -227,7 +227,7 @@ func startTestProcess(t *testing.T) config.Config {
 	p := &Process{
 		bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1",
 		log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(),
-		flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health),
+		drainer: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health),
 	}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
@@ -443,7 +443,7 @@ func TestParseMember(t *testing.T) {
 		"vip=7947 192.0.2.1 fe80::1 nonsense": "10.0.0.2:7947 [192.0.2.1 fe80::1]", "other": "10.0.0.2:7947 []",
 	} {
 		m := parseMember(gossip.Member{Name: "edge2", Address: gossipAddress, Meta: []byte(meta)}, 7947)
-		if got := fmt.Sprint(m.address, " ", m.own); got != want {
+		if got := fmt.Sprint(m.heartbeatAddress, " ", m.linkAddresses); got != want {
 			t.Errorf("%q gives %s, want %s", meta, got, want)
 		}
 	}

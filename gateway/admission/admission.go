@@ -97,41 +97,41 @@ func New(c Config) *Validator {
 
 // Sync brings the Builder up to date with the state. It must be called before the first Review. Calling it after later changes keeps
 // reviews fast, because they have less to rebuild.
-func (j *Validator) Sync(ctx context.Context, state State, now time.Time) {
-	if len(j.testedProfiles)+len(j.testedServers)+len(j.unverifiedRegexes) > maxCachedChecks {
-		*j = *New(j.config)
+func (v *Validator) Sync(ctx context.Context, state State, now time.Time) {
+	if len(v.testedProfiles)+len(v.testedServers)+len(v.unverifiedRegexes) > maxCachedChecks {
+		*v = *New(v.config)
 	}
-	j.markTested(state.Served.Model)
+	v.markTested(state.Served.Model)
 	// Catch up on the regular expressions that nginx could not check earlier.
-	j.recheckUnverifiedRegexes(ctx)
+	v.recheckUnverifiedRegexes(ctx)
 	// Give the Builder the same facts about this host as the daemon has: the addresses that no backend may use, the ports that cannot
 	// be opened, and the UDP ports that other programs use.
-	j.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil)
-	j.builder.RefusePorts(state.Served.RefusedPorts)
-	j.builder.ReportTakenUDP(state.Served.TakenUDP)
-	result := j.builder.Build(state.Objects, now)
-	needsRebuild := j.checkNewRegexes(ctx, result, &Verdict{})
+	v.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil)
+	v.builder.RefusePorts(state.Served.RefusedPorts)
+	v.builder.ReportTakenUDP(state.Served.TakenUDP)
+	result := v.builder.Build(state.Objects, now)
+	needsRebuild := v.checkNewRegexes(ctx, result, &Verdict{})
 	if needsRebuild {
-		j.builder.Build(state.Objects, now)
+		v.builder.Build(state.Objects, now)
 	}
 }
 
 // Review validates one change by comparing a build of the old version with a build of the new version.
 // Only problems that the change introduces are errors, so a user can still edit an object that is already broken.
 // New problems of other objects are warnings. They are limited to the object's namespace, so that nothing leaks from other namespaces.
-func (j *Validator) Review(ctx context.Context, state State, change Change, now time.Time) Verdict {
+func (v *Validator) Review(ctx context.Context, state State, change Change, now time.Time) Verdict {
 	key := change.New.Metadata().Key
 	if change.Old == nil {
 		// The older object wins a conflict, and timestamps only have whole seconds. Date the new object in the future, so that it cannot win
 		// a tie and take a path from an existing object.
 		change.New.Metadata().Created = now.AddDate(1, 0, 0)
 	}
-	before, _ := j.trialBuild(ctx, state, change.Kind, key, change.Old, now)
-	after, verdict := j.trialBuild(ctx, state, change.Kind, key, change.New, now)
+	before, _ := v.trialBuild(ctx, state, change.Kind, key, change.Old, now)
+	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata())
-	problemsBefore := append(relevantProblems(before, after, subject), j.pathTypeProblems(before, change.Old)...)
-	problemsAfter := append(relevantProblems(after, before, subject), j.pathTypeProblems(after, change.New)...)
+	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
+	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
 	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
 	// A shadowed object belongs to another controller, and headgate only serves it alongside that controller.
 	// Such an object is never rejected, because the other controller may be able to serve it.
@@ -145,7 +145,7 @@ func (j *Validator) Review(ctx context.Context, state State, change Change, now 
 
 // trialBuild builds the state with the given version of an object, or without the object if it is nil.
 // It repeats the build until all new regular expressions, referenced objects and nginx settings have been checked.
-func (j *Validator) trialBuild(
+func (v *Validator) trialBuild(
 	ctx context.Context, state State, kind snapshot.Kind, key snapshot.Key, object snapshot.Object, now time.Time,
 ) (*compose.Result, Verdict) {
 	var verdict Verdict
@@ -155,25 +155,25 @@ func (j *Validator) trialBuild(
 	for range maxRounds {
 		// Put the object into a shallow copy of the snapshot, because the original is shared.
 		objects = new(*objects)
-		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: j.withoutHistory(object)})
-		result = j.builder.Build(objects, now)
-		needsRebuild := j.checkNewRegexes(ctx, result, &verdict)
+		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: v.withoutHistory(object)})
+		result = v.builder.Build(objects, now)
+		needsRebuild := v.checkNewRegexes(ctx, result, &verdict)
 		if needsRebuild {
 			continue
 		}
 		refs := referencesOf(result, object)
-		completed := j.fetchUnwatched(ctx, objects, state.Served, refs, lookedUp)
+		completed := v.fetchUnwatched(ctx, objects, state.Served, refs, lookedUp)
 		if completed != nil {
 			objects = completed
 			continue
 		}
-		refused := j.testSettings(ctx, result.Model, &verdict)
+		refused := v.testSettings(ctx, result.Model, &verdict)
 		if len(refused) == 0 {
 			break
 		}
 		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
 		for name, why := range refused {
-			j.builder.RejectProfileOfChanges(name, why)
+			v.builder.RejectProfileOfChanges(name, why)
 		}
 	}
 	return result, verdict
@@ -181,42 +181,42 @@ func (j *Validator) trialBuild(
 
 // withoutHistory returns a copy of the object with a fresh UID, so that the Builder treats it as new. The Builder then rebuilds the
 // object's hosts, and cannot hide a mistake by falling back to the last good version.
-func (j *Validator) withoutHistory(object snapshot.Object) snapshot.Object {
+func (v *Validator) withoutHistory(object snapshot.Object) snapshot.Object {
 	if object == nil {
 		return nil
 	}
-	j.trials++
+	v.trials++
 	copied := reflect.New(reflect.TypeOf(object).Elem())
 	copied.Elem().Set(reflect.ValueOf(object).Elem())
 	object = copied.Interface().(snapshot.Object)
 	// A Gateway keeps its UID, because its IP address is assigned by UID. It has no last good version anyway.
 	if _, isGateway := object.(*snapshot.Gateway); !isGateway {
-		object.Metadata().UID = fmt.Sprint("trial-", j.trials)
+		object.Metadata().UID = fmt.Sprint("trial-", v.trials)
 	}
 	return object
 }
 
 // ReviewAll validates every object of a snapshot as if it were new.
-func (j *Validator) ReviewAll(ctx context.Context, s *snapshot.Snapshot, now time.Time) (Verdict, *compose.Result) {
+func (v *Validator) ReviewAll(ctx context.Context, s *snapshot.Snapshot, now time.Time) (Verdict, *compose.Result) {
 	var verdict Verdict
 	var result *compose.Result
 	for range maxRounds {
-		result = j.builder.Build(s, now)
-		needsRebuild := j.checkNewRegexes(ctx, result, &verdict)
+		result = v.builder.Build(s, now)
+		needsRebuild := v.checkNewRegexes(ctx, result, &verdict)
 		if needsRebuild {
 			continue
 		}
-		refused := j.testSettings(ctx, result.Model, &verdict)
+		refused := v.testSettings(ctx, result.Model, &verdict)
 		if len(refused) == 0 {
 			break
 		}
 		for name, why := range refused {
-			j.builder.RejectProfile(name, why)
+			v.builder.RejectProfile(name, why)
 		}
 	}
 	problems := slices.Clone(result.Problems)
 	for _, in := range s.Ingresses {
-		problems = append(problems, j.pathTypeProblems(result, in)...)
+		problems = append(problems, v.pathTypeProblems(result, in)...)
 	}
 	verdict.Problems = classify(problems)
 	return verdict, result
@@ -249,10 +249,10 @@ func referencesOf(result *compose.Result, object snapshot.Object) references {
 
 // fetchUnwatched fetches the referenced objects that are not watched yet, and returns a copy of the snapshot that includes them.
 // It returns nil if it found nothing new. lookedUp records the lookups so far, so that none is repeated.
-func (j *Validator) fetchUnwatched(
-	ctx context.Context, s *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool,
+func (v *Validator) fetchUnwatched(
+	ctx context.Context, objects *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool,
 ) (completed *snapshot.Snapshot) {
-	if j.config.Lookup == nil {
+	if v.config.Lookup == nil {
 		return nil
 	}
 	fetch := func(kindName string, keys, watched []snapshot.Key) {
@@ -266,14 +266,14 @@ func (j *Validator) fetchUnwatched(
 			if isWatched || lookedUp[id] || len(lookedUp) == maxLookups {
 				continue
 			}
-			if kind.Find(s, key) != nil { // already in the snapshot
+			if kind.Find(objects, key) != nil { // already in the snapshot
 				continue
 			}
 			lookedUp[id] = true
-			if object := j.config.Lookup(ctx, kindName, key); object != nil {
-				s = new(*s)
-				kind.Patch(s, map[snapshot.Key]snapshot.Object{key: object})
-				completed = s
+			if object := v.config.Lookup(ctx, kindName, key); object != nil {
+				objects = new(*objects)
+				kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: object})
+				completed = objects
 			}
 		}
 	}

@@ -100,35 +100,35 @@ func route(host, rule string) string {
 }
 
 // review submits a manifest for admission without storing it. It is an update if the named object exists, and otherwise a creation.
-func (c *fixture) review(name, manifest string) admission.Verdict {
-	c.t.Helper()
+func (f *fixture) review(name, manifest string) admission.Verdict {
+	f.t.Helper()
 	kindName, rest, _ := strings.Cut(name, " ")
 	namespace, objectName, _ := strings.Cut(rest, "/")
 	kind, _ := snapshot.KindNamed(kindName)
 	api := kind.New()
 	if err := yaml.UnmarshalStrict([]byte(manifest), api); err != nil {
-		c.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	o, err := kind.Trim(api)
 	if err != nil {
-		c.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: objectName}, UID: "new"}
-	change := admission.Change{Kind: kind, New: o, Old: kind.Find(c.Snapshot, o.Metadata().Key)}
+	change := admission.Change{Kind: kind, New: o, Old: kind.Find(f.Snapshot, o.Metadata().Key)}
 	if change.Old != nil {
 		*o.Metadata() = *change.Old.Metadata()
 	}
-	state := admission.State{Objects: c.Snapshot, Served: c.Build()}
+	state := admission.State{Objects: f.Snapshot, Served: f.Build()}
 	state.Served.Model.HostTLS = model.HostTLS{} // Make the Validator test the TLS settings: a daemon never serves rejected ones.
-	c.validator.Sync(c.t.Context(), state, composetest.Now())
-	return c.validator.Review(c.t.Context(), state, change, composetest.Now())
+	f.validator.Sync(f.t.Context(), state, composetest.Now())
+	return f.validator.Review(f.t.Context(), state, change, composetest.Now())
 }
 
 // expect reviews a manifest and checks the problems. Write each as "refuse REASON" or "warn REASON", followed by the object's name if
 // the problem belongs to another object. Without any want, the manifest must be accepted with no warning.
-func (c *fixture) expect(name, manifest string, want ...string) admission.Verdict {
-	c.t.Helper()
-	v := c.review(name, manifest)
+func (f *fixture) expect(name, manifest string, want ...string) admission.Verdict {
+	f.t.Helper()
+	v := f.review(name, manifest)
 	var got []string
 	for _, p := range v.Problems {
 		line := "refuse " + string(p.Reason)
@@ -143,7 +143,7 @@ func (c *fixture) expect(name, manifest string, want ...string) admission.Verdic
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(slices.Compact(got), want) {
-		c.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, manifest, v.Problems)
+		f.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, manifest, v.Problems)
 	}
 	return v
 }

@@ -20,32 +20,32 @@ var errNoProxy = errors.New("there is no proxy")
 
 // checkNewRegexes has nginx compile the regular expressions that the build saw for the first time, and passes the results to the
 // Builder. If nginx is unavailable, it falls back to GuessRegexes. It returns true if there were any, so the caller must build again.
-func (j *Validator) checkNewRegexes(ctx context.Context, build *compose.Result, verdict *Verdict) bool {
+func (v *Validator) checkNewRegexes(ctx context.Context, build *compose.Result, verdict *Verdict) bool {
 	if len(build.UnknownRegexes) == 0 {
 		return false
 	}
 	var errorByPattern map[string]string
 	err := errNoProxy
-	if j.config.Proxy != nil {
-		errorByPattern, err = j.config.Proxy.CheckRegexes(ctx, build.UnknownRegexes)
+	if v.config.Proxy != nil {
+		errorByPattern, err = v.config.Proxy.CheckRegexes(ctx, build.UnknownRegexes)
 	}
 	if err != nil {
 		errorByPattern = GuessRegexes(build.UnknownRegexes)
-		j.unverifiedRegexes = append(j.unverifiedRegexes, build.UnknownRegexes...)
+		v.unverifiedRegexes = append(v.unverifiedRegexes, build.UnknownRegexes...)
 		verdict.addUnchecked(regexesUnchecked)
 	}
-	j.builder.LearnRegexes(errorByPattern)
+	v.builder.LearnRegexes(errorByPattern)
 	return true
 }
 
 // recheckUnverifiedRegexes has nginx compile the patterns that were only checked by GuessRegexes while nginx was unavailable.
-func (j *Validator) recheckUnverifiedRegexes(ctx context.Context) {
-	if len(j.unverifiedRegexes) == 0 || j.config.Proxy == nil {
+func (v *Validator) recheckUnverifiedRegexes(ctx context.Context) {
+	if len(v.unverifiedRegexes) == 0 || v.config.Proxy == nil {
 		return
 	}
-	if errorByPattern, err := j.config.Proxy.CheckRegexes(ctx, j.unverifiedRegexes); err == nil {
-		j.builder.LearnRegexes(errorByPattern)
-		j.unverifiedRegexes = nil
+	if errorByPattern, err := v.config.Proxy.CheckRegexes(ctx, v.unverifiedRegexes); err == nil {
+		v.builder.LearnRegexes(errorByPattern)
+		v.unverifiedRegexes = nil
 	}
 }
 
@@ -67,18 +67,18 @@ func GuessRegexes(patterns []string) map[string]string {
 
 // testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks.
 // It returns the error message for each rejected item, keyed by profile name or server ID.
-func (j *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
+func (v *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
 	untested := &model.Model{
 		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{},
 		HostTLS: model.HostTLS{Hosts: m.HostTLS.Hosts},
 	}
 	for _, p := range m.Profiles {
-		if !j.testedProfiles[p] && !isDefaultVariant(p, m.Settings.DefaultProfile) {
+		if !v.testedProfiles[p] && !isDefaultVariant(p, m.Settings.DefaultProfile) {
 			untested.Profiles = append(untested.Profiles, p)
 		}
 	}
 	for _, s := range m.HostTLS.Servers {
-		if !j.testedServers[s.ID] {
+		if !v.testedServers[s.ID] {
 			untested.HostTLS.Servers = append(untested.HostTLS.Servers, s)
 		}
 	}
@@ -87,14 +87,14 @@ func (j *Validator) testSettings(ctx context.Context, m *model.Model, verdict *V
 	}
 	var refused map[string]string
 	err := errNoProxy
-	if j.config.Proxy != nil {
-		refused, err = j.config.Proxy.Refused(ctx, untested)
+	if v.config.Proxy != nil {
+		refused, err = v.config.Proxy.Refused(ctx, untested)
 	}
 	if err != nil {
 		verdict.addUnchecked(settingsUnchecked)
 		return nil
 	}
-	j.markTested(untested)
+	v.markTested(untested)
 	return refused
 }
 
@@ -107,11 +107,11 @@ func isDefaultVariant(p, defaultProfile model.Profile) bool {
 }
 
 // markTested records the model's profiles and TLS server blocks, so that testSettings skips them from now on.
-func (j *Validator) markTested(m *model.Model) {
+func (v *Validator) markTested(m *model.Model) {
 	for _, p := range m.Profiles {
-		j.testedProfiles[p] = true
+		v.testedProfiles[p] = true
 	}
 	for _, s := range m.HostTLS.Servers {
-		j.testedServers[s.ID] = true
+		v.testedServers[s.ID] = true
 	}
 }

@@ -153,9 +153,9 @@ var plainPath = regexp.MustCompile(`^/[[:alnum:]._/-]*$`)
 
 // pathTypeProblems reports special characters in Ingress paths of type Exact or Prefix, such as "/a(.*)". Such a path can be served,
 // but its author usually meant a regular expression. This is the only admission rule that gateway/compose does not check.
-func (j *Validator) pathTypeProblems(build *compose.Result, object snapshot.Object) []problem.Problem {
+func (v *Validator) pathTypeProblems(build *compose.Result, object snapshot.Object) []problem.Problem {
 	in, isIngress := object.(*snapshot.Ingress)
-	if !isIngress || !j.config.StrictPathTypes {
+	if !isIngress || !v.config.StrictPathTypes {
 		return nil
 	}
 	// Skip an Ingress that headgate does not serve, for example because it has another class.

@@ -67,15 +67,15 @@ type Of[S any] struct {
 	Scope   Scope
 	// RestrictsAccess makes the paths fail closed and return 503 if the annotation's value is invalid. For the annotations of a filter,
 	// it is derived from filter.Kind.Access.
-	Guards bool
+	RestrictsAccess bool
 	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
 	// or if its own value is empty.
 	Needs string
 	// ImpliesRestriction marks a dependent annotation whose presence shows that access is meant to be restricted.
 	// If the annotation in Needs is missing, the paths fail closed.
 	ImpliesRestriction bool
-	// Lenient means that an invalid value causes a warning, and the default is used. It is set where ingress-nginx also uses the default.
-	Lenient bool
+	// DefaultIfInvalid means that an invalid value causes a warning, and the default is used. It is set where ingress-nginx also uses the default.
+	DefaultIfInvalid bool
 	// ClampToMax means that a value above the maximum causes a warning, and the maximum is used. It is set where ingress-nginx has no maximum.
 	ClampToMax bool
 	// Parse reads a value into its field. The error says what to write instead.
@@ -302,7 +302,7 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 		return ""
 	}
 	if _, set := annotations[r.prefix+annotation.Needs]; !set && r.preset.values[annotation.Needs] == "" {
-		if annotation.Guards {
+		if annotation.RestrictsAccess {
 			return annotation.Needs + " is not set, so this one keeps nobody out; add it"
 		}
 		return annotation.Needs + " is not set; add it, or remove this one"
@@ -350,7 +350,7 @@ func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-		if !hasPrefix || !r.known[name].Guards {
+		if !hasPrefix || !r.known[name].RestrictsAccess {
 			continue
 		}
 		isIPList := strings.HasSuffix(name, "-source-range")

@@ -31,12 +31,12 @@ func backendProtocol() Annotation {
 		Name: "backend-protocol",
 		Doc: "Protocol of the endpoints. GRPC is HTTP/2 without TLS, HTTPS and GRPCS use TLS (see proxy-ssl-secret), FCGI is FastCGI. " +
 			"AUTO_HTTP is HTTPS for requests that came over TLS and HTTP for others, on the same port.",
-		Values:  WordValues(words),
-		Default: "HTTP",
-		Example: "HTTPS",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   parse,
+		Values:           WordValues(words),
+		Default:          "HTTP",
+		Example:          "HTTPS",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		Parse:            parse,
 	}
 }

@@ -84,9 +84,9 @@ func ejectFamily() []Annotation {
 		Scope:   Service,
 		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
 		CheckConflict: func(v *Values) error {
-			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
+			if firstEjection := v.Balancing.EjectTime; firstEjection > v.Balancing.EjectMaxTime {
 				return fmt.Errorf("%s is less than eject-time, %s; write at least as much",
-					units.FormatDuration(v.Balancing.EjectMaxTime), units.FormatDuration(first))
+					units.FormatDuration(v.Balancing.EjectMaxTime), units.FormatDuration(firstEjection))
 			}
 			return nil
 		},
@@ -96,7 +96,7 @@ func ejectFamily() []Annotation {
 
 // requiresEjection explains that an annotation has no effect because ejection is turned off. Otherwise it returns "".
 func requiresEjection(v *Values) string {
-	if e := v.Balancing.Eject; e != nil && !*e {
+	if enabled := v.Balancing.Eject; enabled != nil && !*enabled {
 		return `there is headgate.io/eject: "off"; remove one of the two`
 	}
 	return ""

@@ -27,7 +27,7 @@ func Family[S any](defaults S, members []Of[S]) []Annotation {
 			Scope:              cmp.Or(member.Scope, Paths),
 			Needs:              member.Needs,
 			ImpliesRestriction: member.ImpliesRestriction,
-			Lenient:            member.Lenient,
+			DefaultIfInvalid:   member.DefaultIfInvalid,
 			ClampToMax:         member.ClampToMax,
 			CheckConflict:      adaptCallback(member.CheckConflict, settingsOf),
 			NoEffectReason:     adaptCallback(member.NoEffectReason, settingsOf),

@@ -52,17 +52,17 @@ func requiresHTTPCheck(v *Values) string {
 
 // healthCheck declares the Service annotation that enables active health checks.
 func healthCheck() Annotation {
-	words := []string{string(model.ProtocolHTTP), string(model.ProtocolHTTPS), string(model.ProtocolTCP)}
+	protocols := []string{string(model.ProtocolHTTP), string(model.ProtocolHTTPS), string(model.ProtocolTCP)}
 	return Annotation{
 		Name: "health-check",
 		Doc: "Active health checks of each endpoint of the Service. http and https send GET and check the status (certificates are not " +
 			"verified), tcp opens a connection. An endpoint that fails gets no requests while another one is healthy.",
-		Values:  WordValues(words),
+		Values:  WordValues(protocols),
 		Default: "none",
 		Example: "http",
 		Risk:    Low,
 		Scope:   Service,
-		Parse:   Word(words, func(v *Values, word string) { v.ensureHealthCheck().Protocol = model.Protocol(word) }),
+		Parse:   Word(protocols, func(v *Values, word string) { v.ensureHealthCheck().Protocol = model.Protocol(word) }),
 	}
 }
 

@@ -24,8 +24,8 @@ func (e rangeError) Error() string {
 
 // Trim removes the whitespace around a value, as a Reader does before parsing. Booleans are not trimmed, so " true" is invalid, as in
 // ingress-nginx. The receiver, Of[S], is the declaration of an annotation that is parsed into settings of type S.
-func (a Of[S]) Trim(value string) string {
-	if a.Values == BooleanValues {
+func (o Of[S]) Trim(value string) string {
+	if o.Values == BooleanValues {
 		return value
 	}
 	return strings.TrimSpace(value)
@@ -35,33 +35,33 @@ func (a Of[S]) Trim(value string) string {
 //   - A value above the maximum is replaced by the maximum, if the annotation has ClampToMax.
 //   - The default is used if the annotation has DefaultIfInvalid, is empty or has no effect, unless it restricts access.
 //   - Otherwise the annotation is Invalid.
-func (r *Reader) handleParseError(a Annotation, err error, annotations map[string]string, into *Values) Fault {
-	fullName := r.prefix + a.Name
+func (r *Reader) handleParseError(annotation Annotation, err error, annotations map[string]string, into *Values) Fault {
+	fullName := r.prefix + annotation.Name
 	var outOfRange rangeError
 	tooLarge := errors.As(err, &outOfRange) && outOfRange.tooLarge
-	if tooLarge && a.ClampToMax {
-		clampErr := a.Parse(outOfRange.high, into) // stores the maximum
+	if tooLarge && annotation.ClampToMax {
+		clampErr := annotation.Parse(outOfRange.high, into) // stores the maximum
 		if clampErr == nil {
 			message := fmt.Sprintf("annotation %s: %v; until then %s is used", fullName, err, outOfRange.high)
 			return Fault{Name: fullName, Kind: Defaulted, Message: message}
 		}
 	}
 	// Templates for Ingress manifests often produce empty values.
-	empty := a.Scope != Service && strings.TrimSpace(annotations[fullName]) == ""
+	empty := annotation.Scope != Service && strings.TrimSpace(annotations[fullName]) == ""
 	// The proxy-ssl-* annotations have no effect without proxy-ssl-secret.
-	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
-	fault := a.invalidFault(fullName, err)
-	mayUseDefault := a.Lenient || empty || unused
-	if mayUseDefault && !a.Guards {
+	unused := strings.HasPrefix(annotation.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
+	fault := annotation.invalidFault(fullName, err)
+	mayUseDefault := annotation.DefaultIfInvalid || empty || unused
+	if mayUseDefault && !annotation.RestrictsAccess {
 		fault.Kind = Defaulted
-		fault.Message += "; until then the default is used: " + a.Default
+		fault.Message += "; until then the default is used: " + annotation.Default
 	}
 	return fault
 }
 
-func (a Of[S]) invalidFault(fullName string, err error) Fault {
+func (o Of[S]) invalidFault(fullName string, err error) Fault {
 	return Fault{
-		Name: fullName, Kind: Invalid, FailsClosed: a.Guards, Message: "annotation " + fullName + ": " + withExample(err.Error(), a.Example),
+		Name: fullName, Kind: Invalid, FailsClosed: o.RestrictsAccess, Message: "annotation " + fullName + ": " + withExample(err.Error(), o.Example),
 	}
 }
 

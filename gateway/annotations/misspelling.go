@@ -84,7 +84,7 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 		intended := reader.closestName(name)
 		annotation := reader.known[intended]
 		// Count only annotations that restrict access by themselves, without needing another annotation.
-		if !annotation.Guards || annotation.Needs != "" {
+		if !annotation.RestrictsAccess || annotation.Needs != "" {
 			continue
 		}
 		if spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {

@@ -5,7 +5,7 @@ func obsoleteFamily() []Annotation {
 	obsolete := func(name, reason string) Annotation {
 		return Annotation{
 			Name: name, Doc: "Has no effect: " + reason + ".",
-			Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, Lenient: true,
+			Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, DefaultIfInvalid: true,
 			Parse:          Boolean(func(*Values, bool) {}),
 			NoEffectReason: func(*Values) string { return reason + "; remove it" },
 		}

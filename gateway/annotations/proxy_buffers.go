@@ -27,36 +27,36 @@ func bufferFamily() []Annotation {
 		Name: "proxy-buffering",
 		Doc: "Reads the answer of an endpoint as fast as it arrives, and buffers what the client has not yet received, in memory and then " +
 			"in a temporary file. If off, the answer is passed on as it arrives.",
-		Values:  OnOffValues,
-		Default: "off",
-		Example: "on",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   OnOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
+		Values:           OnOffValues,
+		Default:          "off",
+		Example:          "on",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		Parse:            OnOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
 	}, {
 		Name: "proxy-request-buffering",
 		Doc: "Reads the whole body of a request before an endpoint is contacted. If off, the body is passed on as it arrives, and the " +
 			"request cannot be sent to another endpoint once a part of it has been sent.",
-		Values:  OnOffValues,
-		Default: "on",
-		Example: "off",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   OnOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
+		Values:           OnOffValues,
+		Default:          "on",
+		Example:          "off",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		Parse:            OnOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
 	}, {
 		Name: "proxy-buffer-size",
 		Doc: "Memory for the header of an answer, and size of each buffer of proxy-buffers-number. An answer with a larger header " +
 			"gives 502. Rounded up to whole KiB. Sizes from 5k to 31k were meant to raise the default of ingress-nginx, and count as 32k. " +
 			"4k saves memory with many WebSockets.",
-		Values:     sizeValues(kib, maxBufferBytes),
-		Default:    "32k",
-		Example:    "64k",
-		Risk:       Low,
-		Scope:      Paths,
-		Lenient:    true,
-		ClampToMax: true,
+		Values:           sizeValues(kib, maxBufferBytes),
+		Default:          "32k",
+		Example:          "64k",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		ClampToMax:       true,
 		Parse: sizeParser(kib, maxBufferBytes, func(v *Values, n int64) {
 			v.proxying().BufferSize = uint16(divideRoundingUp(n, kib))
 		}),
@@ -69,15 +69,15 @@ func bufferFamily() []Annotation {
 			return nil
 		},
 	}, {
-		Name:       "proxy-buffers-number",
-		Doc:        "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
-		Values:     NumberValues(minBuffers, maxBuffers),
-		Default:    "4",
-		Example:    "8",
-		Risk:       Low,
-		Scope:      Paths,
-		Lenient:    true,
-		ClampToMax: true,
+		Name:             "proxy-buffers-number",
+		Doc:              "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
+		Values:           NumberValues(minBuffers, maxBuffers),
+		Default:          "4",
+		Example:          "8",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		ClampToMax:       true,
 		Parse: Number(minBuffers, maxBuffers, func(v *Values, n int) {
 			v.proxying().Buffers = uint16(n)
 		}),
@@ -85,12 +85,12 @@ func bufferFamily() []Annotation {
 		Name: "proxy-busy-buffers-size",
 		Doc: "Maximum size of buffers that are being sent to the client while the rest of the answer is read, if proxy-buffering is " +
 			"on. At most one buffer less than there are. Less than one buffer means the default. Rounded up to whole KiB.",
-		Values:  sizeValues(kib, maxConnectionBufferBytes),
-		Default: "twice proxy-buffer-size",
-		Example: "64k",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
+		Values:           sizeValues(kib, maxConnectionBufferBytes),
+		Default:          "twice proxy-buffer-size",
+		Example:          "64k",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
 		Parse: sizeParser(kib, maxConnectionBufferBytes, func(v *Values, n int64) {
 			v.proxying().BusyBuffers = uint16(divideRoundingUp(n, kib))
 		}),
@@ -107,15 +107,15 @@ func bufferFamily() []Annotation {
 			return nil
 		},
 	}, {
-		Name:       "proxy-max-temp-file-size",
-		Doc:        "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
-		Values:     sizeValues(0, maxTempBytes),
-		Default:    "1024m",
-		Example:    "0",
-		Risk:       Low,
-		Scope:      Paths,
-		Lenient:    true,
-		ClampToMax: true,
+		Name:             "proxy-max-temp-file-size",
+		Doc:              "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
+		Values:           sizeValues(0, maxTempBytes),
+		Default:          "1024m",
+		Example:          "0",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		ClampToMax:       true,
 		Parse: sizeParser(0, maxTempBytes, func(v *Values, n int64) {
 			v.proxying().MaxTempFile = noTemporaryFile
 			if n > 0 {
@@ -123,14 +123,14 @@ func bufferFamily() []Annotation {
 			}
 		}),
 	}, {
-		Name:    "proxy-http-version",
-		Doc:     "HTTP version for requests to endpoints. With 1.0, neither WebSockets nor kept connections work.",
-		Values:  `"1.0" or "1.1"`,
-		Default: "1.1",
-		Example: "1.0",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
+		Name:             "proxy-http-version",
+		Doc:              "HTTP version for requests to endpoints. With 1.0, neither WebSockets nor kept connections work.",
+		Values:           `"1.0" or "1.1"`,
+		Default:          "1.1",
+		Example:          "1.0",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
 		Parse: Word([]string{"1.0", "1.1"}, func(v *Values, word string) {
 			isHTTP10 := word == "1.0"
 			v.proxying().HTTP10 = &isHTTP10
@@ -147,14 +147,14 @@ func bufferFamily() []Annotation {
 		Name: "proxy-body-size",
 		Doc: "Maximum size of a request body; a larger one gets 413, even if its size is not known in advance. 0 means no limit. " +
 			"For gRPC, and with proxy-request-buffering off, each new value costs a reload.",
-		Values:     sizeValues(0, maxBodyBytes),
-		Default:    "the setting maxBodySize (1MiB)",
-		Example:    "8m",
-		Risk:       Medium,
-		Scope:      Paths,
-		Lenient:    true,
-		ClampToMax: true,
-		Parse:      sizeParser(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
+		Values:           sizeValues(0, maxBodyBytes),
+		Default:          "the setting maxBodySize (1MiB)",
+		Example:          "8m",
+		Risk:             Medium,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		ClampToMax:       true,
+		Parse:            sizeParser(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
 	}}
 }
 

@@ -46,12 +46,12 @@ func proxyNextUpstream() Annotation {
 		Doc: "When a request is sent to another endpoint. This only happens before the first byte of an answer has gone to the client, and " +
 			"within the retry budget. POST, LOCK and PATCH are only sent again if no part of them was sent, unless non_idempotent is " +
 			"in the list.",
-		Values:  fmt.Sprintf("a list with spaces of %s and %s; or \"off\" alone", strings.Join(words, ", "), nonIdempotent),
-		Default: "the setting upstreams.nextUpstream (error timeout)",
-		Example: "error timeout http_502",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true, // An invalid value only causes a warning, and the default applies.
+		Values:           fmt.Sprintf("a list with spaces of %s and %s; or \"off\" alone", strings.Join(words, ", "), nonIdempotent),
+		Default:          "the setting upstreams.nextUpstream (error timeout)",
+		Example:          "error timeout http_502",
+		Risk:             Medium,
+		Scope:            Paths,
+		DefaultIfInvalid: true, // An invalid value only causes a warning, and the default applies.
 		Parse: func(value string, into *Values) error {
 			retryOn, retryNonIdempotent, err := ParseNextUpstream(value)
 			if err == nil {
@@ -126,15 +126,15 @@ func conditionOf(word string) model.RetryOn {
 // nextUpstreamFamily declares the Ingress annotations that limit the number and duration of retries.
 func nextUpstreamFamily() []Annotation {
 	return []Annotation{{
-		Name:       "proxy-next-upstream-tries",
-		Doc:        "Maximum number of endpoints that a request is sent to, including the first; 0 means all.",
-		Values:     NumberValues(0, maxTries),
-		Default:    "the setting upstreams.nextUpstreamTries (3)",
-		Example:    "2",
-		Risk:       Low,
-		Scope:      Paths,
-		Lenient:    true,
-		ClampToMax: true,
+		Name:             "proxy-next-upstream-tries",
+		Doc:              "Maximum number of endpoints that a request is sent to, including the first; 0 means all.",
+		Values:           NumberValues(0, maxTries),
+		Default:          "the setting upstreams.nextUpstreamTries (3)",
+		Example:          "2",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		ClampToMax:       true,
 		Parse: Number(0, maxTries, func(v *Values, n int) {
 			if n == 0 {
 				n = UnlimitedTries
@@ -142,15 +142,15 @@ func nextUpstreamFamily() []Annotation {
 			v.proxying().Tries = n
 		}),
 	}, {
-		Name:       "proxy-next-upstream-timeout",
-		Doc:        "How long after its start a request may still be sent to another endpoint; 0 means no limit.",
-		Values:     TimeValues(0, maxRetryTotal),
-		Default:    "the setting upstreams.nextUpstreamTimeout (0)",
-		Example:    "10",
-		Risk:       Low,
-		Scope:      Paths,
-		Lenient:    true,
-		ClampToMax: true,
-		Parse:      Seconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
+		Name:             "proxy-next-upstream-timeout",
+		Doc:              "How long after its start a request may still be sent to another endpoint; 0 means no limit.",
+		Values:           TimeValues(0, maxRetryTotal),
+		Default:          "the setting upstreams.nextUpstreamTimeout (0)",
+		Example:          "10",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		ClampToMax:       true,
+		Parse:            Seconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
 	}}
 }

@@ -6,11 +6,11 @@ func redirectFamily() []Annotation {
 		Name: "relative-redirects",
 		Doc: "Leaves scheme and host out of the Location where app-root, permanent-redirect, " +
 			"temporal-redirect or proxy-redirect-to is a path.",
-		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, Lenient: true,
+		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, DefaultIfInvalid: true,
 		Parse: Boolean(func(v *Values, on bool) { v.RelativeRedirects = on }),
 	}, {
 		Name: "use-port-in-redirects", Doc: "Writes the port into the redirect to https even if it is 443. Any other port is always written.",
-		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, Lenient: true,
+		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, DefaultIfInvalid: true,
 		Parse: Boolean(func(v *Values, on bool) { v.RedirectWithPort = on }),
 	}}
 }

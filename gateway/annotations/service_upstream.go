@@ -7,12 +7,12 @@ func serviceUpstream() Annotation {
 		Doc: "Sends requests to the address and port of the Service (clusterIP) instead of its endpoints, so that the cluster picks " +
 			"the pod. If that address cannot be reached, as from most hosts outside the cluster, requests go to the endpoints, which " +
 			"headgate backends lists as draining.",
-		Values:  BooleanValues,
-		Default: "the setting upstreams.serviceUpstream (false)",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().ServiceUpstream = &on }),
+		Values:           BooleanValues,
+		Default:          "the setting upstreams.serviceUpstream (false)",
+		Example:          "true",
+		Risk:             Low,
+		Scope:            Paths,
+		DefaultIfInvalid: true,
+		Parse:            Boolean(func(v *Values, on bool) { v.balancing().ServiceUpstream = &on }),
 	}
 }

@@ -21,7 +21,7 @@ func newTypedReader(unknownConsequence string) *Reader {
 	r := newReader(ServicePrefix, nil)
 	r.unknownConsequence = unknownConsequence
 	for _, a := range snippet.Typed() {
-		r.known[a.Name] = Annotation{Name: a.Name, Guards: a.RestrictsAccess}
+		r.known[a.Name] = Annotation{Name: a.Name, RestrictsAccess: a.RestrictsAccess}
 	}
 	return r
 }

@@ -41,12 +41,12 @@ func sourceRange(name, doc string, list func(*SourceRanges) *[]netip.Prefix) Ann
 		Name: name,
 		Doc: doc + " The address is that of the connection, or the one that a trusted proxy names (trustedProxies, useForwardedHeaders). " +
 			"Redirects to https are answered before the list is checked.",
-		Values:  fmt.Sprintf("networks and addresses of IPv4 and IPv6 with commas between them, at most %d", MaxNetworks),
-		Default: "all addresses are allowed",
-		Example: "10.0.0.0/8, 2001:db8::/32, 192.0.2.7",
-		Risk:    Medium,
-		Scope:   Paths,
-		Guards:  true,
+		Values:          fmt.Sprintf("networks and addresses of IPv4 and IPv6 with commas between them, at most %d", MaxNetworks),
+		Default:         "all addresses are allowed",
+		Example:         "10.0.0.0/8, 2001:db8::/32, 192.0.2.7",
+		Risk:            Medium,
+		Scope:           Paths,
+		RestrictsAccess: true,
 		Parse: func(value string, into *Values) error {
 			networks, err := ParseNetworks(value)
 			if err == nil {

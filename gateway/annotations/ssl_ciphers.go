@@ -14,7 +14,7 @@ func cipherFamily() []Annotation {
 			"A change reloads nginx.",
 		Values:  `a cipher list of OpenSSL: names separated by ":", "," or spaces`,
 		Default: "ECDHE with AES-GCM or ChaCha20", Example: "ECDHE+AES256:!SHA1", Risk: Low, Scope: Host,
-		Lenient: true,
+		DefaultIfInvalid: true,
 		Parse: func(value string, into *Values) error {
 			words := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(":, \n", r) })
 			list, err := model.ParseCiphers(strings.Join(words, ":"))
@@ -27,7 +27,7 @@ func cipherFamily() []Annotation {
 		Name:   "ssl-prefer-server-ciphers",
 		Doc:    "Chooses the cipher by the order of ssl-ciphers instead of the client's order. The same rules apply as to ssl-ciphers.",
 		Values: BooleanValues, Default: "true", Example: "false", Risk: Low, Scope: Host,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.Ciphers.ClientOrder = !on }),
+		DefaultIfInvalid: true,
+		Parse:            Boolean(func(v *Values, on bool) { v.Ciphers.ClientOrder = !on }),
 	}}
 }

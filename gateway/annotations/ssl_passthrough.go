@@ -8,12 +8,12 @@ func sslPassthrough() Annotation {
 			"to the backend of the path /. " +
 			"Source ranges apply to the connections. With authentication on the host, it is refused and TLS ends at the gateway. " +
 			"Other paths and annotations apply to plain HTTP only.",
-		Values:  BooleanValues,
-		Default: "false",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Host,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.Passthrough = on }),
+		Values:           BooleanValues,
+		Default:          "false",
+		Example:          "true",
+		Risk:             Low,
+		Scope:            Host,
+		DefaultIfInvalid: true,
+		Parse:            Boolean(func(v *Values, on bool) { v.Passthrough = on }),
 	}
 }

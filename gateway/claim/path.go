@@ -40,10 +40,10 @@ type Path struct {
 	Backend  Backend
 	// Variant is set where a rule has several backends: each has a Path of its own, with the same Position and Match.
 	Variant model.Variant
-	// Broken says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
-	Broken string
+	// UnservableReason says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
+	UnservableReason string
 	// AccessFingerprint identifies the access control of a Gateway API rule, whether that access control is valid or not.
-	Guards string
+	AccessFingerprint string
 	// Withdrawn is set by gateway/compose if the path exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
 	// DelegatedPrefixes lists the prefixes below this path that are delegated to other namespaces. gateway/compose sets it.
@@ -74,8 +74,8 @@ type Match struct {
 	When *model.Conditions
 }
 
-// Plain reports whether Value is certain to compile as a regular expression, so that the proxy need not check it.
-func (m *Match) Plain() bool {
+// HasOnlyPlainCharacters reports whether Value is certain to compile as a regular expression, so that the proxy need not check it.
+func (m *Match) HasOnlyPlainCharacters() bool {
 	for i := range len(m.Value) {
 		c := m.Value[i]
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // 0x20 makes a letter lower case

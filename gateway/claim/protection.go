@@ -31,7 +31,7 @@ func (c *Claim) Protects(p *Path) bool {
 
 // ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
-	ruleHasChecks := p.Guards != ""
+	ruleHasChecks := p.AccessFingerprint != ""
 	failsClosed := p.Filters.UnenforceableReason != "" || c.Withheld != ""
 	restrictsClientIPs := c.Clients != nil
 	if ruleHasChecks || failsClosed || restrictsClientIPs {
@@ -83,7 +83,7 @@ func (c *Claim) KeyOf(p *Path) MatchKey {
 	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
 	if p.Regex {
 		isGatewayAPIRoute := c.Derived
-		key.regex = isGatewayAPIRoute || !p.Plain()
+		key.regex = isGatewayAPIRoute || !p.HasOnlyPlainCharacters()
 	}
 	if !key.exact && !key.regex {
 		key.value = strings.TrimRight(p.Value, "/")

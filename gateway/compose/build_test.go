@@ -96,9 +96,9 @@ func TestRouteDefaults(t *testing.T) {
 
 // Encoders detect changes by comparing pointers. An unchanged host or upstream must keep its pointer, and a changed one must not.
 func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
-	b := compose.New(composetest.Defaults())
+	builder := compose.New(composetest.Defaults())
 	s := snapshotWithHosts(20)
-	first := b.Build(s, composetest.Now())
+	first := builder.Build(s, composetest.Now())
 
 	key := s.Ingresses[7].Key
 	touched := *s
@@ -108,7 +108,7 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	touched.Services = withReplaced(s.Services, 4, &snapshot.Service{
 		Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports,
 	})
-	second := b.Build(&touched, composetest.Now())
+	second := builder.Build(&touched, composetest.Now())
 
 	if !slices.Equal(first.Model.Hosts, second.Model.Hosts) {
 		t.Error("a host got a new pointer although none changed")
@@ -127,7 +127,7 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	again := touched
 	again.Ingresses = withReplaced(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
 	again.Ingresses[5].Key = s.Ingresses[5].Key
-	third := b.Build(&again, composetest.Now())
+	third := builder.Build(&again, composetest.Now())
 	for i, h := range third.Model.Hosts {
 		changed := h != second.Model.Hosts[i]
 		if wantChanged := i == 5; changed != wantChanged {
@@ -138,16 +138,16 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 
 // If nginx rejects a profile (a set of proxy settings), all routes that use it become unavailable.
 func TestRejectProfile(t *testing.T) {
-	o := composetest.Defaults()
+	options := composetest.Defaults()
 	// Name each profile after its body size limit, so that all routes use the profile "16m".
-	o.ProfileName = func(p model.Profile) string { return string(p.BodyClass) }
-	o.DefaultMaxBodyBytes = 16 << 20
-	b := compose.New(o)
+	options.ProfileName = func(p model.Profile) string { return string(p.BodyClass) }
+	options.DefaultMaxBodyBytes = 16 << 20
+	builder := compose.New(options)
 	s := snapshotWithHosts(1)
-	b.Build(s, composetest.Now())
-	b.RejectProfile("", "the default is never rejected")
-	b.RejectProfile("16m", `unknown directive "x"`)
-	r := b.Build(s, composetest.Now())
+	builder.Build(s, composetest.Now())
+	builder.RejectProfile("", "the default is never rejected")
+	builder.RejectProfile("16m", `unknown directive "x"`)
+	r := builder.Build(s, composetest.Now())
 	for _, route := range r.Model.Hosts[0].Routes {
 		if route.Unavailable == "" || len(route.Backends) > 0 {
 			t.Errorf("route %s is served with a rejected profile", route.Match.Path.Value)
@@ -168,18 +168,18 @@ func TestRejectProfile(t *testing.T) {
 // good version.
 func TestLastGoodOverRestart(t *testing.T) {
 	s := snapshotWithHosts(3)
-	b := compose.New(composetest.Defaults())
-	b.Build(s, composetest.Now())
+	builder := compose.New(composetest.Defaults())
+	builder.Build(s, composetest.Now())
 	// The state always has a list of the served Ingresses without a class. That list is empty in this test.
-	if kept := b.LastGood(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
+	if kept := builder.LastGood(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
 	broken.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "perhaps"
 	next := *s
 	next.Ingresses = withReplaced(s.Ingresses, 1, broken)
-	before := b.Build(&next, composetest.Now())
-	kept := b.LastGood()
+	before := builder.Build(&next, composetest.Now())
+	kept := builder.LastGood()
 	if !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
 		t.Fatalf("last good versions %v", kept)
 	}
@@ -220,29 +220,29 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	const certificate = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
 	const garbage = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
 	// buildWithRegexes builds, accepts all regexes as the proxy would, and builds again.
-	buildWithRegexes := func(b *compose.Builder, s *snapshot.Snapshot) *compose.Result {
+	buildWithRegexes := func(builder *compose.Builder, s *snapshot.Snapshot) *compose.Result {
 		t.Helper()
-		r := b.Build(s, composetest.Now())
+		r := builder.Build(s, composetest.Now())
 		verdicts := map[string]string{}
 		for _, pattern := range r.UnknownRegexes {
 			verdicts[pattern] = ""
 		}
-		b.LearnRegexes(verdicts)
-		return b.Build(s, composetest.Now())
+		builder.LearnRegexes(verdicts)
+		return builder.Build(s, composetest.Now())
 	}
-	b := compose.New(composetest.Defaults())
-	good := buildWithRegexes(b, snapshotWith(service("u1", "p2c")+certificate))
+	builder := compose.New(composetest.Defaults())
+	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+certificate))
 	// Identities are the client certificates for backend TLS, and PeerSecrets are the Secrets that they come from.
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
 	}
-	if kept := b.LastGood(); len(kept.Services) != 0 || len(kept.PeerSecrets) != 1 {
+	if kept := builder.LastGood(); len(kept.Services) != 0 || len(kept.PeerSecrets) != 1 {
 		t.Errorf("with valid objects, want only the Secret to be stored: %+v", kept)
 	}
 	broken := snapshotWith(service("u1", "best") + garbage) // "best" is not a valid algorithm
-	before := buildWithRegexes(b, broken)
-	kept := b.LastGood()
-	if again := b.LastGood(); !again.Equal(kept) {
+	before := buildWithRegexes(builder, broken)
+	kept := builder.LastGood()
+	if again := builder.LastGood(); !again.Equal(kept) {
 		t.Error("LastGood returned a different state although nothing changed")
 	}
 	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
@@ -283,7 +283,7 @@ notAfter: "2026-05-01T00:00:00Z"
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := compose.New(composetest.Defaults())
+	builder := compose.New(composetest.Defaults())
 	var certificate *model.Certificate
 	for _, step := range []struct {
 		now  string
@@ -301,7 +301,7 @@ notAfter: "2026-05-01T00:00:00Z"
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := b.Build(s, now)
+		r := builder.Build(s, now)
 		var got problem.Reason
 		if len(r.Problems) > 0 {
 			got = r.Problems[0].Reason
@@ -317,11 +317,11 @@ notAfter: "2026-05-01T00:00:00Z"
 }
 
 func TestListenersAreSorted(t *testing.T) {
-	o := composetest.Defaults()
+	options := composetest.Defaults()
 	for _, a := range []string{"[::]:80", "0.0.0.0:443", "0.0.0.0:80"} {
-		o.Listeners = append(o.Listeners, model.Listener{Address: netip.MustParseAddrPort(a)})
+		options.Listeners = append(options.Listeners, model.Listener{Address: netip.MustParseAddrPort(a)})
 	}
-	r := compose.New(o).Build(&snapshot.Snapshot{}, composetest.Now())
+	r := compose.New(options).Build(&snapshot.Snapshot{}, composetest.Now())
 	var got []string
 	for _, l := range r.Model.Listeners {
 		got = append(got, l.Address.String())
@@ -340,19 +340,19 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := compose.New(composetest.Defaults())
+	builder := compose.New(composetest.Defaults())
 	verdicts := map[string]string{"/[a]": ""} // maps each pattern to its error; "" means valid
 	for i := range 20_000 {
 		verdicts[fmt.Sprintf("/[%d]", i)] = ""
 	}
-	b.LearnRegexes(verdicts)
-	if r := b.Build(s, composetest.Now()); len(r.UnknownRegexes) != 0 {
+	builder.LearnRegexes(verdicts)
+	if r := builder.Build(s, composetest.Now()); len(r.UnknownRegexes) != 0 {
 		t.Errorf("a verdict in use was evicted: %v", r.UnknownRegexes)
 	}
 	next := appIngress(snapshot.Key{Namespace: "ns", Name: "j"}, 1, "/[%d]")
 	next.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "true"
 	more := &snapshot.Snapshot{Ingresses: append(slices.Clone(s.Ingresses), next)}
-	if r := b.Build(more, composetest.Now()); len(r.UnknownRegexes) != 5 {
+	if r := builder.Build(more, composetest.Now()); len(r.UnknownRegexes) != 5 {
 		t.Errorf("unknown regexes %v, want the five that were evicted while unused", r.UnknownRegexes)
 	}
 }

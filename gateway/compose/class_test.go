@@ -59,46 +59,46 @@ func TestTheDefaultClass(t *testing.T) {
 		servedBefore      []snapshot.Key      // classless Ingresses that this host served before
 		sharedRecord      *snapshot.Classless // classless Ingresses that any edge host serves
 		watchWithoutClass bool                // the option to serve every Ingress without a class
-		want              string              // names of the served Ingresses
-		problems          int                 // expected number of ClassMissing warnings
+		wantServed        string              // names of the served Ingresses
+		wantWarnings      int                 // expected number of ClassMissing warnings
 		suggestedClass    string              // the class that the warnings recommend; the youngest default class wins
 	}{
-		"ours": {classes: []*snapshot.IngressClass{ours}, want: "manifest"},
+		"ours": {classes: []*snapshot.IngressClass{ours}, wantServed: "manifest"},
 		"ours, one served before": {
-			classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1, suggestedClass: "edge",
+			classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1, suggestedClass: "edge",
 		},
 		"ours, one served by a host": {
-			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, want: "manifest old",
-			problems: 1, suggestedClass: "edge",
+			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, wantServed: "manifest old",
+			wantWarnings: 1, suggestedClass: "edge",
 		},
 		"ours, all served by a host": {
-			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, want: "manifest old older", problems: 2,
+			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, wantServed: "manifest old older", wantWarnings: 2,
 			suggestedClass: "edge",
 		},
 		"two of ours": {
-			classes: []*snapshot.IngressClass{ours, younger}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1,
+			classes: []*snapshot.IngressClass{ours, younger}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1,
 			suggestedClass: "edge2",
 		},
 		"somebody else's": {
 			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true},
 		},
-		"none":                               {servedBefore: []snapshot.Key{old}, want: "old", problems: 1, suggestedClass: "headgate"},
-		"somebody else's, watchWithoutClass": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, want: "manifest old older"},
+		"none":                               {servedBefore: []snapshot.Key{old}, wantServed: "old", wantWarnings: 1, suggestedClass: "headgate"},
+		"somebody else's, watchWithoutClass": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, wantServed: "manifest old older"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := composetest.Defaults()
-			source := o.Sources[0].(ingress.Source)
+			options := composetest.Defaults()
+			source := options.Sources[0].(ingress.Source)
 			source.WatchWithoutClass = c.watchWithoutClass
-			o.Sources[0] = source
-			b := compose.New(o)
-			b.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: c.servedBefore}})
-			r := b.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.sharedRecord}, composetest.Now())
-			if got := servedNames(r); got != c.want {
-				t.Errorf("served %q, want %q", got, c.want)
+			options.Sources[0] = source
+			builder := compose.New(options)
+			builder.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: c.servedBefore}})
+			r := builder.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.sharedRecord}, composetest.Now())
+			if got := servedNames(r); got != c.wantServed {
+				t.Errorf("served %q, want %q", got, c.wantServed)
 			}
 			warnings := slices.DeleteFunc(slices.Clone(r.Problems), func(p problem.Problem) bool { return p.Reason != problem.ClassMissing })
-			if len(warnings) != c.problems {
-				t.Errorf("problems %v, want %d", warnings, c.problems)
+			if len(warnings) != c.wantWarnings {
+				t.Errorf("problems %v, want %d", warnings, c.wantWarnings)
 			}
 			for _, p := range warnings {
 				if !p.Warning || !strings.HasSuffix(p.Message, "write ingressClassName: "+c.suggestedClass) {
@@ -112,22 +112,22 @@ func TestTheDefaultClass(t *testing.T) {
 // Once headgate has served an Ingress without a class, it keeps serving it until the Ingress names another controller's class. This
 // survives restarts, new options, recreating the class or the Ingress, and adding and removing headgate's own class.
 func TestClasslessIngressStaysServed(t *testing.T) {
-	b := compose.New(composetest.Defaults())
+	builder := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
-	b.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
+	builder.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
 	allClasses := []*snapshot.IngressClass{
 		defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"},
 	}
 	expectServed := func(step, want string, classes []*snapshot.IngressClass, ingresses ...*snapshot.Ingress) {
 		t.Helper()
-		r := b.Build(&snapshot.Snapshot{Ingresses: ingresses, IngressClasses: classes}, time.Unix(1, 0))
+		r := builder.Build(&snapshot.Snapshot{Ingresses: ingresses, IngressClasses: classes}, time.Unix(1, 0))
 		if got := servedNames(r); got != want {
 			t.Errorf("%s: served %q, want %q", step, got, want)
 		}
 	}
 	restart := func() {
 		t.Helper()
-		text, err := json.Marshal(b.LastGood())
+		text, err := json.Marshal(builder.LastGood())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,15 +138,15 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 		if kept.Classless == nil {
 			t.Error("an empty list of classless Ingresses was restored as nil")
 		}
-		b = compose.New(composetest.Defaults())
-		b.Restore(kept)
+		builder = compose.New(composetest.Defaults())
+		builder.Restore(kept)
 	}
 	expectServed("at first", "old", allClasses, old)
 	expectServed("the class is gone", "old", nil, old)
 	expectServed("the class is back", "old", allClasses, old)
 	expectServed("the Ingress is gone", "", allClasses)
 	expectServed("the Ingress is back", "old", allClasses, old)
-	b = b.Renew(composetest.Defaults())
+	builder = builder.Renew(composetest.Defaults())
 	expectServed("other options", "old", allClasses, old)
 	restart()
 	expectServed("after a restart", "old", allClasses, old)

@@ -380,11 +380,11 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 }
 
 // ownsPathInOtherNamespace reports whether an older Ingress of another namespace matches the path. No regex can take the path from it.
-func ownsPathInOtherNamespace(older, closed *snapshot.Ingress, path string) bool {
-	prefix := urlmatch.WithoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
-	isOlder := claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0
+func ownsPathInOtherNamespace(candidate, closed *snapshot.Ingress, path string) bool {
+	prefix := urlmatch.WithoutSlash(candidate.Spec.Rules[0].HTTP.Paths[0].Path)
+	isOlder := claim.CompareAge(&claim.Claim{Meta: &candidate.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0
 	matches := prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/")
-	return older.Namespace != closed.Namespace && isOlder && matches
+	return candidate.Namespace != closed.Namespace && isOlder && matches
 }
 
 func describeIngresses(list []*snapshot.Ingress) string {

@@ -42,39 +42,39 @@ type (
 )
 
 // Equal reports whether the two states are the same. It compares objects by pointer.
-func (k PersistentState) Equal(other PersistentState) bool {
-	return k.Kept.Equal(other.Kept) &&
-		slices.Equal(k.Services, other.Services) &&
-		sorted.EqualSlices(k.PeerSecrets, other.PeerSecrets) &&
-		slices.Equal(k.Certificates, other.Certificates) &&
-		slices.EqualFunc(k.Leases, other.Leases, ipam.Lease.Equal) &&
-		sorted.EqualSlices(k.Freed, other.Freed)
+func (s PersistentState) Equal(other PersistentState) bool {
+	return s.Kept.Equal(other.Kept) &&
+		slices.Equal(s.Services, other.Services) &&
+		sorted.EqualSlices(s.PeerSecrets, other.PeerSecrets) &&
+		slices.Equal(s.Certificates, other.Certificates) &&
+		slices.EqualFunc(s.Leases, other.Leases, ipam.Lease.Equal) &&
+		sorted.EqualSlices(s.Freed, other.Freed)
 }
 
 // LastGood returns the state that must survive a restart of the daemon.
 func (b *Builder) LastGood() PersistentState {
 	if b.persistent == nil { // Cached, because computing these lists visits all Services, Secrets and policies.
-		b.persistent = &PersistentState{Services: b.upstreams.Kept(), PeerSecrets: b.certs.Kept()}
-		b.persistent.EdgePolicies = b.policies.Kept()
+		b.persistent = &PersistentState{Services: b.upstreams.LastGoodServices(), PeerSecrets: b.certs.LastGoodBackendSecrets()}
+		b.persistent.EdgePolicies = b.policies.LastGoodVersions()
 	}
-	k := *b.persistent
-	k.Kept = b.intake.Kept()
-	k.EdgePolicies = b.persistent.EdgePolicies // The previous line has overwritten this field of the embedded struct.
-	k.Certificates = certs.SortedSecrets(b.placement.Gateways.Kept)
-	k.Leases = b.placement.Leases
-	k.Freed = b.placement.Freed
-	return k
+	saved := *b.persistent
+	saved.Kept = b.intake.PersistentState()
+	saved.EdgePolicies = b.persistent.EdgePolicies // The previous line has overwritten this field of the embedded struct.
+	saved.Certificates = certs.SortedSecrets(b.placement.Gateways.LastGoodSecrets)
+	saved.Leases = b.placement.Leases
+	saved.Freed = b.placement.Freed
+	return saved
 }
 
 // Restore restores what LastGood returned before a restart. Call it before the first Build. It drops the versions that are invalid
 // under the present options.
-func (b *Builder) Restore(k PersistentState) {
-	b.placement.Leases = k.Leases
-	b.placement.Freed = k.Freed
-	b.certs.Restore(k.Certificates, k.PeerSecrets)
-	b.policies.Restore(k.EdgePolicies)
-	b.intake.Restore(k.Kept)
-	b.upstreams.Restore(k.Services)
+func (b *Builder) Restore(saved PersistentState) {
+	b.placement.Leases = saved.Leases
+	b.placement.Freed = saved.Freed
+	b.certs.Restore(saved.Certificates, saved.PeerSecrets)
+	b.policies.Restore(saved.EdgePolicies)
+	b.intake.Restore(saved.Kept)
+	b.upstreams.Restore(saved.Services)
 }
 
 // Renew returns a new Builder for a changed configuration. The new Builder inherits the state of b, and its first Build is a full

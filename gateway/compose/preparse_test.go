@@ -57,16 +57,16 @@ func TestManySecretsAtOnceEqualOneByOne(t *testing.T) {
 		part.Secrets = s.Secrets[:n]
 		b.Build(&part, composetest.Now())
 	}
-	got := compose.New(composetest.Defaults()).Build(s, composetest.Now())
-	want := b.Build(s, composetest.Now())
-	if len(got.Model.Certificates) != len(s.Secrets) {
-		t.Errorf("got %d certificates, want one for each of the %d Secrets", len(got.Model.Certificates), len(s.Secrets))
+	allAtOnce := compose.New(composetest.Defaults()).Build(s, composetest.Now())
+	oneByOne := b.Build(s, composetest.Now())
+	if len(allAtOnce.Model.Certificates) != len(s.Secrets) {
+		t.Errorf("got %d certificates, want one for each of the %d Secrets", len(allAtOnce.Model.Certificates), len(s.Secrets))
 	}
-	if !reflect.DeepEqual(got.Model, want.Model) {
-		t.Errorf("all at once:\n%s\none by one:\n%s", composetest.Dump(got), composetest.Dump(want))
+	if !reflect.DeepEqual(allAtOnce.Model, oneByOne.Model) {
+		t.Errorf("all at once:\n%s\none by one:\n%s", composetest.Dump(allAtOnce), composetest.Dump(oneByOne))
 	}
-	if !slices.Equal(got.Problems, want.Problems) || len(got.Problems) != 2 {
-		t.Errorf("problems %v, want those of the Secret and its Ingress: %v", got.Problems, want.Problems)
+	if !slices.Equal(allAtOnce.Problems, oneByOne.Problems) || len(allAtOnce.Problems) != 2 {
+		t.Errorf("problems %v, want those of the Secret and its Ingress: %v", allAtOnce.Problems, oneByOne.Problems)
 	}
 }
 

@@ -290,16 +290,16 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		for range 30 {
 			w.edit(t, certificates)
 		}
-		b := New(options)
+		builder := New(options)
 		// Sometimes use tiny limits, so that the small cluster exceeds them.
-		b.state.Capacity = core.Capacity{
+		builder.state.Capacity = core.Capacity{
 			NamespaceProfiles: pick(t, "namespaceProfiles", 1, 2, core.MaxProfiles),
-			PolicyBytes:       b.state.PolicyBytes,
-			HostBytes:         pick(t, "hostBytes", b.state.HostBytes, 800, 300),
-			StateBytes:        pick(t, "stateBytes", b.state.StateBytes, 12_000, 6_000, 3_000),
-			TotalPeers:        pick(t, "totalPeers", b.state.TotalPeers, 5, 2),
-			SlowRegexes:       pick(t, "slowRegexes", b.state.SlowRegexes, 0),
-			TotalProfiles:     pick(t, "totalProfiles", b.state.TotalProfiles, 3, 1),
+			PolicyBytes:       builder.state.PolicyBytes,
+			HostBytes:         pick(t, "hostBytes", builder.state.HostBytes, 800, 300),
+			StateBytes:        pick(t, "stateBytes", builder.state.StateBytes, 12_000, 6_000, 3_000),
+			TotalPeers:        pick(t, "totalPeers", builder.state.TotalPeers, 5, 2),
+			SlowRegexes:       pick(t, "slowRegexes", builder.state.SlowRegexes, 0),
+			TotalProfiles:     pick(t, "totalProfiles", builder.state.TotalProfiles, 3, 1),
 		}
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
 			for range rapid.IntRange(0, 4).Draw(t, "edits") {
@@ -308,11 +308,11 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			now := testNow.Add(time.Duration(rapid.IntRange(-2, 2).Draw(t, "day")) * 24 * time.Hour)
 			s := w.snapshot()
 			scratch := New(options)
-			scratch.state.Capacity = b.state.Capacity
-			scratch.inherit(b)
-			got, want := b.Build(s, now), scratch.Build(s, now)
+			scratch.state.Capacity = builder.state.Capacity
+			scratch.inherit(builder)
+			got, want := builder.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
-			if kept := b.LastGood(); !slices.Equal(kept.Services, b.upstreams.Kept()) || !slices.Equal(kept.PeerSecrets, b.certs.Kept()) {
+			if kept := builder.LastGood(); !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) || !slices.Equal(kept.PeerSecrets, builder.certs.LastGoodBackendSecrets()) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
 			w.randomizeHealth(t, got.Checks.Slice())
@@ -326,9 +326,9 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 						verdicts[pattern] = "missing )"
 					}
 				}
-				b.LearnRegexes(verdicts)
+				builder.LearnRegexes(verdicts)
 			case 3:
-				b.RejectProfile("p", "unknown directive")
+				builder.RejectProfile("p", "unknown directive")
 			}
 		}
 	}
@@ -354,10 +354,10 @@ func requireEqual(t *rapid.T, got, want *Result) {
 	if want := profilesInUse(got.Model); !slices.Equal(got.Model.Profiles, want) {
 		t.Fatalf("the model lists profiles %+v, its routes have %+v", got.Model.Profiles, want)
 	}
-	a, b := parts(got), parts(want)
-	for name := range a {
-		if !reflect.DeepEqual(a[name], b[name]) {
-			t.Fatalf("%s differ:\nincremental  %s\nfrom scratch %s", name, formatDeep(a[name]), formatDeep(b[name]))
+	gotParts, wantParts := parts(got), parts(want)
+	for name := range gotParts {
+		if !reflect.DeepEqual(gotParts[name], wantParts[name]) {
+			t.Fatalf("%s differ:\nincremental  %s\nfrom scratch %s", name, formatDeep(gotParts[name]), formatDeep(wantParts[name]))
 		}
 	}
 }

@@ -148,7 +148,7 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 		Pools:              b.placement.MetalLB.Pools,
 		Direct:             direct,
 		RefusedPorts:       gateways.Refused,
-		ForwardedPorts:     gateways.Forwarded,
+		ForwardedPorts:     gateways.ForwardedTCP,
 		UDPPorts:           gateways.UDP,
 		TakenUDP:           b.placement.TakenUDP,
 		ClosedStreams:      closed,

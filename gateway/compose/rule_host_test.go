@@ -55,32 +55,32 @@ func routeMeta(namespace, name string) snapshot.Meta {
 	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}}
 }
 
-func (b *routeFixture) decode(fields string, into any) {
+func (f *routeFixture) decode(fields string, into any) {
 	if err := yaml.UnmarshalStrict([]byte("{"+fields+"}"), into); err != nil {
-		b.tb.Fatal(err)
+		f.tb.Fatal(err)
 	}
 }
 
-func (b *routeFixture) newRoute(namespace, name, fields string) *snapshot.HTTPRoute {
+func (f *routeFixture) newRoute(namespace, name, fields string) *snapshot.HTTPRoute {
 	r := &snapshot.HTTPRoute{Meta: routeMeta(namespace, name)}
-	b.decode(`parentRefs: [{name: edge, namespace: shop}], `+fields, &r.Spec)
+	f.decode(`parentRefs: [{name: edge, namespace: shop}], `+fields, &r.Spec)
 	return r
 }
 
 // put adds or replaces a route. It copies the sorted list, because the Builder still holds the old one.
-func (b *routeFixture) put(r *snapshot.HTTPRoute) {
-	all := b.snapshot.HTTPRoutes
+func (f *routeFixture) put(r *snapshot.HTTPRoute) {
+	all := f.snapshot.HTTPRoutes
 	at, found := slices.BinarySearchFunc(all, r, func(x, y *snapshot.HTTPRoute) int { return x.Compare(y.Key) })
 	rest := all[at:]
 	if found {
 		rest = rest[1:]
 	}
-	b.snapshot.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
+	f.snapshot.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
 }
 
 // build builds the model, and treats every regex as valid.
-func (b *routeFixture) build(builder *compose.Builder) *compose.Result {
-	s := b.snapshot
+func (f *routeFixture) build(builder *compose.Builder) *compose.Result {
+	s := f.snapshot
 	r := builder.Build(&s, composetest.Now())
 	if len(r.UnknownRegexes) == 0 {
 		return r

@@ -89,11 +89,11 @@ func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.
 
 // newReconciler returns a function that imitates one pass of the daemon: it builds and encodes the model, computes the update for
 // nginx, and records that update as applied.
-func (b *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
-	builder, encoder := compose.New(b.options), luastate.NewEncoder()
+func (f *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
+	builder, encoder := compose.New(f.options), luastate.NewEncoder()
 	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
 	return func() (*compose.Result, plan.Delta) {
-		r := b.build(builder)
+		r := f.build(builder)
 		state := encoder.Encode(r.Model)
 		delta := plan.Diff(applied, plan.Desired{State: state}).Delta
 		delta.Apply(applied.Pointers, applied.Bodies)
@@ -127,8 +127,8 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 			t.Errorf("%s: the routes were built more than once", name)
 		}
 		alone := luastate.NewEncoder().Encode(&model.Model{Settings: r.Model.Settings, Hosts: hosts[:1], Upstreams: r.Model.Upstreams})
-		if len(delta.Add) > len(alone.Objects()) {
-			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.Add), len(alone.Objects()))
+		if len(delta.AddBodies) > len(alone.Objects()) {
+			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.AddBodies), len(alone.Objects()))
 		}
 	}
 }

@@ -194,8 +194,8 @@ func buildValidatingRegexes(b *Builder, s *snapshot.Snapshot, validate func(patt
 // When a size limit forces paths to be dropped, each request must either reach the same route as without the limit, or fail.
 func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 	plain := []string{"/a", "/b", "/ab", "/secret", "/aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"}
-	element := rapid.SampledFrom(plain)
-	pattern := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
+	plainSegment := rapid.SampledFrom(plain)
+	regexSegment := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
 	rapid.Check(t, func(t *rapid.T) {
 		path := func(of *rapid.Generator[string]) string {
 			joined := strings.Join(rapid.SliceOfN(of, 1, 4).Draw(t, "path"), "")
@@ -203,23 +203,23 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 		}
 		regexes := rapid.Bool().Draw(t, "regexes")
 		var all []*snapshot.Ingress
-		paths := []string{"/"}
+		requestPaths := []string{"/"}
 		for i := range rapid.IntRange(2, 6).Draw(t, "ingresses") {
 			var annotations []string
-			elements := element
+			elements := plainSegment
 			if regexes && rapid.Bool().Draw(t, "regex") {
 				annotations = []string{"use-regex", "true"}
-				elements = pattern
+				elements = regexSegment
 			}
 			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 {
 				annotations = append(annotations, "auth-url", "http://missing.a.svc/")
 			}
-			own := []string{"/"}
+			ingressPaths := []string{"/"}
 			for range rapid.IntRange(0, 12).Draw(t, "paths") {
-				own = append(own, path(elements))
-				paths = append(paths, path(element))
+				ingressPaths = append(ingressPaths, path(elements))
+				requestPaths = append(requestPaths, path(plainSegment))
 			}
-			all = append(all, withHostAndPaths(annotatedIngress("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", own...))
+			all = append(all, withHostAndPaths(annotatedIngress("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", ingressPaths...))
 		}
 		unlimited, limited := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
 		limited.state.HostBytes = rapid.Int64Range(300, 4000).Draw(t, "room")
@@ -227,7 +227,7 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 		fullHost := buildAcceptingRegexes(unlimited, snapshotWithIngresses(all...)).Model.Hosts[0]
 		truncatedHost := buildAcceptingRegexes(limited, snapshotWithIngresses(all...)).Model.Hosts[0]
 		for range 30 {
-			request := rapid.SampledFrom(paths).Draw(t, "request") + rapid.SampledFrom([]string{"", "/x", "x"}).Draw(t, "rest")
+			request := rapid.SampledFrom(requestPaths).Draw(t, "request") + rapid.SampledFrom([]string{"", "/x", "x"}).Draw(t, "rest")
 			want, got := matchRoute(fullHost, request), matchRoute(truncatedHost, request)
 			if got == nil || got.Unavailable != "" {
 				continue

@@ -178,7 +178,7 @@ func (p *Policy) checkObject() {
 		block.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
 	}
 	if p.Draft != nil { // the newest manifest of the policy is invalid
-		block.Refuse("", "the policy cannot be used: %s", snapshot.HasDraft)
+		block.Refuse("", "the policy cannot be used: %s", snapshot.DraftMessage)
 	}
 	block.Unknown = block.Invalid
 	p.recordOutcome(block.Outcome)

@@ -109,7 +109,7 @@ type Block struct {
 type Outcome struct {
 	Filters  []Filter
 	Problems []problem.Problem
-	// Invalid is set by any error. MayHideCheck is set by an error that may hide a misplaced or misspelled access check, such as an
+	// Invalid is set by any error. Unknown is set by an error that may hide a misplaced or misspelled access check, such as an
 	// unknown field.
 	Invalid, Unknown bool
 	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.

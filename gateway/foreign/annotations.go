@@ -49,11 +49,11 @@ func (r *Reader) Read(object claim.Key, objectAnnotations map[string]string) []F
 // OfService returns a sorted list of the unenforced access control annotations of a backend's Service.
 func OfService(s *snapshot.Service) []Finding {
 	var findings []Finding
-	foreignAnnotations := s.Foreign
+	foreignAnnotations := s.ForeignAnnotations
 	// A draft is a newer but invalid version of the Service. Include its annotations, so that a new restriction is not missed.
 	if draft, has := s.Draft.(*snapshot.Service); has {
 		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations)) // a copy that is never nil
-		maps.Copy(foreignAnnotations, draft.Foreign)
+		maps.Copy(foreignAnnotations, draft.ForeignAnnotations)
 	}
 	for name, value := range foreignAnnotations {
 		for _, product := range snapshot.Products() {

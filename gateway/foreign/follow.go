@@ -143,7 +143,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
 	for _, key := range slices.SortedFunc(maps.Keys(d.covered), byName) {
 		if isStandardOriginal(key.Kind) && key.Kind != "Gateway" {
-			d.findUnserved(key, d.cachedRules(key), convertAgain)
+			d.recordUnserved(key, d.cachedRules(key), convertAgain)
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
@@ -157,53 +157,53 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 }
 
 // markCovered records the rules in a fingerprint, which is a dot-separated list of hashes, as covered.
-func (f *editDetector) markCovered(r claim.Replaced) {
-	if f.covered[r.Object] == nil {
-		f.covered[r.Object] = map[string]bool{}
+func (d *editDetector) markCovered(r claim.Replaced) {
+	if d.covered[r.Object] == nil {
+		d.covered[r.Object] = map[string]bool{}
 	}
 	for hash := range strings.SplitSeq(r.Fingerprint, ".") {
 		if hash != "" {
-			f.covered[r.Object][hash] = true
+			d.covered[r.Object][hash] = true
 		}
 	}
 }
 
-func (f *editDetector) cachedRules(key claim.Key) []accessRule {
-	if _, cached := f.rules[key]; !cached {
-		f.rules[key] = f.rulesOf(key)
+func (d *editDetector) cachedRules(key claim.Key) []accessRule {
+	if _, cached := d.rules[key]; !cached {
+		d.rules[key] = d.rulesOf(key)
 	}
-	return f.rules[key]
+	return d.rules[key]
 }
 
 // checkCopy marks a route as outdated if one of its originals has changed. It ignores routes that are not copies.
 // Any user can write the annotations. So a copy can only cover originals in its own namespace, and TLSOptions, which namespaces share.
-func (f *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
+func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
 		// A detached copy covers its original, whatever access rules the original has now.
 		originalName := strings.Replace(annotations[FromAnnotation], " ", "/", 1) // such as "Ingress/shop/wiki"
 		from := claim.ParseTarget(originalName).Object
 		if from.Namespace == route.Namespace {
-			f.markCovered(claim.Replaced{Object: from, Fingerprint: Unchecked})
+			d.markCovered(claim.Replaced{Object: from, Fingerprint: Unchecked})
 		}
 		return
 	}
-	f.copies[route] = originals[0].Object
+	d.copies[route] = originals[0].Object
 	// Iterate backwards, so that the message of the first changed original wins.
 	for _, original := range slices.Backward(originals) {
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
-			f.markCovered(original)
+			d.markCovered(original)
 		}
-		if ref := f.checkOriginal(original); ref.Unfollowed != "" {
+		if ref := d.checkOriginal(original); ref.Unfollowed != "" {
 			ref.Unfollowed += "; or detach this copy by removing its annotation " + OriginalsAnnotation
-			f.outdated[route] = ref
+			d.outdated[route] = ref
 		}
 	}
 }
 
 // checkOriginal returns a reference that makes the copy fail closed if the original was changed, was deleted or cannot be read.
 // It returns the zero value if the original still has the access rules that were converted.
-func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
+func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	key := original.Object
 	failClosed := func(format string, args ...any) claim.PolicyRef {
 		return claim.PolicyRef{Unfollowed: fmt.Sprintf(format, args...)}
@@ -211,17 +211,17 @@ func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	if !ValidObject(claim.Target{Object: key}.String()) {
 		return failClosed("its list of originals is invalid; %s", convertAgain)
 	}
-	if why := f.whyUnreadable(key); why != "" {
+	if why := d.whyUnreadable(key); why != "" {
 		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
 	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
 	if !isOriginal(key.Kind) { // The object has no routes of its own, like the Middleware of a Traefik entry point.
-		if f.verifyObject(original) != "" {
+		if d.verifyObject(original) != "" {
 			return changed
 		}
 		return claim.PolicyRef{}
 	}
-	rules := f.cachedRules(key)
+	rules := d.cachedRules(key)
 	if len(rules) == 0 {
 		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
 		deleted.By = key // By names the deleted object
@@ -246,42 +246,42 @@ func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 
 // checkForeign warns about a Traefik object whose rules are not covered by a copy or by headgate.yaml.
 // It checks IngressRoutes, and the default TLSOption if that requires client certificates.
-func (f *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
+func (d *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	var rules []accessRule
 	switch {
 	case object.Ignored: // the user has accepted the risk with an annotation
 		return
 	case key.Kind == snapshot.KindIngressRoute:
-		rules = f.cachedRules(key)
+		rules = d.cachedRules(key)
 	case key.Kind == snapshot.KindTLSOption && key.Name == defaultTLSOption && object.Restricts:
-		rules = []accessRule{{hash: f.fingerprintParts(key)[0], mayReject: true}}
+		rules = []accessRule{{hash: d.fingerprintParts(key)[0], mayReject: true}}
 	default:
 		return
 	}
 	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
 	subject := problem.ObjectOf(key.Kind, &object.Meta)
 	subject.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
-	unserved := f.findUnserved(key, rules, advice)
+	unserved := d.recordUnserved(key, rules, advice)
 	switch {
 	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.mayReject }):
-		f.Problems = append(f.Problems, problem.New(subject, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
+		d.Problems = append(d.Problems, problem.New(subject, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
 			"rules; the hosts that they concern fail closed in its namespace, but stay open in other namespaces; "+advice).AsWarning())
 	case len(unserved) > 0:
-		f.Problems = append(f.Problems, problem.New(subject, "spec", problem.Unsupported,
+		d.Problems = append(d.Problems, problem.New(subject, "spec", problem.Unsupported,
 			"it has routes that were not converted, and headgate does not serve them; "+convertAgain).AsWarning())
 	}
 }
 
-// findUnserved returns the rules of an object that are not covered. It also adds the rules that may reject clients to Edits.unserved.
-func (f *editDetector) findUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
+// recordUnserved returns the rules of an object that are not covered. It also adds the rules that may reject clients to Edits.unserved.
+func (d *editDetector) recordUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
 	for _, rule := range rules {
-		if known := f.covered[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {
+		if known := d.covered[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {
 			continue
 		}
 		unserved = append(unserved, rule)
 		if rule.mayReject {
 			why := fmt.Sprintf("%s has new access rules for a host of this object, and headgate cannot follow them; %s", key, advice)
-			f.unserved[key.Namespace] = append(f.unserved[key.Namespace], unservedCheck{key, rule.hosts, why})
+			d.unserved[key.Namespace] = append(d.unserved[key.Namespace], unservedCheck{key, rule.hosts, why})
 		}
 	}
 	return unserved

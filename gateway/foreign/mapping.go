@@ -32,7 +32,7 @@ type Mapper struct {
 
 // TargetAliases holds additional names by which the targets of an entry can select a finding's object. For example, an entry that
 // targets a GatewayClass also covers the findings on each Gateway of that class.
-type Place struct {
+type TargetAliases struct {
 	// Sections lists other names of the listener or rule, besides Finding.Section.
 	Sections []string
 	// Class is the GatewayClass of a Gateway, or the zero value.
@@ -41,14 +41,14 @@ type Place struct {
 
 // Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
 // attach. They come from entries without targets, which apply to every object that references the replaced foreign object.
-func (m Mapper) Replace(findings []Finding, place Place) (unresolved []Finding, refs []claim.PolicyRef) {
+func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
 	if !m.Adopting {
 		return findings, nil
 	}
 	for _, f := range findings {
 		var unmapped []claim.Replaced
 		for _, needed := range m.RequiredMappings(&f) {
-			found, mapped := m.replacementsOf(needed, &f, place)
+			found, mapped := m.replacementsOf(needed, &f, aliases)
 			refs = appendUnique(refs, found...)
 			if !mapped {
 				unmapped = append(unmapped, needed)
@@ -83,7 +83,7 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 
 // replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
 // If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
-func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (refs []claim.PolicyRef, mapped bool) {
+func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
 	// An object matches by name. An annotation must also have the confirmed hash of its value (fingerprint), unless that is Unchecked.
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
@@ -96,7 +96,7 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (
 		if !slices.ContainsFunc(entry.Replaces, matches) {
 			continue
 		}
-		if covers(entry, f, place) {
+		if covers(entry, f, aliases) {
 			return nil, true
 		}
 		// WhereNamed means that the entry's policy applies to every object that references the replaced item.
@@ -112,17 +112,17 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.On.Kind == "Service" }
 
 // covers reports whether an entry attaches its policy to all requests that the finding affects.
-func covers(entry edgepolicy.Default, f *Finding, place Place) bool {
+func covers(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
 	// An entry for a whole namespace applies only to its Ingresses and routes, not to Gateways or Services.
 	if entry.AppliesIn(f.On.Namespace) {
 		return f.On.Kind == "Ingress" || strings.HasSuffix(f.On.Kind, "Route")
 	}
 	// Otherwise a target must name the Gateway's class, or the finding's object: as a whole, or the affected listener or rule.
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
-		if t.Object == place.Class {
+		if t.Object == aliases.Class {
 			return true
 		}
-		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(place.Sections, t.Section)
+		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(aliases.Sections, t.Section)
 		return t.Object == f.On && coversSection
 	})
 }

@@ -42,15 +42,15 @@ type accessChecks struct {
 	mayReject  bool
 }
 
-func (g *accessChecks) addCheck(text string) {
-	g.hashInputs = append(slices.Clip(g.hashInputs), text) // Clip forces a copy, because the rules of an object share the initial list.
-	g.mayReject = true
+func (c *accessChecks) addCheck(text string) {
+	c.hashInputs = append(slices.Clip(c.hashInputs), text) // Clip forces a copy, because the rules of an object share the initial list.
+	c.mayReject = true
 }
 
 // ruleFor returns the rule that combines these checks with a request matcher. The order of the checks does not affect its hash.
-func (g *accessChecks) ruleFor(match ...string) accessRule {
-	texts := slices.Compact(slices.Sorted(slices.Values(g.hashInputs)))
-	return accessRule{hash: shortHash(slices.Concat(match, texts)...), mayReject: g.mayReject}
+func (c *accessChecks) ruleFor(match ...string) accessRule {
+	texts := slices.Compact(slices.Sorted(slices.Values(c.hashInputs)))
+	return accessRule{hash: shortHash(slices.Concat(match, texts)...), mayReject: c.mayReject}
 }
 
 // maxFiltersOfRule limits how many filters are followed for one rule. A chain that exceeds the limit is assumed to restrict access.

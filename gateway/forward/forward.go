@@ -205,10 +205,10 @@ type Stats struct {
 }
 
 // AddActive counts an open connection or UDP flow to a peer.
-func (f *Stats) AddActive(peer netip.AddrPort) {
-	if f.ActiveByPeer == nil {
-		f.ActiveByPeer = map[netip.AddrPort]uint64{}
+func (s *Stats) AddActive(peer netip.AddrPort) {
+	if s.ActiveByPeer == nil {
+		s.ActiveByPeer = map[netip.AddrPort]uint64{}
 	}
-	f.Active++
-	f.ActiveByPeer[peer]++
+	s.Active++
+	s.ActiveByPeer[peer]++
 }

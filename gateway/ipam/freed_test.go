@@ -20,33 +20,33 @@ type fakeCluster struct {
 
 // applyAndExpect makes the listed Services the only Services in the cluster, oldest first, and checks their addresses.
 // For example, "db=20 www=21" expects db at 192.0.2.20 and www at 192.0.2.21. "" deletes all Services.
-func (s *fakeCluster) applyAndExpect(want string) {
-	s.t.Helper()
+func (c *fakeCluster) applyAndExpect(want string) {
+	c.t.Helper()
 	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
 	for range 2 { // The first allocation assigns an address. The second finds it in the status, and serves it.
-		in := Input{Config: Config{Pools: []Pool{pool}, ByStatus: true}, Previous: s.leases}
+		in := Input{Config: Config{Pools: []Pool{pool}, ByStatus: true}, Previous: c.leases}
 		for field := range strings.FieldsSeq(want) {
 			name, _, _ := strings.Cut(field, "=")
 			service := &claim.Claim{
 				Kind: "Service", Meta: &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}},
 				Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.IPv4}},
 			}
-			if at := slices.IndexFunc(s.leases, func(l Lease) bool { return l.Owner == service.Key() }); at >= 0 {
-				service.Addresses.Status.Addresses = Addresses(s.leases[at].Assigned)
+			if at := slices.IndexFunc(c.leases, func(l Lease) bool { return l.Owner == service.Key() }); at >= 0 {
+				service.Addresses.Status.Addresses = Addresses(c.leases[at].Assigned)
 			}
 			in.Claims = append(in.Claims, service)
 		}
-		s.history = s.history.Record(in.Previous, in.Claims)
-		in.History = s.history
-		s.leases, _ = Allocate(in)
+		c.history = c.history.Record(in.Previous, in.Claims)
+		in.History = c.history
+		c.leases, _ = Allocate(in)
 	}
 	var got []string
-	for _, lease := range s.leases {
+	for _, lease := range c.leases {
 		lastOctet := lease.Served[0].Address.As4()[3]
 		got = append(got, fmt.Sprintf("%s=%d", lease.Owner.Name, lastOctet))
 	}
 	if strings.Join(got, " ") != want {
-		s.t.Fatalf("got %v, want %s", got, want)
+		c.t.Fatalf("got %v, want %s", got, want)
 	}
 }
 

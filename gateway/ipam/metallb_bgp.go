@@ -163,7 +163,7 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		peer.Multihop = source.Multihop || mayBeDistant
 	}
 	// OneFamily limits the session to the IP family of the router's address. An unnumbered peer, given by its interface, has none.
-	if source.OneFamily && source.Interface == "" {
+	if source.DisableMultiprotocol && source.Interface == "" {
 		peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
 	}
 	lacksPeerASN := peer.ASN == 0 && source.DynamicASN != "external"

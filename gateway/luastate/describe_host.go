@@ -24,12 +24,12 @@ func describeHost(object fields, refs References) []Part {
 	h.parts = []Part{{Settings: hostSettings}}
 	// Paths are in two places: in the host itself, and in a nested object for the paths that a regex outranks. For example, the regex
 	// "/api/v[12]" outranks the prefix "/api", because its literal start "/api/v" is longer.
-	elder := read[fields](object, fieldElder)
-	for _, paths := range []fields{object, elder} {
+	outranked := read[fields](object, fieldElder)
+	for _, paths := range []fields{object, outranked} {
 		h.addPaths("exact", read[map[string]int](paths, fieldExact))
 		h.addPaths("prefix", read[map[string]int](paths, fieldPrefix))
 	}
-	literalPrefixes := read[[]string](elder, fieldUnder)
+	literalPrefixes := read[[]string](outranked, fieldUnder)
 	// Each regex is an array that starts with the pattern and the route number.
 	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
 		var pattern string
@@ -64,12 +64,12 @@ type hostReader struct {
 
 func (h *hostReader) addPaths(kind string, paths map[string]int) {
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
-		n := paths[path]
+		routeNumber := paths[path]
 		// Prefixes are stored without their trailing slash.
 		if path == "" {
 			path = "/"
 		}
-		h.addPath(Part{Name: "path " + kind + " " + path}, n)
+		h.addPath(Part{Name: "path " + kind + " " + path}, routeNumber)
 	}
 }
 
@@ -91,7 +91,7 @@ func (h *hostReader) addPath(path Part, routeNumber int) {
 // describeRoute turns one encoded route into human-readable settings.
 func describeRoute(object fields, refs References) filter.Settings {
 	source := read[[]string](object, fieldSource) // kind, namespace, name, Service, port
-	closings := describeClosings(object)          // requests that the route rejects because another rule protects them
+	rejectedRequests := describeClosings(object)  // requests that the route rejects because another rule protects them
 	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](object, wrapper); inner != nil {
@@ -100,7 +100,7 @@ func describeRoute(object fields, refs References) filter.Settings {
 	}
 	// origin is set if the rewrite target is a URL. The client is then redirected to that site.
 	origin := read[string](object, fieldOrigin)
-	settings := append(describeBackend(object, source), closings...)
+	settings := append(describeBackend(object, source), rejectedRequests...)
 	if list := read[string](object, fieldClients); list != "" {
 		settings = append(settings, describeAllowListOfRoute(list, refs)...)
 	}

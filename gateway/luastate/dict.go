@@ -27,7 +27,7 @@ func BodyBytes(length int) int64 { return entryBytes(bodyKeyBytes, length) }
 // dictBytes returns the dict memory of the object's pointer and body.
 func (o *Object) dictBytes() int64 {
 	// A kept object is not pushed, and the proxy keeps its current value. That value's size is unknown here, so count an empty body.
-	if o.Kept() {
+	if o.IsSkipped() {
 		return PointerBytes(o.Pointer) + BodyBytes(0)
 	}
 	return PointerBytes(o.Pointer) + BodyBytes(len(o.Body))

@@ -37,19 +37,19 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	var regexes []regex
 	routes := newRouteList(names)
 	for _, r := range h.Routes {
-		n := routes.add(r)
+		routeNumber := routes.add(r)
 		switch r.Match.Path.Type {
 		case model.PathExact:
-			addFirst(exact, r.Match.Path.Value, n)
+			addFirst(exact, r.Match.Path.Value, routeNumber)
 		case model.PathPrefix:
 			path := strings.TrimRight(r.Match.Path.Value, "/")
 			if literals.outranks(path) {
-				addFirst(outrankedPrefix, path, n)
+				addFirst(outrankedPrefix, path, routeNumber)
 			} else {
-				addFirst(prefix, path, n)
+				addFirst(prefix, path, routeNumber)
 			}
 		case model.PathRegex:
-			regexes = append(regexes, regex{r.Match.Path, n})
+			regexes = append(regexes, regex{r.Match.Path, routeNumber})
 		case model.PathBeginning: // occurs only on Gateway API hosts
 		}
 	}
@@ -99,14 +99,14 @@ func newRegexPrefixes(h *model.Host) regexPrefixes {
 }
 
 // outranks reports whether some regex is more specific than a prefix path. For example, "/api/v[12]" outranks "/api".
-func (g regexPrefixes) outranks(prefix string) bool {
-	if len(g) == 0 {
+func (p regexPrefixes) outranks(prefix string) bool {
+	if len(p) == 0 {
 		return false
 	}
 	below := model.Lower(prefix) + "/"
 	// Appending a zero byte finds the first entry that is strictly greater than below.
-	at, _ := slices.BinarySearch(g, below+"\x00")
-	return at < len(g) && strings.HasPrefix(g[at], below)
+	at, _ := slices.BinarySearch(p, below+"\x00")
+	return at < len(p) && strings.HasPrefix(p[at], below)
 }
 
 func encodePlainPaths(j *jsonWriter, exact, prefix map[string]int) {

@@ -83,37 +83,37 @@ func outlineRoutes(host fields) []*model.Route {
 // outlinedFilter is a placeholder for a filter of which only the kind is known.
 type outlinedFilter string
 
-func (s outlinedFilter) Kind() string { return string(s) }
+func (f outlinedFilter) Kind() string { return string(f) }
 
-func outlineRoute(path model.PathMatch, f fields) *model.Route {
-	source := read[[]string](f, fieldSource)
+func outlineRoute(path model.PathMatch, encoded fields) *model.Route {
+	source := read[[]string](encoded, fieldSource)
 	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
-		if inner := read[fields](f, wrapper); inner != nil {
-			f = inner
+		if inner := read[fields](encoded, wrapper); inner != nil {
+			encoded = inner
 		}
 	}
 	r := &model.Route{
-		Match: model.Match{Path: path}, Clients: read[model.IPAllowListID](f, fieldClients),
+		Match: model.Match{Path: path}, Clients: read[model.IPAllowListID](encoded, fieldClients),
 		Source: model.Source{
 			Kind: elementAt(source, 0), Namespace: elementAt(source, 1), Name: elementAt(source, 2), Service: elementAt(source, 3),
 			Port: elementAt(source, 4),
 		},
 	}
-	if read[bool](f, fieldUnavailable) {
+	if read[bool](encoded, fieldUnavailable) {
 		r.Unavailable = "it was unavailable in the last known good state"
 	}
-	for _, id := range read[[]model.UpstreamID](f, fieldBackends) {
+	for _, id := range read[[]model.UpstreamID](encoded, fieldBackends) {
 		r.Backends = append(r.Backends, model.Backend{Upstream: id, Weight: 1})
 	}
-	if f[fieldRedirect] != nil {
+	if encoded[fieldRedirect] != nil {
 		r.Inline = append(r.Inline, model.RedirectHTTPS{})
 	}
-	if f[fieldRewrite] != nil {
+	if encoded[fieldRewrite] != nil {
 		r.Inline = append(r.Inline, model.RewritePath{})
 	}
 	// The field "steps" holds the route's filters by kind.
-	for _, kind := range slices.Sorted(maps.Keys(read[fields](f, fieldSteps))) {
+	for _, kind := range slices.Sorted(maps.Keys(read[fields](encoded, fieldSteps))) {
 		r.Filters = append(r.Filters, outlinedFilter(kind))
 	}
 	return r

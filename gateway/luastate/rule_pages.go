@@ -38,8 +38,8 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 // ruleEncoding encodes the changed Gateway API hosts of one model. The hosts of one HTTPRoute share their routes in memory,
 // so those routes are encoded only once.
 type ruleEncoding struct {
-	paged pagedHosts    // the pages from earlier models; updated in place
-	names *profileNames // a cache that the route encoder needs
+	pagesByHost pagedHosts    // the pages from earlier models; updated in place
+	names       *profileNames // a cache that the route encoder needs
 	// unpaged and pages cache the results so far, keyed by their first route.
 	unpaged, pages map[*model.Route]*page
 }
@@ -53,12 +53,12 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 	pointer := HostPointer(h)
 	if len(h.Routes) <= maxUnpagedRoutes {
 		if o := e.encodeUnpaged(h.Routes); len(o.Body) <= MaxValueBytes {
-			delete(e.paged, h.Key())
+			delete(e.pagesByHost, h.Key())
 			return &Object{Pointer: pointer, Hash: o.Hash, Body: o.Body}
 		}
 	}
 	// Split the routes into pages, and reuse each unchanged page from the host's previous version.
-	previousPages := e.paged[h.Key()]
+	previousPages := e.pagesByHost[h.Key()]
 	pages := make(map[*model.Route]*page, len(previousPages))
 	var objects []*Object
 	for rest := h.Routes; len(rest) > 0; {
@@ -70,7 +70,7 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 		objects = append(objects, next.objects...)
 		rest = rest[len(next.routes):]
 	}
-	e.paged[h.Key()] = pages
+	e.pagesByHost[h.Key()] = pages
 	var j jsonWriter
 	j.object(func() {
 		j.field(fieldPages).array(len(objects), func(i int) { j.text(objects[i].Hash) })

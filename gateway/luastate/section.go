@@ -20,7 +20,7 @@ const maxInPlaceChanges = 64
 
 // encode updates the cache to a new list, and records the differences in delta. Items are compared by pointer. An unchanged item is
 // not encoded again, provided that the list is sorted by less.
-func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, encode func(*T) *Object) {
+func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool, encode func(*T) *Object) {
 	if sorted.SameSlice(items, s.items) {
 		return
 	}
@@ -39,7 +39,7 @@ func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, enc
 					s.objects[i] = encode(items[i])
 				}
 				if old != s.objects[i] {
-					c.replaced = append(c.replaced, replacement{old, s.objects[i]})
+					delta.replaced = append(delta.replaced, replacement{old, s.objects[i]})
 				}
 			}
 			s.items = items
@@ -62,7 +62,7 @@ func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, enc
 	}
 	s.items = items
 	s.objects = objects
-	c.needsRebuild = true
+	delta.needsRebuild = true
 }
 
 // changedIndexes lists the indexes at which items differs from the cached list. It stops after maxInPlaceChanges+1 indexes.

@@ -20,15 +20,15 @@ type Object struct {
 // TooLarge reports whether the object exceeds the size limits of the push protocol.
 func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.Pointer) > MaxKeyBytes }
 
-// Kept reports whether the object is not pushed, so that the proxy keeps its current value.
-func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
+// IsSkipped reports whether the object is not pushed, so that the proxy keeps its current value.
+func (o *Object) IsSkipped() bool { return o.Keep || o.TooLarge() }
 
 // State is the immutable set of all objects, sorted by their unique pointers. The zero value is empty.
 // It is stored in chunks, and consecutive States share their unchanged chunks. So changing one of 25,000 objects allocates only 4 KB,
 // and does not touch the other objects.
 type State struct {
 	chunks    []*chunk
-	skipped   []*Object // the objects that are not pushed
+	kept      []*Object // the objects that are not pushed
 	dictBytes int64
 }
 
@@ -44,13 +44,13 @@ type chunk struct {
 	occupied [1 << bucketBits / 8]byte
 }
 
-func (r *chunk) markOccupied() {
-	for _, bucket := range r.buckets[:len(r.objects)] {
-		r.occupied[bucket/8] |= 1 << (bucket % 8)
+func (c *chunk) markOccupied() {
+	for _, bucket := range c.buckets[:len(c.objects)] {
+		c.occupied[bucket/8] |= 1 << (bucket % 8)
 	}
 }
 
-func (r *chunk) isOccupied(bucket uint16) bool { return r.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
+func (c *chunk) isOccupied(bucket uint16) bool { return c.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
 
 // bucketBits gives 4,096 buckets, so two given objects rarely share a bucket.
 const bucketBits = 12
@@ -70,16 +70,16 @@ func bucketOf(hash string) (bucket uint16) {
 func NewState(objects ...*Object) State {
 	var s State
 	for part := range slices.Chunk(objects, chunkLength) {
-		r := &chunk{objects: slices.Clone(part)}
+		current := &chunk{objects: slices.Clone(part)}
 		for i, o := range part {
-			r.buckets[i] = bucketOf(o.Hash)
+			current.buckets[i] = bucketOf(o.Hash)
 			s.dictBytes += o.dictBytes()
-			if o.Kept() {
-				s.skipped = append(s.skipped, o)
+			if o.IsSkipped() {
+				s.kept = append(s.kept, o)
 			}
 		}
-		r.markOccupied()
-		s.chunks = append(s.chunks, r)
+		current.markOccupied()
+		s.chunks = append(s.chunks, current)
 	}
 	return s
 }
@@ -90,9 +90,9 @@ func (s State) Objects() []*Object { return s.unsharedObjects(State{}) }
 // unsharedObjects lists the objects in the chunks that s does not share with other.
 func (s State) unsharedObjects(other State) []*Object {
 	var lists [][]*Object
-	for i, r := range s.chunks {
-		if i >= len(other.chunks) || other.chunks[i] != r {
-			lists = append(lists, r.objects)
+	for i, current := range s.chunks {
+		if i >= len(other.chunks) || other.chunks[i] != current {
+			lists = append(lists, current.objects)
 		}
 	}
 	return slices.Concat(lists...)
@@ -102,7 +102,7 @@ func (s State) unsharedObjects(other State) []*Object {
 func (s State) Empty() bool { return len(s.chunks) == 0 }
 
 // Kept returns the objects that are not pushed (see Object.Kept). The list must not be changed.
-func (s State) Kept() []*Object { return s.skipped }
+func (s State) Kept() []*Object { return s.kept }
 
 // DictBytes returns the memory that the objects need in nginx's shared dict. A body that several pointers share counts each time.
 func (s State) DictBytes() int64 { return s.dictBytes }
@@ -119,8 +119,8 @@ func comparePointer(o *Object, pointer string) int { return strings.Compare(o.Po
 
 func (s State) search(pointer string) (chunkIndex, index int, found bool) {
 	// Find the first chunk whose last pointer is not less than the wanted pointer, and then search within that chunk.
-	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, pointer, func(r *chunk, pointer string) int {
-		return comparePointer(r.objects[len(r.objects)-1], pointer)
+	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, pointer, func(c *chunk, pointer string) int {
+		return comparePointer(c.objects[len(c.objects)-1], pointer)
 	})
 	if chunkIndex < len(s.chunks) {
 		index, found = slices.BinarySearchFunc(s.chunks[chunkIndex].objects, pointer, comparePointer)
@@ -166,13 +166,13 @@ func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
 			wanted = append(wanted, bucket)
 		}
 	}
-	for _, r := range s.chunks {
-		if !slices.ContainsFunc(wanted, r.isOccupied) {
+	for _, current := range s.chunks {
+		if !slices.ContainsFunc(wanted, current.isOccupied) {
 			continue
 		}
-		for i, bucket := range r.buckets[:len(r.objects)] {
-			if isWanted[bucket] && !r.objects[i].Kept() {
-				delete(hashes, r.objects[i].Hash)
+		for i, bucket := range current.buckets[:len(current.objects)] {
+			if isWanted[bucket] && !current.objects[i].IsSkipped() {
+				delete(hashes, current.objects[i].Hash)
 			}
 		}
 	}
@@ -188,24 +188,24 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 		return s, true
 	}
 	s.chunks = slices.Clone(s.chunks)
-	for _, c := range list {
-		if c.old == nil || c.next == nil || c.old.Pointer != c.next.Pointer {
+	for _, change := range list {
+		if change.old == nil || change.next == nil || change.old.Pointer != change.next.Pointer {
 			return State{}, false
 		}
-		if c.old.Kept() || c.next.Kept() {
+		if change.old.IsSkipped() || change.next.IsSkipped() {
 			return State{}, false
 		}
-		chunkIndex, index, found := s.search(c.old.Pointer)
-		if !found || s.chunks[chunkIndex].objects[index] != c.old {
+		chunkIndex, index, found := s.search(change.old.Pointer)
+		if !found || s.chunks[chunkIndex].objects[index] != change.old {
 			return State{}, false
 		}
 		// Copy the chunk before changing it, because older States share it.
 		changed := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
-		changed.objects[index] = c.next
-		changed.buckets[index] = bucketOf(c.next.Hash)
+		changed.objects[index] = change.next
+		changed.buckets[index] = bucketOf(change.next.Hash)
 		changed.markOccupied()
 		s.chunks[chunkIndex] = changed
-		s.dictBytes += c.next.dictBytes() - c.old.dictBytes()
+		s.dictBytes += change.next.dictBytes() - change.old.dictBytes()
 	}
 	return s, true
 }

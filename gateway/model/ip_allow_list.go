@@ -51,45 +51,45 @@ func NewIPAllowList(allow, deny []netip.Prefix) *IPAllowList {
 }
 
 // Intersect returns the addresses that both lists allow. Either list may be nil.
-func (c *IPAllowList) Intersect(other *IPAllowList) *IPAllowList {
+func (l *IPAllowList) Intersect(other *IPAllowList) *IPAllowList {
 	switch {
-	case c == nil || c == other:
+	case l == nil || l == other:
 		return other
 	case other == nil:
-		return c
+		return l
 	}
-	both := c.setBuilder()
+	both := l.setBuilder()
 	both.Intersect(buildSet(other.setBuilder()))
 	return allowListFromSet(buildSet(both))
 }
 
 // Contains reports whether the list allows an address. A non-nil list never allows an invalid address.
-func (c *IPAllowList) Contains(a netip.Addr) bool {
-	if c == nil {
+func (l *IPAllowList) Contains(a netip.Addr) bool {
+	if l == nil {
 		return true
 	}
 	a = a.WithZone("").Unmap()
-	ranges := c.IPv6
+	ranges := l.IPv6
 	if a.Is4() {
-		ranges = c.IPv4
+		ranges = l.IPv4
 	}
 	return slices.ContainsFunc(ranges, func(r AddressRange) bool { return r.IPRange().Contains(a) })
 }
 
 // withID computes the list's ID. It returns nil instead if the list allows every address.
-func (c *IPAllowList) withID() *IPAllowList {
-	if slices.Equal(c.IPv4, []AddressRange{wholeIPv4()}) && slices.Equal(c.IPv6, []AddressRange{wholeIPv6()}) {
+func (l *IPAllowList) withID() *IPAllowList {
+	if slices.Equal(l.IPv4, []AddressRange{wholeIPv4()}) && slices.Equal(l.IPv6, []AddressRange{wholeIPv6()}) {
 		return nil
 	}
 	hash := sha256.New()
-	for _, r := range slices.Concat(c.IPv4, c.IPv6) {
+	for _, r := range slices.Concat(l.IPv4, l.IPv6) {
 		hash.Write(r.First.AsSlice()) // 4 or 16 bytes
 		hash.Write(r.Last.AsSlice())
 	}
 	// Also hash the number of IPv4 ranges. Otherwise four IPv4 ranges could have the same bytes as one IPv6 range.
-	hash.Write([]byte{byte(len(c.IPv4) >> 16), byte(len(c.IPv4) >> 8), byte(len(c.IPv4))})
-	c.ID = IPAllowListID(hex.EncodeToString(hash.Sum(nil)[:16]))
-	return c
+	hash.Write([]byte{byte(len(l.IPv4) >> 16), byte(len(l.IPv4) >> 8), byte(len(l.IPv4))})
+	l.ID = IPAllowListID(hex.EncodeToString(hash.Sum(nil)[:16]))
+	return l
 }
 
 func wholeIPv4() AddressRange {
@@ -116,9 +116,9 @@ func RangeOf(p netip.Prefix) AddressRange { return AddressRange{p.Addr(), netipx
 func (r AddressRange) IPRange() netipx.IPRange { return netipx.IPRangeFrom(r.First, r.Last) }
 
 // setBuilder returns a builder that starts with the addresses of the list.
-func (c *IPAllowList) setBuilder() *netipx.IPSetBuilder {
+func (l *IPAllowList) setBuilder() *netipx.IPSetBuilder {
 	builder := new(netipx.IPSetBuilder)
-	for _, r := range slices.Concat(c.IPv4, c.IPv6) {
+	for _, r := range slices.Concat(l.IPv4, l.IPv6) {
 		builder.AddRange(r.IPRange())
 	}
 	return builder

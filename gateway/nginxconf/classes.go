@@ -34,10 +34,10 @@ func (c conf) writeClassSessionCache(w *writer, l model.Listener) {
 	size := c.http.TLS.SessionCacheBytes
 	classIndex := slices.IndexFunc(c.settings.Classes, func(class model.Class) bool { return class.Name == c.classOf(l) })
 	// hostTLS.sessions is a suffix for cache names. It is empty if no host verifies clients, and then sharing one cache is safe.
-	if classIndex < 0 || size == 0 || c.hostTLS.sessions == "" {
+	if classIndex < 0 || size == 0 || c.hostTLS.sessionCacheSuffix == "" {
 		return
 	}
 	// join concatenates its parts. The result looks like "ssl_session_cache shared:headgate_tls_class0<suffix>:10m;".
-	zone := join{literal("shared:headgate_tls_class"), number(classIndex), c.hostTLS.sessions}
+	zone := join{literal("shared:headgate_tls_class"), number(classIndex), c.hostTLS.sessionCacheSuffix}
 	w.directive("ssl_session_cache", join{zone, literal(":"), formatSize(size)})
 }

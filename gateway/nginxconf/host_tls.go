@@ -18,10 +18,10 @@ type hostTLS struct {
 	hosts map[serverKey][]model.HostName
 	// authorities has a "host=CA ID" entry for each of those hosts, for use by Lua.
 	authorities []name
-	// sessions is a suffix for the name of the TLS session cache. It changes whenever client verification changes, which empties the cache.
+	// sessionCacheSuffix is a suffix for the name of the TLS session cache. It changes whenever client verification changes, which empties the cache.
 	// It is "" if no client is verified.
-	sessions name
-	files    []File // the CA and CRL files that nginx.conf references
+	sessionCacheSuffix name
+	files              []File // the CA and CRL files that nginx.conf references
 }
 
 // serverKey identifies a server block on the addresses of one Ingress class. The id "" means the default server.
@@ -43,7 +43,7 @@ var (
 // newHostTLS validates the model again, because its values go into nginx.conf. Invalid servers are skipped and recorded in refused.
 func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 	result := hostTLS{hosts: map[serverKey][]model.HostName{}}
-	known := map[string]bool{"": true} // the IDs of the valid servers, including the default server
+	validServers := map[string]bool{"": true} // the IDs of the valid servers, including the default server
 	addFile := func(name, content string) path {
 		p := path{dir.text + "/" + name}
 		if content != "" {
@@ -56,7 +56,7 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 			refused[s.ID] = err.Error()
 			continue
 		}
-		known[s.ID] = true
+		validServers[s.ID] = true
 		caFile := addFile(s.ID+".clients", s.CA)
 		crlFile := addFile(s.ID+".crl", s.CRL)
 		result.servers = append(result.servers, tlsServer{TLSServer: s, ca: caFile, crl: crlFile})
@@ -64,7 +64,7 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 	// Assign each host to its server. verifiedHosts collects the assignments that affect client verification, to be hashed below.
 	var verifiedHosts []byte
 	for _, h := range m.Hosts {
-		if !known[h.Server] {
+		if !validServers[h.Server] {
 			continue
 		}
 		// Skip a host with any value that is unsafe to write into nginx.conf.
@@ -86,7 +86,7 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		}
 	}
 	if len(verifiedHosts) > 0 {
-		result.sessions = name("_" + shortHash(verifiedHosts))
+		result.sessionCacheSuffix = name("_" + shortHash(verifiedHosts))
 	}
 	return result
 }

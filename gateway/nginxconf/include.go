@@ -157,9 +157,9 @@ func checkDirective(context Context, d nginxsyntax.Directive) error {
 	return fmt.Errorf("line %d: %q is not allowed here: %s", d.Line, d.Name, rules[at].advice)
 }
 
-// checkIncludes computes the paths of the copies. A private nginx, which only simulates requests for `headgate explain`, gets no
+// prepareIncludes computes the paths of the copies. A private nginx, which only simulates requests for `headgate explain`, gets no
 // includes, because they may open ports and files.
-func (c *conf) checkIncludes(l Layout) error {
+func (c *conf) prepareIncludes(l Layout) error {
 	if l.Private {
 		return nil
 	}

@@ -246,7 +246,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 			ErrLayout, longest))
 	}
 	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
-	errs = append(errs, c.checkHTTP(m.Settings.HTTP, l.Brotli), c.checkLua(l), c.checkNames(l), c.checkIncludes(l), checkSettings(m))
+	errs = append(errs, c.checkHTTP(m.Settings.HTTP, l.Brotli), c.checkLua(l), c.checkNames(l), c.prepareIncludes(l), checkSettings(m))
 	return c, errors.Join(errs...)
 }
 

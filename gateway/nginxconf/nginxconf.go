@@ -64,65 +64,65 @@ const generationMark = "0000000000000000"
 
 // Render writes nginx.conf. The error names a field of Layout that cannot be written safely or is
 // missing, or a setting out of its range; objects of the cluster cannot cause one.
-func Render(m *model.Model, l Layout) (Config, error) {
-	c, err := l.check(m)
+func Render(m *model.Model, layout Layout) (Config, error) {
+	input, err := layout.check(m)
 	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: %w", err)
 	}
-	c.settings = m.Settings
-	c.listeners = slices.Clone(m.Listeners)
+	input.settings = m.Settings
+	input.listeners = slices.Clone(m.Listeners)
 	// Enable HTTP/3 only on HTTPS listeners, and only if this nginx supports it. Sort the listeners to make the output deterministic.
-	for i, li := range c.listeners {
-		c.listeners[i].HTTP3 = li.HTTP3 && li.Scheme == model.HTTPS && l.HTTP3
+	for i, listener := range input.listeners {
+		input.listeners[i].HTTP3 = listener.HTTP3 && listener.Scheme == model.HTTPS && layout.HTTP3
 	}
-	slices.SortFunc(c.listeners, func(a, b model.Listener) int {
+	slices.SortFunc(input.listeners, func(a, b model.Listener) int {
 		return strings.Compare(listenerName(a), listenerName(b))
 	})
 	// Validate the profiles and the per-host TLS settings. Invalid entries are skipped and recorded in refused.
-	resolver := newProfileResolver(m, l, c.tlsDir)
-	c.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile)
+	resolver := newProfileResolver(m, layout, input.tlsDir)
+	input.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile)
 	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: the default profile: %w", err)
 	}
 	var refused map[string]string
-	c.profiles, refused = collectProfiles(m, l.KeepProfiles, resolver)
-	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
+	input.profiles, refused = collectProfiles(m, layout.KeepProfiles, resolver)
+	input.hostTLS = newHostTLS(m.HostTLS, input.tlsDir, refused)
 	// Decide which optional parts the file needs. The Keep fields of the layout retain a part that the running nginx already has.
-	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
-	needsLogPhase := m.LogPhase() || responsesUseDisk || c.hasAccessLog
-	c.logPhase = needsLogPhase || l.KeepLogPhase
-	c.hasConcurrencyLimits = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
+	responsesUseDisk := input.usesCache() || input.reservesDiskForResponses()
+	needsLogPhase := m.LogPhase() || responsesUseDisk || input.hasAccessLog
+	input.logPhase = needsLogPhase || layout.KeepLogPhase
+	input.hasConcurrencyLimits = layout.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
 	// The support for passthrough is a hook on the TLS ClientHello. Some Gateway listeners and ACME's TLS-ALPN-01 challenge need it too.
 	needsClientHello := usesPassthrough(m) || needsClientHelloPhase(m.Gateways) || m.Settings.ACMEByTLS
-	c.passthrough = needsClientHello || l.KeepPassthrough
+	input.passthrough = needsClientHello || layout.KeepPassthrough
 
 	// The file contains its own hash. So render it with a placeholder, hash it, and then replace the placeholder.
-	text := c.renderFile(generationMark)
+	text := input.renderFile(generationMark)
 	generation := shortHash(text)
 	// Search with the quotes, because a path may also contain 16 zeros, but never a quote.
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
 	config := Config{
-		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough,
-		Globals: c.hashGlobalSettings(),
+		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: input.logPhase, Passthrough: input.passthrough,
+		Globals: input.hashGlobalSettings(),
 	}
 	// Render each profile's location again on its own, to hash it separately.
-	for _, p := range c.profiles {
+	for _, p := range input.profiles {
 		w := &writer{}
-		c.writeProfileLocation(w, p)
+		input.writeProfileLocation(w, p)
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
-	config.Limited = c.hasConcurrencyLimits
+	config.Limited = input.hasConcurrencyLimits
 	config.HostTLS = m.HostTLS
-	config.Files = slices.Concat(c.hostTLS.files, c.includeFiles)
-	config.addProfileResources(c.profiles, resolver)
-	for _, li := range c.listeners {
-		config.Listeners = append(config.Listeners, listenerName(li))
+	config.Files = slices.Concat(input.hostTLS.files, input.includeFiles)
+	config.addProfileResources(input.profiles, resolver)
+	for _, listener := range input.listeners {
+		config.Listeners = append(config.Listeners, listenerName(listener))
 	}
 	// Ingress classes with their own IP addresses may add listeners.
-	for _, li := range c.classListeners() {
-		config.Listeners = append(config.Listeners, listenerName(li)+" class "+string(c.classOf(li)))
+	for _, listener := range input.classListeners() {
+		config.Listeners = append(config.Listeners, listenerName(listener)+" class "+string(input.classOf(listener)))
 	}
 	return config, nil
 }

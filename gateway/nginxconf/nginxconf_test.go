@@ -69,19 +69,19 @@ func goldenCases() []goldenCase {
 	tuned.WorkerProcesses = 4
 	tuned.HSTS = model.HSTS{Enabled: true, MaxAge: time.Hour, Preload: true}
 	tuned.DefaultProfile = model.Profile{Buffering: true, BodyClass: model.Body16M}
-	plain := testSettings()
-	plain.HSTS.Enabled = false
-	counted := testSettings()
-	counted.RequestMetrics, counted.StrictAnswers = true, true
+	withoutHSTS := testSettings()
+	withoutHSTS.HSTS.Enabled = false
+	withMetrics := testSettings()
+	withMetrics.RequestMetrics, withMetrics.StrictAnswers = true, true
 	return []goldenCase{
 		{name: goldenconf.Base, model: model.Model{Settings: testSettings(), Listeners: onlyHTTP}},
 		{name: "protocols", model: protocolModel(testSettings()), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "protocols-forwarded", model: protocolModel(trusting), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "buffers", model: bufferModel()},
-		{name: "metrics-and-json-log", model: model.Model{Settings: counted, Listeners: onlyHTTPS}, layout: func(l *Layout) {
+		{name: "metrics-and-json-log", model: model.Model{Settings: withMetrics, Listeners: onlyHTTPS}, layout: func(l *Layout) {
 			l.AccessLog, l.AccessLogFormat = "/var/log/headgate/access.log", AccessLogJSON
 		}},
-		{name: "http-only", model: model.Model{Settings: plain, Listeners: []model.Listener{httpListener("127.0.0.1:8080")}}},
+		{name: "http-only", model: model.Model{Settings: withoutHSTS, Listeners: []model.Listener{httpListener("127.0.0.1:8080")}}},
 		{name: "standard", model: model.Model{Settings: testSettings(), Listeners: standard}},
 		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: onlyHTTPS}, layout: func(l *Layout) {
 			l.HTTP2Directive = true

@@ -30,9 +30,9 @@ func (p path) appendTo(b []byte) []byte {
 	return append(b, '"')
 }
 
-// forbidden are the bytes that end or change a quoted string in nginx.conf or Lua, expand a variable
+// forbiddenPathBytes are the bytes that end or change a quoted string in nginx.conf or Lua, expand a variable
 // there, or would mislead a reader.
-const forbidden = "\"'\\;{}$`"
+const forbiddenPathBytes = "\"'\\;{}$`"
 
 func checkPathCharacters(s, forbiddenBytes string) error {
 	for i := range len(s) {
@@ -54,7 +54,7 @@ func parsePath(s string) (path, error) {
 	if !filepath.IsAbs(s) {
 		return path{}, fmt.Errorf("%q is not absolute; write a path that starts with /", s)
 	}
-	if err := checkPathCharacters(s, forbidden); err != nil {
+	if err := checkPathCharacters(s, forbiddenPathBytes); err != nil {
 		return path{}, err
 	}
 	return path{s}, nil
@@ -165,7 +165,7 @@ func (w *writer) indent() {
 
 // directive writes "name value …;".
 func (w *writer) directive(name literal, values ...value) {
-	w.head(name, values)
+	w.writeNameAndValues(name, values)
 	w.buf = append(w.buf, ";\n"...)
 }
 
@@ -182,7 +182,7 @@ func (w *writer) lines(lines ...literal) {
 
 // block writes "name value … { body }".
 func (w *writer) block(body func(), name literal, values ...value) {
-	w.head(name, values)
+	w.writeNameAndValues(name, values)
 	w.buf = append(w.buf, " {\n"...)
 	w.depth++
 	body()
@@ -191,7 +191,7 @@ func (w *writer) block(body func(), name literal, values ...value) {
 	w.buf = append(w.buf, "}\n"...)
 }
 
-func (w *writer) head(name literal, values []value) {
+func (w *writer) writeNameAndValues(name literal, values []value) {
 	w.indent()
 	w.buf = append(w.buf, name...)
 	for _, v := range values {

@@ -12,13 +12,13 @@ import (
 // and pointers, which map a name such as "host/shop.example" to a hash. Each list is sorted, so equal updates encode to equal bytes.
 type Delta struct {
 	// AddBodies lists the bodies that the dict lacks, sorted by hash.
-	Add []Body
+	AddBodies []Body
 	// SetPointers lists the pointers to write. Upstreams, certificates and settings come before the hosts and SNI names that reference them.
-	Set []Pointer
+	SetPointers []Pointer
 	// DeletePointers lists the pointers to remove after the new revision is committed. Hosts and SNI names come first.
-	Delete []string
+	DeletePointers []string
 	// DeleteBodies lists the hashes of the bodies that no pointer references any more.
-	Drop []string
+	DeleteBodies []string
 	// TooLarge lists the pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies, so they are no change.
 	TooLarge []string
 }
@@ -36,7 +36,7 @@ type Pointer struct {
 
 // Empty reports that there is nothing to change.
 func (d Delta) Empty() bool {
-	return len(d.Add) == 0 && len(d.Set) == 0 && len(d.Delete) == 0 && len(d.Drop) == 0
+	return len(d.AddBodies) == 0 && len(d.SetPointers) == 0 && len(d.DeletePointers) == 0 && len(d.DeleteBodies) == 0
 }
 
 // Changes computes the delta that brings a dict to the given state. pointers and bodies describe the dict's current content:
@@ -48,18 +48,18 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 	objects := state.Objects()
 	usedHashes := make(map[string]struct{}, len(objects)) // hashes that stay
 	remainingPointers := 0                                // pointers that stay
-	for _, o := range objects {
-		currentHash, ok := pointers[o.Pointer]
+	for _, object := range objects {
+		currentHash, ok := pointers[object.Pointer]
 		if ok {
 			remainingPointers++
 		}
-		hash := o.Hash
-		keep := o.Keep
-		if o.TooLarge() {
-			d.TooLarge = append(d.TooLarge, o.Pointer)
-			keep = true
+		hash := object.Hash
+		keepCurrentBody := object.Keep
+		if object.TooLarge() {
+			d.TooLarge = append(d.TooLarge, object.Pointer)
+			keepCurrentBody = true
 		}
-		if keep {
+		if keepCurrentBody {
 			hash = currentHash
 		}
 		if hash == "" { // the pointer should stay unchanged, but does not exist
@@ -68,21 +68,21 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 		// Add each missing body once, even if several pointers share it.
 		if _, duplicate := usedHashes[hash]; !duplicate {
 			usedHashes[hash] = struct{}{}
-			if _, stored := bodies[hash]; !stored && !keep {
-				d.Add = append(d.Add, Body{Hash: hash, Data: o.Body})
+			if _, stored := bodies[hash]; !stored && !keepCurrentBody {
+				d.AddBodies = append(d.AddBodies, Body{Hash: hash, Data: object.Body})
 			}
 		}
 		if currentHash != hash {
-			d.Set = append(d.Set, Pointer{Name: o.Pointer, Hash: hash})
+			d.SetPointers = append(d.SetPointers, Pointer{Name: object.Pointer, Hash: hash})
 		}
 	}
 	// Search for obsolete pointers only if the count shows that there are any.
 	if remainingPointers < len(pointers) {
-		d.Delete = obsoletePointers(pointers, objects)
+		d.DeletePointers = obsoletePointers(pointers, objects)
 	}
 	for hash := range bodies {
 		if _, ok := usedHashes[hash]; !ok {
-			d.Drop = append(d.Drop, hash)
+			d.DeleteBodies = append(d.DeleteBodies, hash)
 		}
 	}
 	d.sort()
@@ -90,10 +90,10 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 }
 
 func (d *Delta) sort() {
-	slices.SortFunc(d.Add, func(a, b Body) int { return strings.Compare(a.Hash, b.Hash) })
-	slices.SortFunc(d.Set, func(a, b Pointer) int { return comparePointers(a.Name, b.Name) })
-	slices.SortFunc(d.Delete, func(a, b string) int { return comparePointers(b, a) })
-	slices.Sort(d.Drop)
+	slices.SortFunc(d.AddBodies, func(a, b Body) int { return strings.Compare(a.Hash, b.Hash) })
+	slices.SortFunc(d.SetPointers, func(a, b Pointer) int { return comparePointers(a.Name, b.Name) })
+	slices.SortFunc(d.DeletePointers, func(a, b string) int { return comparePointers(b, a) })
+	slices.Sort(d.DeleteBodies)
 }
 
 func obsoletePointers(pointers map[string]string, objects []*luastate.Object) []string {
@@ -112,13 +112,13 @@ func obsoletePointers(pointers map[string]string, objects []*luastate.Object) []
 
 // comparePointers sorts referenced objects before the objects that reference them, and then by name.
 func comparePointers(a, b string) int {
-	if ra, rb := rank(a), rank(b); ra != rb {
+	if ra, rb := pointerRank(a), pointerRank(b); ra != rb {
 		return ra - rb
 	}
 	return strings.Compare(a, b)
 }
 
-func rank(pointer string) int {
+func pointerRank(pointer string) int {
 	if luastate.HasReferences(pointer) {
 		return 1
 	}
@@ -128,35 +128,35 @@ func rank(pointer string) int {
 // Records converts the delta into the operations that are sent to nginx. It adds the new entries, then commits the revision number,
 // and only then deletes the old entries.
 func (d Delta) Records(revision uint64) []luastate.Record {
-	rs := make([]luastate.Record, 0, len(d.Add)+len(d.Set)+len(d.Delete)+len(d.Drop)+1)
-	for _, b := range d.Add {
-		rs = append(rs, luastate.Record{Op: luastate.OpBody, Key: b.Hash, Value: b.Data})
+	records := make([]luastate.Record, 0, len(d.AddBodies)+len(d.SetPointers)+len(d.DeletePointers)+len(d.DeleteBodies)+1)
+	for _, b := range d.AddBodies {
+		records = append(records, luastate.Record{Op: luastate.OpBody, Key: b.Hash, Value: b.Data})
 	}
-	for _, p := range d.Set {
-		rs = append(rs, luastate.Record{Op: luastate.OpPointer, Key: p.Name, Value: []byte(p.Hash)})
+	for _, p := range d.SetPointers {
+		records = append(records, luastate.Record{Op: luastate.OpPointer, Key: p.Name, Value: []byte(p.Hash)})
 	}
-	rs = append(rs, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
-	for _, name := range d.Delete {
-		rs = append(rs, luastate.Record{Op: luastate.OpDeletePointer, Key: name})
+	records = append(records, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
+	for _, name := range d.DeletePointers {
+		records = append(records, luastate.Record{Op: luastate.OpDeletePointer, Key: name})
 	}
-	for _, hash := range d.Drop {
-		rs = append(rs, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
+	for _, hash := range d.DeleteBodies {
+		records = append(records, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
 	}
-	return rs
+	return records
 }
 
 // Apply updates the daemon's view of the dict in place. Call it after the proxy has acknowledged the delta.
 func (d Delta) Apply(pointers map[string]string, bodies map[string]int) {
-	for _, b := range d.Add {
+	for _, b := range d.AddBodies {
 		bodies[b.Hash] = len(b.Data)
 	}
-	for _, p := range d.Set {
+	for _, p := range d.SetPointers {
 		pointers[p.Name] = p.Hash
 	}
-	for _, name := range d.Delete {
+	for _, name := range d.DeletePointers {
 		delete(pointers, name)
 	}
-	for _, hash := range d.Drop {
+	for _, hash := range d.DeleteBodies {
 		delete(bodies, hash)
 	}
 }

@@ -30,52 +30,52 @@ type deltaBuilder struct {
 	maybeUnused map[string]struct{} // hashes that have lost a pointer
 }
 
-func (s *deltaBuilder) change(old, next *luastate.Object) {
+func (b *deltaBuilder) change(old, next *luastate.Object) {
 	switch {
 	case next == nil:
-		s.remove(old)
-	case !next.Kept(): // otherwise the old body stays
-		s.set(next)
+		b.remove(old)
+	case !next.IsSkipped(): // otherwise the old body stays
+		b.set(next)
 	}
 }
 
-func (s *deltaBuilder) set(o *luastate.Object) {
-	if _, stored := s.applied.Bodies[o.Hash]; !stored {
-		if _, duplicate := s.added[o.Hash]; !duplicate {
-			s.added[o.Hash] = struct{}{}
-			s.delta.Add = append(s.delta.Add, Body{Hash: o.Hash, Data: o.Body})
+func (b *deltaBuilder) set(o *luastate.Object) {
+	if _, stored := b.applied.Bodies[o.Hash]; !stored {
+		if _, duplicate := b.added[o.Hash]; !duplicate {
+			b.added[o.Hash] = struct{}{}
+			b.delta.AddBodies = append(b.delta.AddBodies, Body{Hash: o.Hash, Data: o.Body})
 		}
 	}
-	currentHash, ok := s.applied.Pointers[o.Pointer]
+	currentHash, ok := b.applied.Pointers[o.Pointer]
 	if currentHash == o.Hash {
 		return
 	}
-	s.delta.Set = append(s.delta.Set, Pointer{Name: o.Pointer, Hash: o.Hash})
+	b.delta.SetPointers = append(b.delta.SetPointers, Pointer{Name: o.Pointer, Hash: o.Hash})
 	if ok {
-		s.maybeUnused[currentHash] = struct{}{}
+		b.maybeUnused[currentHash] = struct{}{}
 	}
 }
 
-func (s *deltaBuilder) remove(o *luastate.Object) {
-	if currentHash, ok := s.applied.Pointers[o.Pointer]; ok { // a skipped object may never have been pushed
-		s.delta.Delete = append(s.delta.Delete, o.Pointer)
-		s.maybeUnused[currentHash] = struct{}{}
+func (b *deltaBuilder) remove(o *luastate.Object) {
+	if currentHash, ok := b.applied.Pointers[o.Pointer]; ok { // a skipped object may never have been pushed
+		b.delta.DeletePointers = append(b.delta.DeletePointers, o.Pointer)
+		b.maybeUnused[currentHash] = struct{}{}
 	}
 }
 
 // dropUnusedBodies adds to the delta the bodies that no pointer references any more.
-func (s *deltaBuilder) dropUnusedBodies(next luastate.State) {
-	if len(s.maybeUnused) == 0 {
+func (b *deltaBuilder) dropUnusedBodies(next luastate.State) {
+	if len(b.maybeUnused) == 0 {
 		return
 	}
 	// A body stays if a pushed object has its hash, or if a skipped object still points to it.
-	next.RemoveUsedHashes(s.maybeUnused)
+	next.RemoveUsedHashes(b.maybeUnused)
 	for _, o := range next.Kept() {
-		delete(s.maybeUnused, s.applied.Pointers[o.Pointer])
+		delete(b.maybeUnused, b.applied.Pointers[o.Pointer])
 	}
-	for hash := range s.maybeUnused {
-		if _, stored := s.applied.Bodies[hash]; stored {
-			s.delta.Drop = append(s.delta.Drop, hash)
+	for hash := range b.maybeUnused {
+		if _, stored := b.applied.Bodies[hash]; stored {
+			b.delta.DeleteBodies = append(b.delta.DeleteBodies, hash)
 		}
 	}
 }

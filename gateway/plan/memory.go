@@ -9,7 +9,7 @@ const MaxStateBytes = int64(1) << 40
 // so both must fit. A quarter is added for fragmentation, and for old values that the proxy keeps.
 func estimateDictBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 	sum := state.DictBytes()
-	for _, hash := range d.Drop {
+	for _, hash := range d.DeleteBodies {
 		sum += luastate.BodyBytes(bodies[hash])
 	}
 	return sum + sum/4

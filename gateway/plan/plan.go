@@ -144,7 +144,7 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 // newProfiles reports whether nginx.conf needs new profiles (locations with their own proxy settings). A profile with a new TLS
 // identity for backend connections sets the second result, and any other new profile sets the first. Profiles that are no longer used
 // are ignored, because they cost nothing until the next reload.
-func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
+func newProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // a shortcut, because Profile.Name is expensive
 	}
@@ -161,10 +161,10 @@ func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 			continue
 		}
 		if knownIdentities[identityByProfile[name]] {
-			profile = true
+			hasNewProfile = true
 		} else {
-			identity = true
+			hasNewIdentity = true
 		}
 	}
-	return profile, identity
+	return hasNewProfile, hasNewIdentity
 }

@@ -140,34 +140,34 @@ func TestReloadReasons(t *testing.T) {
 // reference them, and deleted after those hosts. An object with Keep leaves the dict's current value alone.
 func TestDelta(t *testing.T) {
 	for name, tc := range map[string]struct {
-		change func(*Applied, *Desired)
-		want   Delta
-		push   bool
+		change   func(*Applied, *Desired)
+		want     Delta
+		wantPush bool
 	}{
 		"nothing changed": {func(*Applied, *Desired) {}, Delta{}, false},
 		"uncertain dict contents force a push": {
 			func(a *Applied, _ *Desired) { a.Known = false }, Delta{}, true},
 		"an upstream changed": {
 			func(_ *Applied, d *Desired) { putObject(d, newObject("upstream/u", "hash-v", "v")) },
-			Delta{Add: []Body{{"hash-v", []byte("v")}}, Set: []Pointer{{"upstream/u", "hash-v"}}, Drop: []string{"hash-u"}}, true},
+			Delta{AddBodies: []Body{{"hash-v", []byte("v")}}, SetPointers: []Pointer{{"upstream/u", "hash-v"}}, DeleteBodies: []string{"hash-u"}}, true},
 		"an empty dict gets upstreams before hosts": {
 			func(a *Applied, _ *Desired) { a.Pointers, a.Bodies = nil, nil },
-			Delta{Add: []Body{{"hash-a", []byte("a")}, {"hash-u", []byte("u")}},
-				Set: []Pointer{{"upstream/u", "hash-u"}, {"host/a", "hash-a"}}}, true},
+			Delta{AddBodies: []Body{{"hash-a", []byte("a")}, {"hash-u", []byte("u")}},
+				SetPointers: []Pointer{{"upstream/u", "hash-u"}, {"host/a", "hash-a"}}}, true},
 		"hosts are deleted before upstreams": {
 			func(_ *Applied, d *Desired) { d.State = luastate.State{} },
-			Delta{Delete: []string{"host/a", "upstream/u"}, Drop: []string{"hash-a", "hash-u"}}, true},
+			Delta{DeletePointers: []string{"host/a", "upstream/u"}, DeleteBodies: []string{"hash-a", "hash-u"}}, true},
 		"a shared body is sent once and stays while a pointer references it": {
 			func(_ *Applied, d *Desired) {
 				d.State = luastate.NewState(newObject("host/b", "hash-a", "a"), newObject("host/c", "hash-n", "n"),
 					newObject("host/d", "hash-n", "n"), newObject("upstream/u", "hash-u", "u"))
 			},
-			Delta{Add: []Body{{"hash-n", []byte("n")}}, Set: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
-				Delete: []string{"host/a"}}, true},
+			Delta{AddBodies: []Body{{"hash-n", []byte("n")}}, SetPointers: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
+				DeletePointers: []string{"host/a"}}, true},
 		"a body left by an aborted push is dropped": {
-			func(a *Applied, _ *Desired) { a.Bodies["orphan"] = 0 }, Delta{Drop: []string{"orphan"}}, true},
+			func(a *Applied, _ *Desired) { a.Bodies["orphan"] = 0 }, Delta{DeleteBodies: []string{"orphan"}}, true},
 		"a pointer without its body": {
-			func(a *Applied, _ *Desired) { delete(a.Bodies, "hash-a") }, Delta{Add: []Body{{"hash-a", []byte("a")}}}, true},
+			func(a *Applied, _ *Desired) { delete(a.Bodies, "hash-a") }, Delta{AddBodies: []Body{{"hash-a", []byte("a")}}}, true},
 		"Keep with an existing value": {
 			func(a *Applied, d *Desired) {
 				a.Pointers["cert/c"] = "hash-c"
@@ -194,10 +194,10 @@ func TestDelta(t *testing.T) {
 			if diff := cmp.Diff(tc.want, p.Delta); diff != "" {
 				t.Error(diff)
 			}
-			if p.Push != tc.push {
-				t.Errorf("Push is %v, want %v", p.Push, tc.push)
+			if p.Push != tc.wantPush {
+				t.Errorf("Push is %v, want %v", p.Push, tc.wantPush)
 			}
-			if wantEmpty := !tc.push; p.IsEmpty() != wantEmpty {
+			if wantEmpty := !tc.wantPush; p.IsEmpty() != wantEmpty {
 				t.Errorf("IsEmpty is %v, want %v", p.IsEmpty(), wantEmpty)
 			}
 		})
@@ -207,8 +207,8 @@ func TestDelta(t *testing.T) {
 // A push must add bodies (B), set pointers (P), commit the revision (R), delete pointers (D) and drop bodies (X), in that order.
 func TestRecordOrder(t *testing.T) {
 	d := Delta{
-		Add: []Body{{"h", []byte("data")}}, Set: []Pointer{{"upstream/u", "h"}, {"host/a", "h"}},
-		Delete: []string{"host/b"}, Drop: []string{"old"},
+		AddBodies: []Body{{"h", []byte("data")}}, SetPointers: []Pointer{{"upstream/u", "h"}, {"host/a", "h"}},
+		DeletePointers: []string{"host/b"}, DeleteBodies: []string{"old"},
 	}
 	var got []string
 	for _, r := range d.Records(42) {
@@ -232,9 +232,9 @@ func TestStateBytes(t *testing.T) {
 		return luastate.NewState(objects...)
 	}
 	for name, tc := range map[string]struct {
-		change func(*Applied, *Desired)
-		want   int64
-		resize bool
+		change     func(*Applied, *Desired)
+		want       int64
+		wantResize bool
 	}{
 		"fits": {func(*Applied, *Desired) {}, 1 << 20, false},
 		// 30 hosts take 1.9 MiB, and a quarter is added for fragmentation.
@@ -260,8 +260,8 @@ func TestStateBytes(t *testing.T) {
 			if p.StateBytes != tc.want {
 				t.Errorf("%d bytes, want %d", p.StateBytes, tc.want)
 			}
-			if got := slices.Contains(p.Reload, Resize); got != tc.resize {
-				t.Errorf("resize %v, want %v", got, tc.resize)
+			if got := slices.Contains(p.Reload, Resize); got != tc.wantResize {
+				t.Errorf("resize %v, want %v", got, tc.wantResize)
 			}
 		})
 	}
@@ -307,9 +307,9 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			for k, v := range pointers {
 				before[k] = v
 			}
-			d := Changes(pointers, bodies, state)
-			fast := Applied{Pointers: pointers, Bodies: bodies, Known: true, State: last}.changes(state)
-			if diff := cmp.Diff(d, fast); diff != "" {
+			delta := Changes(pointers, bodies, state)
+			incremental := Applied{Pointers: pointers, Bodies: bodies, Known: true, State: last}.changes(state)
+			if diff := cmp.Diff(delta, incremental); diff != "" {
 				t.Fatalf("the two diffs differ (-full +incremental):\n%s", diff)
 			}
 			last = state
@@ -320,15 +320,15 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 					}
 				}
 			}
-			Delta{Add: d.Add}.Apply(pointers, bodies)
+			Delta{AddBodies: delta.AddBodies}.Apply(pointers, bodies)
 			checkNoDanglingPointer("bodies")
-			for _, p := range d.Set {
-				Delta{Set: []Pointer{p}}.Apply(pointers, bodies)
+			for _, p := range delta.SetPointers {
+				Delta{SetPointers: []Pointer{p}}.Apply(pointers, bodies)
 				checkNoDanglingPointer(p.Name)
 			}
-			Delta{Delete: d.Delete}.Apply(pointers, bodies)
+			Delta{DeletePointers: delta.DeletePointers}.Apply(pointers, bodies)
 			checkNoDanglingPointer("deletes")
-			Delta{Drop: d.Drop}.Apply(pointers, bodies)
+			Delta{DeleteBodies: delta.DeleteBodies}.Apply(pointers, bodies)
 			checkNoDanglingPointer("drops")
 			want := map[string]string{}
 			for _, o := range state.Objects() {

@@ -31,27 +31,27 @@ type reloadRecord struct {
 
 // Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
 // now.
-func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
-	p.recentReloads = slices.DeleteFunc(p.recentReloads, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
+func (l *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
+	l.recentReloads = slices.DeleteFunc(l.recentReloads, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
 	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
 	freeSlots := maxDraining - draining
 	for _, namespace := range namespaces {
-		occupiedSlots := min(p.count(namespace), draining)
+		occupiedSlots := min(l.countRecentReloads(namespace), draining)
 		if occupiedSlots < freeSlots {
 			return 0
 		}
 	}
 	// Otherwise, wait until MaxReloadDelay has passed since the last reload.
-	if len(p.recentReloads) == 0 {
+	if len(l.recentReloads) == 0 {
 		return 0
 	}
-	lastReload := p.recentReloads[len(p.recentReloads)-1].at
+	lastReload := l.recentReloads[len(l.recentReloads)-1].at
 	return max(0, lastReload.Add(MaxReloadDelay).Sub(now))
 }
 
-func (p *ReloadLimiter) count(namespace string) int {
+func (l *ReloadLimiter) countRecentReloads(namespace string) int {
 	n := 0
-	for _, c := range p.recentReloads {
+	for _, c := range l.recentReloads {
 		if slices.Contains(c.namespaces, namespace) {
 			n++
 		}
@@ -60,9 +60,9 @@ func (p *ReloadLimiter) count(namespace string) int {
 }
 
 // Record counts a reload against the namespaces that needed it.
-func (p *ReloadLimiter) Record(namespaces []string, now time.Time) {
+func (l *ReloadLimiter) Record(namespaces []string, now time.Time) {
 	if len(namespaces) > 0 {
-		p.recentReloads = append(p.recentReloads, reloadRecord{now, namespaces})
+		l.recentReloads = append(l.recentReloads, reloadRecord{now, namespaces})
 	}
 }
 

@@ -66,7 +66,7 @@ func TestReloadLimiter(t *testing.T) {
 func TestPostpone(t *testing.T) {
 	standard, previous, fresh := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
 	https := model.Profile{Protocol: model.ProtocolHTTPS}
-	lacks := func(p model.Profile) bool { return p == fresh || p == https }
+	isMissing := func(p model.Profile) bool { return p == fresh || p == https }
 	// MaxBodyBytes stands for any setting that needs no reload, and must therefore take effect at once.
 	bodyLimitByBackend := map[string]int64{"x": 1, "old": 3, "newer": 5}
 	route := func(path string, p model.Profile, backend string) *model.Route {
@@ -83,12 +83,12 @@ func TestPostpone(t *testing.T) {
 		}
 	}
 	before := newModel(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
-	m := newModel([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"),
+	desired := newModel([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"),
 		route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
-	if got := fmt.Sprint(NamespacesNeedingReload(m, lacks)); got != "[n]" {
+	if got := fmt.Sprint(NamespacesNeedingReload(desired, isMissing)); got != "[n]" {
 		t.Errorf("the namespaces that need a reload are %s", got)
 	}
-	next, waiting := Postpone(m, before, lacks)
+	next, waiting := Postpone(desired, before, isMissing)
 	var got []string
 	for _, r := range next.Hosts[1].Routes {
 		got = append(got, fmt.Sprintf("%s buffers=%d backends=%v maxBody=%d unavailable=%v",
@@ -104,17 +104,17 @@ func TestPostpone(t *testing.T) {
 	if len(next.Profiles) != 1 {
 		t.Errorf("the profiles are %+v, want only the profile that nginx already has", next.Profiles)
 	}
-	if next.Hosts[0] != m.Hosts[0] {
+	if next.Hosts[0] != desired.Hosts[0] {
 		t.Error("a.test was copied, although none of its routes has changed")
 	}
 	// The entries are for /tuned, /secure and /fresh. Each shows the Ingress, the host, and whether the route is served.
 	if fmt.Sprint(waiting) != "[{{Ingress n i  } h.test true} {{Ingress n i  } h.test true} {{Ingress n i  } h.test false}]" {
 		t.Errorf("the waiting routes are %v, want two served routes and one unavailable route", waiting)
 	}
-	if m.Hosts[1].Routes[0].Profile != fresh {
+	if desired.Hosts[1].Routes[0].Profile != fresh {
 		t.Error("the model was changed")
 	}
-	next, _ = Postpone(m, nil, lacks)
+	next, _ = Postpone(desired, nil, isMissing)
 	if next.Hosts[1].Routes[0].Unavailable == "" {
 		t.Error("a route without a previous version is served")
 	}

@@ -77,11 +77,11 @@ func (b *Backend) hasIPv6() bool {
 }
 
 // ID is unique among backends, such as "shop/web/80 in cluster green".
-func (t *BackendSettings) ID() string {
-	if t.Cluster == "" {
-		return string(t.Upstream)
+func (s *BackendSettings) ID() string {
+	if s.Cluster == "" {
+		return string(s.Upstream)
 	}
-	return string(t.Upstream) + " in cluster " + t.Cluster
+	return string(s.Upstream) + " in cluster " + s.Cluster
 }
 
 // BackendKey returns the key of an upstream's backend in a cluster. The home cluster is "", so its backend comes first.
@@ -92,15 +92,15 @@ func BackendKey(upstream model.UpstreamID, cluster string) sorted.Key {
 // SortKey implements sorted.Element.
 func (b *Backend) SortKey() sorted.Key { return BackendKey(b.Upstream, b.Cluster) }
 
-func (t *BackendSettings) namespace() string {
-	namespace, _, _ := strings.Cut(string(t.Upstream), "/")
+func (s *BackendSettings) namespace() string {
+	namespace, _, _ := strings.Cut(string(s.Upstream), "/")
 	return namespace
 }
 
 // wantsPods reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
-func (t *BackendSettings) wantsPods() bool { return t.Mode != model.ReachNodePort || t.NodePort == 0 }
+func (s *BackendSettings) wantsPods() bool { return s.Mode != model.ReachNodePort || s.NodePort == 0 }
 
-func (t *BackendSettings) allowsNodePort() bool { return t.Mode != model.ReachPod && t.NodePort != 0 }
+func (s *BackendSettings) allowsNodePort() bool { return s.Mode != model.ReachPod && s.NodePort != 0 }
 
 // nodeEndpoint is an endpoint in the list of its node, together with the settings of its backend.
 type nodeEndpoint struct {
@@ -112,25 +112,25 @@ type nodeEndpoint struct {
 // updateBackends updates the endpoint lists of the nodes whose endpoints have changed.
 func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 	// old is nil for an added backend, and current is nil for a removed backend.
-	for old, b := range p.backends.Changes(next) {
-		id := cmp.Or(b, old).ID()
+	for old, current := range p.backends.Changes(next) {
+		id := cmp.Or(current, old).ID()
 		var gone, added []Endpoint
 		if old != nil {
 			gone = old.Endpoints
 		}
-		if b != nil {
-			added = b.Endpoints
+		if current != nil {
+			added = current.Endpoints
 		}
 		// Nodes reference a backend's settings by pointer. So if the settings have changed, replace all endpoints, and otherwise only those
 		// that differ.
 		oldSettings := p.settings[id]
 		switch {
-		case b == nil:
+		case current == nil:
 			delete(p.settings, id)
-		case old != nil && old.BackendSettings == b.BackendSettings:
+		case old != nil && old.BackendSettings == current.BackendSettings:
 			gone, added = diffEndpoints(gone, added)
 		default:
-			p.settings[id] = new(b.BackendSettings) // copy, so that the old Backend's endpoints can be garbage collected
+			p.settings[id] = new(current.BackendSettings) // copy, so that the old Backend's endpoints can be garbage collected
 		}
 		p.removeEndpoints(oldSettings, gone)
 		p.addEndpoints(p.settings[id], added)
@@ -161,11 +161,11 @@ func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoin
 	}
 	for n, counts := range gone {
 		n.stale = true
-		n.endpoints = slices.DeleteFunc(n.endpoints, func(u nodeEndpoint) bool {
-			if counts[u] == 0 {
+		n.endpoints = slices.DeleteFunc(n.endpoints, func(endpoint nodeEndpoint) bool {
+			if counts[endpoint] == 0 {
 				return false
 			}
-			counts[u]--
+			counts[endpoint]--
 			return true
 		})
 	}

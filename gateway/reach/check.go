@@ -19,8 +19,8 @@ type probeCheck struct {
 	stale      bool             // the candidates may have changed
 	sampleSize int              // the sample is candidates[:sampleSize]
 	failed     []netip.AddrPort // the part of the sample that has failed since the last accepted connection
-	// connected is set once a target has accepted a connection. A reset proves less, because a firewall on the way may send it.
-	connected bool
+	// everAccepted is set once a target has accepted a connection. A reset proves less, because a firewall on the way may send it.
+	everAccepted bool
 	// rejected is set by an ICMP rejection, and stays set until the probe succeeds. A node sends only one ICMP error per second, so most
 	// rounds in between simply time out.
 	rejected bool
@@ -43,7 +43,7 @@ func (c *probeCheck) acceptingTargets() []netip.AddrPort {
 	return list
 }
 
-func (c *probeCheck) accepted() bool { return c.hadOutcome(ProbeConnected) }
+func (c *probeCheck) acceptedInLastRound() bool { return c.hadOutcome(ProbeConnected) }
 
 // hadOutcome reports whether an attempt of the last round had the outcome.
 func (c *probeCheck) hadOutcome(outcome Outcome) bool {
@@ -52,7 +52,7 @@ func (c *probeCheck) hadOutcome(outcome Outcome) bool {
 
 // searching reports whether a failing probe may still succeed: a target has just accepted, or part of the sample is untried.
 func (c *probeCheck) searching() bool {
-	if c.accepted() {
+	if c.acceptedInLastRound() {
 		return !c.result.Up // the prober has not marked the probe as up yet
 	}
 	return len(c.failed) < c.sampleSize
@@ -96,7 +96,7 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 	// Normally, keep the current targets. If they have been tried without a real success, prefer the new candidates, which may answer
 	// where the old ones did not, and have the prober run again at once.
 	preferred := intersect(c.targets, c.candidates)
-	succeeded := c.result.Up && c.connected
+	succeeded := c.result.Up && c.everAccepted
 	if len(c.result.Attempts) > 0 && !succeeded {
 		newCandidates := without(c.candidates, old)
 		preferred = intersect(c.acceptingTargets(), c.candidates)
@@ -112,7 +112,7 @@ const sampledBackends = 4 * MaxProbeTargets
 // candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
 // backend, because a NetworkPolicy usually blocks a whole namespace or Service. Terminating pods are skipped, because their failure to
 // respond says nothing about the network.
-func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample int) {
+func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sampleSize int) {
 	var onePerNamespace, onePerBackend, rest []netip.AddrPort
 	listed := make(map[netip.AddrPort]bool, len(endpoints))
 	namespaces := map[string]bool{}
@@ -136,9 +136,9 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 		}
 	}
 	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
-	sample = min(len(onePerNamespace)+len(onePerBackend), sampledBackends)
-	sample = max(sample, len(onePerNamespace))
-	return slices.Concat(onePerNamespace, onePerBackend, rest), sample
+	sampleSize = min(len(onePerNamespace)+len(onePerBackend), sampledBackends)
+	sampleSize = max(sampleSize, len(onePerNamespace))
+	return slices.Concat(onePerNamespace, onePerBackend, rest), sampleSize
 }
 
 // setTargets makes the first MaxProbeTargets distinct addresses of a list the check's targets.
@@ -176,8 +176,8 @@ func (p *Planner) evaluateCheck(c *probeCheck) State {
 	} else if c.hadOutcome(ProbeRejected) {
 		c.rejected = true
 	}
-	if c.accepted() {
-		c.connected = true
+	if c.acceptedInLastRound() {
+		c.everAccepted = true
 		c.failed = nil
 	} else {
 		p.rotateTargets(c)
@@ -205,7 +205,7 @@ func (p *Planner) rotateTargets(c *probeCheck) {
 	case c.searching():
 		untried := without(sample, c.failed)
 		p.setTargets(c, append(untried, c.candidates...))
-		if c.result.Up && !c.connected { // resets count as success, so the prober would otherwise wait a whole interval
+		if c.result.Up && !c.everAccepted { // resets count as success, so the prober would otherwise wait a whole interval
 			p.recheck = append(p.recheck, c.key)
 		}
 	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation):

@@ -128,16 +128,16 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	if b.wantsPods() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
 		return pod
 	}
-	f := familyOf(e.Address.Addr())
+	ipFamily := familyOf(e.Address.Addr())
 	// Without the node's address there is no NodePort. If spare nodes can forward instead, mark the pod as down, so that Choose uses them.
-	if n == nil || !n.Addresses[f].IsValid() {
+	if n == nil || !n.Addresses[ipFamily].IsValid() {
 		if len(t.Spares) > 0 && !b.Local {
 			pod.State = Down
 		}
 		return pod
 	}
 	// The NodePort is down too, so it is no better than the pod IP.
-	if b.wantsPods() && n.NodePorts[f] == Down && !pod.ambiguous {
+	if b.wantsPods() && n.NodePorts[ipFamily] == Down && !pod.ambiguous {
 		return pod
 	}
 	nodePort := pod
@@ -147,9 +147,9 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	if b.Local && bindsSessionsToPod {
 		nodePort.OnlyPod = e.Address
 	}
-	nodePort.Address = netip.AddrPortFrom(n.Addresses[f], b.NodePort)
+	nodePort.Address = netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort)
 	nodePort.Way = WayNodePort
-	nodePort.State = n.NodePorts[f]
+	nodePort.State = n.NodePorts[ipFamily]
 	return nodePort
 }
 

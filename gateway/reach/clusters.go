@@ -129,10 +129,10 @@ func (n PodNetwork) equal(o PodNetwork) bool {
 // isAmbiguous reports whether another cluster might answer at the address of a pod.
 // Such an address is never used, not even as a last resort.
 func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
-	a := pod.Address.Addr()
+	podIP := pod.Address.Addr()
 	n := t.Nodes[pod.Node]
 	switch {
-	case !a.IsGlobalUnicast():
+	case !podIP.IsGlobalUnicast():
 		return false
 	case n == nil: // the pod's node is unknown
 		// Only the home cluster can be assumed to own its pod IPs, and only if it overlaps no earlier cluster.
@@ -142,19 +142,19 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 		if isSurelyPod && !ownsPodIPs {
 			return true
 		}
-		return t.inOtherCluster(b.Cluster, a)
-	case slices.Contains(n.Addresses[:], a): // a pod in the host network
+		return t.inOtherCluster(b.Cluster, podIP)
+	case slices.Contains(n.Addresses[:], podIP): // a pod in the host network
 		return false
 	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
 		probeSucceeded := pod.Way != WayDirect && pod.State == Up // WayDirect (plain kernel routing) counts as up without a probe
 		return !probeSucceeded
 	case len(t.PodNetworks) == 0: // there is only one cluster
 		return false
-	case slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(a) }): // the address belongs to this node
+	case slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(podIP) }): // the address belongs to this node
 		return false
 	}
 	// The address is outside its node's prefixes. Trust it only in the cluster that joined first, and only outside other clusters' blocks.
-	return n.JoinedLater || t.inOtherCluster(b.Cluster, a)
+	return n.JoinedLater || t.inOtherCluster(b.Cluster, podIP)
 }
 
 func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {

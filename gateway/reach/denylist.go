@@ -85,7 +85,7 @@ func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 		return why
 	}
 	addr := normalizeAddr(a.Addr())
-	if v4, ok := nat64(addr); ok {
+	if v4, ok := ipv4InNAT64(addr); ok {
 		addr = v4
 	}
 	if slices.Contains(l.controlPlane.Endpoints, netip.AddrPortFrom(addr, a.Port())) {
@@ -123,7 +123,7 @@ func (l *DenyList) Refuse(a netip.Addr) Reason {
 	if r := l.refuseNormalized(a); r != Allowed {
 		return r
 	}
-	if v4, ok := nat64(a); ok {
+	if v4, ok := ipv4InNAT64(a); ok {
 		return l.refuseNormalized(v4)
 	}
 	return Allowed
@@ -184,8 +184,8 @@ func broadcast() netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, 255}
 // normalizeAddr drops the zone and turns ::ffff:a.b.c.d into a.b.c.d.
 func normalizeAddr(a netip.Addr) netip.Addr { return a.WithZone("").Unmap() }
 
-// nat64 gives the IPv4 address inside 64:ff9b::/96.
-func nat64(a netip.Addr) (netip.Addr, bool) {
+// ipv4InNAT64 gives the IPv4 address inside 64:ff9b::/96.
+func ipv4InNAT64(a netip.Addr) (netip.Addr, bool) {
 	b := a.As16()
 	nat64Prefix := [12]byte{0x00, 0x64, 0xff, 0x9b}
 	if !a.Is6() || [12]byte(b[:12]) != nat64Prefix {

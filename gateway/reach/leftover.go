@@ -9,9 +9,9 @@ import (
 // leftover is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. It is kept
 // while endpoints depend on it, and then for the drain period, so that open connections can finish.
 type leftover struct {
-	route     Route
-	needed    bool
-	nextCheck time.Time // zero before the first check
+	route             Route
+	neededAtLastCheck bool
+	nextCheck         time.Time // zero before the first check
 }
 
 // setRoutes replaces the routes of a path (the way to one node's pods) by a copy of next. Dropped routes become leftovers.
@@ -56,8 +56,8 @@ func (p *Planner) adoptInstalledRoutes() {
 	}
 	for _, n := range p.nodeList {
 		// Forget that the host's own routes seemed to work: those probes may have gone through the adopted routes.
-		n.managedPath(ipv4).hostWorked = false
-		n.managedPath(ipv6).hostWorked = false
+		n.managedPath(ipv4).hostRoutesWorked = false
+		n.managedPath(ipv6).hostRoutesWorked = false
 	}
 }
 
@@ -83,12 +83,12 @@ func (p *Planner) sweepLeftovers() {
 		proxyIsBehind := !isFirstCheck && !p.in.Applied
 		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
-		if !isFirstCheck && !keep && !l.needed {
+		if !isFirstCheck && !keep && !l.neededAtLastCheck {
 			delete(p.leftovers, to)
 			p.routesChanged = true
 			continue
 		}
-		l.needed = keep
+		l.neededAtLastCheck = keep
 		l.nextCheck = p.in.Now.Add(p.in.Options.Drain)
 		p.waitingUntil(l.nextCheck) // schedules a new plan for that time
 	}

@@ -24,14 +24,14 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 		return nil
 	}
 	list := make([]netip.Addr, 0, len(p.desired.Watch))
-	ready := map[*cluster]int{}
+	readyCount := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		if n.object.Ready {
-			ready[n.cluster]++
+			readyCount[n.cluster]++
 		}
 		hasOrHadEndpoints := len(n.endpoints) > 0 || len(n.removals) > 0
 		isExpectedBack := n.object.Ready && n.dead
-		isReference := n.object.Ready && ready[n.cluster] <= referenceNodes
+		isReference := n.object.Ready && readyCount[n.cluster] <= referenceNodes
 		if !hasOrHadEndpoints && !isExpectedBack && !isReference {
 			continue
 		}
@@ -92,27 +92,27 @@ func (p *Planner) liveness(n *node) State {
 	if n.dead || n.linkDown {
 		return Down
 	}
-	up, waiting, down := false, false, false
+	anyUp, anyPending, anyDown := false, false, false
 	for f := range families {
 		if p.in.Observed.Neighbours[n.sites[f].neighbour] == NeighbourAlive {
 			return Up
 		}
 		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
 			probedUp := podPath.state == Up && podPath.check.active()
-			up = up || probedUp || podPath.rejects() // a node that rejects connections is alive, too
-			down = down || podPath.state == Down
+			anyUp = anyUp || probedUp || podPath.rejects() // a node that rejects connections is alive, too
+			anyDown = anyDown || podPath.state == Down
 		}
 		if n.nodePortChecks[f].active() {
 			state := n.state.NodePorts[f]
-			up = up || state == Up
-			waiting = waiting || state == Pending
-			down = down || state == Down
+			anyUp = anyUp || state == Up
+			anyPending = anyPending || state == Pending
+			anyDown = anyDown || state == Down
 		}
 	}
 	switch {
-	case up:
+	case anyUp:
 		return Up
-	case down && !waiting && n.lastGood != nil: // only a node that has worked before can be lost
+	case anyDown && !anyPending && n.lastGood != nil: // only a node that has worked before can be lost
 		return Down
 	}
 	return Pending
@@ -182,7 +182,7 @@ func (p *Planner) onePolicyExplainsLoss() bool {
 func (p *Planner) Frozen() bool { return p.freezeReason != "" }
 
 func (s *NodeState) anyUp() bool {
-	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span PrefixState) bool { return span.State == Up })
+	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(prefix PrefixState) bool { return prefix.State == Up })
 }
 
 // isHeldByFreeze reports whether a lost node keeps its last good state because of a freeze.

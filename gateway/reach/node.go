@@ -299,7 +299,7 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 	}
 	state := p.evaluateCheck(check)
 	// A probe counts a TCP reset as success. But if a TCP NodePort has never accepted a connection, kube-proxy does not forward it.
-	if state == Up && !check.connected && !check.udpOnly {
+	if state == Up && !check.everAccepted && !check.udpOnly {
 		return Down
 	}
 	return state
@@ -334,8 +334,8 @@ func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
 // survive the loss of two.
 const maxSpares = 3
 
-// findSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
-func (p *Planner) findSpares() bool {
+// updateSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
+func (p *Planner) updateSpares() bool {
 	var spares []string
 	var ports [families][]nodeEndpoint
 	sparesIn := map[*cluster]int{}

@@ -35,10 +35,10 @@ type podPath struct {
 	useOwnRoutes bool // headgate's routes are wanted; hasOwnRoutes tells whether they are really the current method
 	routes       []Route
 	// These flags are set once a probe has succeeded through the host's routes, or through headgate's routes.
-	hostWorked, ownWorked bool
-	failedTrials          int // how often headgate's routes did not help
-	nextTrial             time.Time
-	brokenSince           time.Time // since when a route has been missing from the kernel
+	hostRoutesWorked, ownRoutesWorked bool
+	failedTrials                      int // how often headgate's routes did not help
+	nextTrial                         time.Time
+	brokenSince                       time.Time // since when a route has been missing from the kernel
 
 	way   Way        // the current method, such as WayDefault or WayVXLAN
 	via   Route      // the next hop that the probes test
@@ -99,8 +99,8 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.state = Down
 	case state == Up:
 		path.state = Up
-		path.ownWorked = path.ownWorked || path.hasOwnRoutes()
-		path.hostWorked = path.hostWorked || !path.useOwnRoutes
+		path.ownRoutesWorked = path.ownRoutesWorked || path.hasOwnRoutes()
+		path.hostRoutesWorked = path.hostRoutesWorked || !path.useOwnRoutes
 	// This is the path's first failure. The planner updates all nodes in several rounds, so postpone the decision to the next round, when
 	// the new probe results of the other nodes are known.
 	case state == Down && path.state == Pending && p.round == 0:
@@ -156,7 +156,7 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 		}
 	}
 	// If neither kind of route has given a result for this path yet, go by the results of other nodes behind the same host route.
-	return path.failedTrials == 0 && !path.hostWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
+	return path.failedTrials == 0 && !path.hostRoutesWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
 // updatePathRoutes sets the method of a path and the routes that it needs.
@@ -245,9 +245,9 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 
 // installStatus returns the error from installing a route, and whether the installation is still pending.
 func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
-	switch o := p.in.Observed.Routes[r.To]; {
-	case o.Route == r:
-		return o.Error, false
+	switch observed := p.in.Observed.Routes[r.To]; {
+	case observed.Route == r:
+		return observed.Error, false
 	case p.in.Observed.UnavailableReason != "":
 		return noVIPProcess, false
 	}
@@ -293,7 +293,7 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		p.setCandidates(check, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
 	}
 	state := p.evaluateCheck(check)
-	onlyResets := state == Up && !check.connected // a probe counts a TCP reset as success
+	onlyResets := state == Up && !check.everAccepted // a probe counts a TCP reset as success
 	if onlyResets && p.distrustsResets(n, path) {
 		return Down
 	}
@@ -303,18 +303,18 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 // distrustsResets reports whether a firewall, instead of a pod, may have sent the TCP resets that a probe received.
 // That is suspected on a default route that has never worked.
 func (p *Planner) distrustsResets(n *node, path *podPath) bool {
-	if path.way != WayDefault || path.hostWorked {
+	if path.way != WayDefault || path.hostRoutesWorked {
 		return false
 	}
 	if path.check.udpOnly { // such pods can only send resets, so distrust them only if adding a route is the likely fix
-		return p.canRoute(n, path) && p.routeIsLikely(n, path)
+		return p.canRoute(n, path) && p.ownRouteIsLikelyFix(n, path)
 	}
 	return true
 }
 
 // shouldGiveUpOwnRoutes reports, after a failed probe, whether headgate's routes have never worked and are not worth keeping.
 func (p *Planner) shouldGiveUpOwnRoutes(n *node, path *podPath) bool {
-	if !path.hasOwnRoutes() || path.ownWorked {
+	if !path.hasOwnRoutes() || path.ownRoutesWorked {
 		return false
 	}
 	if path.way == WayVXLAN && !path.rejects() { // the tunnel gets no reply at all
@@ -325,14 +325,14 @@ func (p *Planner) shouldGiveUpOwnRoutes(n *node, path *podPath) bool {
 
 // hostRouteIsProven reports whether the host's existing route has worked for this node, or works for another node.
 func (p *Planner) hostRouteIsProven(n *node, path *podPath) bool {
-	return path.hostWorked || p.hostRouteStates[n.hostRouteKey(path)] == Up
+	return path.hostRoutesWorked || p.hostRouteStates[n.hostRouteKey(path)] == Up
 }
 
 // handleProbeFailure marks a path as down, and switches between the host's routes and headgate's routes if that may help.
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	isFirstFailure := path.state != Down
 	path.state = Down
-	if path.check.searching() && !p.routeIsLikely(n, path) {
+	if path.check.searching() && !p.ownRouteIsLikelyFix(n, path) {
 		return // try the other pods first
 	}
 	switch {
@@ -360,9 +360,9 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	}
 }
 
-// routeIsLikely reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
+// ownRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
 // usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
-func (p *Planner) routeIsLikely(n *node, path *podPath) bool {
+func (p *Planner) ownRouteIsLikelyFix(n *node, path *podPath) bool {
 	return path.way == WayDefault && n.sites[path.family].route.isOnLink() && !p.hostRouteIsProven(n, path)
 }
 
@@ -388,7 +388,7 @@ func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 			}
 			if !path.useOwnRoutes {
 				evidence[n.hostRouteKey(path)] = Up
-			} else if path.ownWorked && evidence[n.hostRouteKey(path)] != Up {
+			} else if path.ownRoutesWorked && evidence[n.hostRouteKey(path)] != Up {
 				evidence[n.hostRouteKey(path)] = Down
 			}
 		}

@@ -174,7 +174,7 @@ func (p *Planner) updateUntilStable() {
 		}
 		before := p.hostRouteStates
 		p.hostRouteStates = p.collectHostRouteStates()
-		sparesChanged := p.findSpares()
+		sparesChanged := p.updateSpares()
 		if !sparesChanged && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) {
 			return
 		}

@@ -79,7 +79,7 @@ func sameKind(a, b Peer) bool {
 // SNAT describes how the kernel chooses the source address of the connections that it forwards. vip/nat has the matching rules.
 type SNAT struct {
 	// AlwaysVIP is the setting "vip.snat: vip". NeverVIP is "vip.snat: host", with which the source is the host's address.
-	Always, Never bool
+	AlwaysVIP, NeverVIP bool
 	// BGP is set if addresses outside the host's subnets are announced to routers.
 	BGP bool
 }
@@ -95,18 +95,18 @@ type Source struct {
 // itself connects to these pods. The second result is false if probing is impossible: for a source VIP outside the host's subnets, a
 // router decides which host gets the replies.
 func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
-	if !vip.IsValid() || s.Never {
+	if !vip.IsValid() || s.NeverVIP {
 		return Source{Address: hostAddress}, true
 	}
 	at := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
 	if at < 0 { // the VIP is outside the host's subnets
-		vipMayBeSource := s.Always || s.BGP
+		vipMayBeSource := s.AlwaysVIP || s.BGP
 		return Source{Address: hostAddress}, !vipMayBeSource
 	}
 	// By default, the VIP is the source only if the traffic to the pods leaves through the VIP's own interface.
 	link := host.Networks[at].Interface
 	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == link && n.Prefix.Contains(hostAddress) })
-	if leadsToPods || s.Always {
+	if leadsToPods || s.AlwaysVIP {
 		return Source{Address: vip, Interface: link}, true
 	}
 	return Source{Address: hostAddress}, true

@@ -20,11 +20,11 @@ func TestProbesUseTheSameSourceAsTraffic(t *testing.T) {
 		{reach.SNAT{}, onLAN, onLAN},
 		{reach.SNAT{}, public, hostIP},
 		{reach.SNAT{}, routed, hostIP},
-		{reach.SNAT{Never: true}, onLAN, hostIP},
-		{reach.SNAT{Always: true}, public, public},
-		{reach.SNAT{Always: true}, routed, ""},
+		{reach.SNAT{NeverVIP: true}, onLAN, hostIP},
+		{reach.SNAT{AlwaysVIP: true}, public, public},
+		{reach.SNAT{AlwaysVIP: true}, routed, ""},
 		{reach.SNAT{BGP: true}, routed, ""},
-		{reach.SNAT{BGP: true, Never: true}, routed, hostIP},
+		{reach.SNAT{BGP: true, NeverVIP: true}, routed, hostIP},
 	} {
 		got := ""
 		if source, known := test.snat.Source(host, ip("%s", test.vip), ip(hostIP)); known {

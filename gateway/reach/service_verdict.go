@@ -41,7 +41,7 @@ type ServiceRound struct {
 	Source Source
 	Sample []Peer
 	// Outcomes are the results for the Service's port. ControlOutcomes is empty if ControlPort was not probed.
-	Outcomes, Controls []Outcome
+	Outcomes, ControlOutcomes []Outcome
 }
 
 // Answered reports whether packets have travelled in both directions.
@@ -60,59 +60,59 @@ type ServiceMonitor struct {
 	// Verdict has no State before the first result.
 	Verdict ServiceVerdict
 
-	failures int  // rounds in a row without any answer
-	rejected bool // one of these rounds got an ICMP rejection; ICMP is rate-limited, so the others may have timed out
+	failures     int  // rounds in a row without any answer
+	sawRejection bool // one of these rounds got an ICMP rejection; ICMP is rate-limited, so the others may have timed out
 	// controlClosed is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
 	// on the control port proves nothing.
-	controlClosed bool
-	untilControl  int
+	controlClosed           bool
+	roundsUntilControlProbe int
 }
 
 // Suspicious reports whether the last round failed, so that the next one should follow soon.
-func (j *ServiceMonitor) Suspicious() bool { return j.failures > 0 }
+func (m *ServiceMonitor) Suspicious() bool { return m.failures > 0 }
 
 // WantsControl reports whether the next round should probe the control port even if the Service answers.
-func (j *ServiceMonitor) WantsControl() bool { return j.untilControl == 0 }
+func (m *ServiceMonitor) WantsControl() bool { return m.roundsUntilControlProbe == 0 }
 
 // RecordRound updates the verdict with the result of a round.
-func (j *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
+func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	// Start from scratch in the first round, and whenever the source address changes.
-	if j.Verdict.Source != round.Source.Address {
-		*j = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, VIP: path.VIP, Source: round.Source.Address}}
+	if m.Verdict.Source != round.Source.Address {
+		*m = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, VIP: path.VIP, Source: round.Source.Address}}
 	}
-	controlAnswered := slices.ContainsFunc(round.Controls, Outcome.Answered)
-	rejected := slices.Contains(round.Outcomes, ProbeRejected)
+	controlAnswered := slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
+	rejectedNow := slices.Contains(round.Outcomes, ProbeRejected)
 	switch {
 	case slices.Contains(round.Outcomes, ProbeConnected):
-		j.recordSuccess(ServiceOpen, round)
+		m.recordSuccess(ServiceOpen, round)
 	case slices.Contains(round.Outcomes, ProbeRefused):
-		j.recordSuccess(ServiceRefusing, round)
-	case controlAnswered && !rejected && !j.rejected: // the pod is reachable, but its accept queue is full
-		j.recordSuccess(ServiceFull, round)
-	case rejected || slices.Contains(round.Outcomes, ProbeTimedOut):
-		j.rejected = j.rejected || rejected
-		j.recordFailure(path, round)
+		m.recordSuccess(ServiceRefusing, round)
+	case controlAnswered && !rejectedNow && !m.sawRejection: // the pod is reachable, but its accept queue is full
+		m.recordSuccess(ServiceFull, round)
+	case rejectedNow || slices.Contains(round.Outcomes, ProbeTimedOut):
+		m.sawRejection = m.sawRejection || rejectedNow
+		m.recordFailure(path, round)
 	default: // the pods are gone or have no route, which the probes of their nodes report
-		*j = ServiceMonitor{}
+		*m = ServiceMonitor{}
 	}
 }
 
-func (j *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
-	j.Verdict.State = state
-	j.Verdict.Advice = ""
-	j.failures = 0
-	j.rejected = false
-	j.untilControl = max(j.untilControl-1, 0)
-	if len(round.Controls) > 0 {
-		j.controlClosed = !slices.ContainsFunc(round.Controls, Outcome.Answered)
-		j.untilControl = controlEvery
+func (m *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
+	m.Verdict.State = state
+	m.Verdict.Advice = ""
+	m.failures = 0
+	m.sawRejection = false
+	m.roundsUntilControlProbe = max(m.roundsUntilControlProbe-1, 0)
+	if len(round.ControlOutcomes) > 0 {
+		m.controlClosed = !slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
+		m.roundsUntilControlProbe = controlEvery
 	}
 }
 
-func (j *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
-	j.untilControl = 0 // the fixed NetworkPolicy may allow other ports, so recheck the control port
-	j.failures++
-	if j.failures < confirmRounds {
+func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
+	m.roundsUntilControlProbe = 0 // the fixed NetworkPolicy may allow other ports, so recheck the control port
+	m.failures++
+	if m.failures < confirmRounds {
 		return
 	}
 	b := path.Backend
@@ -123,19 +123,19 @@ func (j *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
 		b.Service.Namespace, admittingRule(round.Source.Address, b))
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
-	j.Verdict.State = ServiceSilent
+	m.Verdict.State = ServiceSilent
 	viaNodePort := round.Sample[0].Way == WayNodePort
-	controlInconclusive := j.controlClosed && !j.rejected
+	controlInconclusive := m.controlClosed && !m.sawRejection
 	switch {
 	case viaNodePort && !b.Local: // unless externalTrafficPolicy is Local, kube-proxy replaces the source address
-		j.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
+		m.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
 	case viaNodePort || controlInconclusive: // the control port cannot tell the two causes apart
-		j.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
+		m.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
 	default:
-		j.Verdict.State = ServiceBlocked
-		j.Verdict.Advice = fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
+		m.Verdict.State = ServiceBlocked
+		m.Verdict.Advice = fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
 	}
 }
 

@@ -108,17 +108,17 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 	if !maps.EqualFunc(t.PodNetworks, old.PodNetworks, PodNetwork.equal) {
 		return func(*Backend) bool { return true }
 	}
-	changed := map[string]bool{}
+	changedNodes := map[string]bool{}
 	for _, nodes := range []map[string]*NodeState{t.Nodes, old.Nodes} {
 		for name := range nodes {
 			if t.Nodes[name] != old.Nodes[name] {
-				changed[name] = true
+				changedNodes[name] = true
 			}
 		}
 	}
 	allProbesFailChanged := t.AllProbesFail != old.AllProbesFail
 	routesChanged := !slices.Equal(t.Routed, old.Routed)
-	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
+	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changedNodes[name] })
 	nodePortFallbackChanged := allProbesFailChanged || sparesChanged
 	return func(b *Backend) bool {
 		if nodePortFallbackChanged && b.allowsNodePort() {
@@ -128,6 +128,6 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 		if routesChanged && b.hasIPv6() {
 			return true
 		}
-		return slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changed[e.Node] })
+		return slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changedNodes[e.Node] })
 	}
 }

@@ -16,14 +16,14 @@ func TestFromLease(t *testing.T) {
 	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	web, api := Key{"shop", "web"}, Key{"shop", "api"}
 	for name, c := range map[string]struct {
-		annotations map[string]string
-		renewed     time.Duration
-		want        Classless
-		hasWeb      bool
+		annotations  map[string]string
+		sinceRenewal time.Duration
+		want         Classless
+		hasWeb       bool
 	}{
-		"an older release holds the Lease":  {renewed: time.Second, want: Classless{All: true}, hasWeb: true},
-		"an older release stopped long ago": {renewed: 48 * time.Hour},
-		"empty annotation":                  {renewed: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
+		"an older release holds the Lease":  {sinceRenewal: time.Second, want: Classless{All: true}, hasWeb: true},
+		"an older release stopped long ago": {sinceRenewal: 48 * time.Hour},
+		"empty annotation":                  {sinceRenewal: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
 		"two Ingresses": {
 			annotations: map[string]string{ClasslessAnnotation: "shop/web shop/api"}, want: Classless{Served: []Key{api, web}}, hasWeb: true,
 		},
@@ -33,7 +33,7 @@ func TestFromLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: c.annotations}}
-			lease.Spec.RenewTime = &metav1.MicroTime{Time: now.Add(-c.renewed)}
+			lease.Spec.RenewTime = &metav1.MicroTime{Time: now.Add(-c.sinceRenewal)}
 			got := FromLease(lease, now)
 			if !got.Equal(&c.want) {
 				t.Errorf("got %+v, want %+v", got, c.want)

@@ -29,11 +29,11 @@ const defaultAffinityTimeout = 10800 * time.Second
 // FromIngress makes the trimmed copy of an Ingress.
 func FromIngress(in *networkingv1.Ingress) *Ingress {
 	return &Ingress{
-		Meta:        fromMeta(&in.ObjectMeta),
-		Annotations: copyAnnotations(in.Annotations),
-		PolicyLabel: in.Labels[PoliciesAnnotation] != "", // detects a user who wrote the policies annotation as a label
-		Spec:        copyIngressSpec(&in.Spec),
-		Published:   copyPublished(in.Status.LoadBalancer.Ingress),
+		Meta:                   fromMeta(&in.ObjectMeta),
+		Annotations:            copyAnnotations(in.Annotations),
+		PoliciesWrittenAsLabel: in.Labels[PoliciesAnnotation] != "", // detects a user who wrote the policies annotation as a label
+		Spec:                   copyIngressSpec(&in.Spec),
+		Published:              copyPublished(in.Status.LoadBalancer.Ingress),
 	}
 }
 
@@ -50,12 +50,12 @@ func FromIngressClass(in *networkingv1.IngressClass) *IngressClass {
 // "None" of a headless service, are left out.
 func FromService(in *corev1.Service) *Service {
 	out := &Service{
-		Meta:             fromMeta(&in.ObjectMeta),
-		Type:             fromServiceType(in.Spec.Type),
-		ClusterIPs:       parseAddresses(in.Spec.ClusterIPs),
-		ClientIPAffinity: fromSessionAffinity(&in.Spec),
-		Annotations:      serviceAnnotations(in.Annotations),
-		Foreign:          foreignAnnotations(in.Annotations), // access rules of other products
+		Meta:               fromMeta(&in.ObjectMeta),
+		Type:               fromServiceType(in.Spec.Type),
+		ClusterIPs:         parseAddresses(in.Spec.ClusterIPs),
+		ClientIPAffinity:   fromSessionAffinity(&in.Spec),
+		Annotations:        serviceAnnotations(in.Annotations),
+		ForeignAnnotations: foreignAnnotations(in.Annotations), // access rules of other products
 
 		LoadBalancer:        fromLoadBalancer(in),
 		PublishNotReady:     in.Spec.PublishNotReadyAddresses,
@@ -159,11 +159,11 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 	if len(in.Rules) > 0 {
 		out.Rules = make([]networkingv1.IngressRule, len(in.Rules))
 	}
-	types := map[networkingv1.PathType]*networkingv1.PathType{}
+	sharedPathTypes := map[networkingv1.PathType]*networkingv1.PathType{}
 	for i := range in.Rules {
 		out.Rules[i].Host = in.Rules[i].Host
 		if http := in.Rules[i].HTTP; http != nil {
-			out.Rules[i].HTTP = copyPaths(http, types)
+			out.Rules[i].HTTP = copyPaths(http, sharedPathTypes)
 		}
 	}
 	return out
@@ -172,7 +172,7 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 // copyPaths copies the paths of a rule. To save memory, all paths of an Ingress share one pointer for each path type, and consecutive
 // paths with the same Service share one backend.
 func copyPaths(
-	in *networkingv1.HTTPIngressRuleValue, types map[networkingv1.PathType]*networkingv1.PathType,
+	in *networkingv1.HTTPIngressRuleValue, sharedPathTypes map[networkingv1.PathType]*networkingv1.PathType,
 ) *networkingv1.HTTPIngressRuleValue {
 	out := &networkingv1.HTTPIngressRuleValue{Paths: make([]networkingv1.HTTPIngressPath, len(in.Paths))}
 	for i := range in.Paths {
@@ -186,11 +186,11 @@ func copyPaths(
 		if p.PathType == nil {
 			continue
 		}
-		if types[*p.PathType] == nil {
+		if sharedPathTypes[*p.PathType] == nil {
 			shared := networkingv1.PathType(intern(string(*p.PathType)))
-			types[shared] = &shared
+			sharedPathTypes[shared] = &shared
 		}
-		out.Paths[i].PathType = types[*p.PathType]
+		out.Paths[i].PathType = sharedPathTypes[*p.PathType]
 	}
 	return out
 }
@@ -248,9 +248,9 @@ func fromSessionAffinity(in *corev1.ServiceSpec) time.Duration {
 	if in.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return 0
 	}
-	const day = 86400 // one day
+	const maxTimeoutSeconds = 86400 // one day
 	if c := in.SessionAffinityConfig; c != nil && c.ClientIP != nil {
-		if s := valueOrZero(c.ClientIP.TimeoutSeconds); s > 0 && s <= day {
+		if s := valueOrZero(c.ClientIP.TimeoutSeconds); s > 0 && s <= maxTimeoutSeconds {
 			return time.Duration(s) * time.Second
 		}
 	}

@@ -203,11 +203,11 @@ func TestFromSecret(t *testing.T) {
 
 // TestInterning checks that a repeated string is stored only once, although the JSON decoder allocates a new copy for each object.
 func TestInterning(t *testing.T) {
-	node := func() *snapshot.EndpointSlice {
+	newSlice := func() *snapshot.EndpointSlice {
 		name := strings.Clone("node-1")
 		return snapshot.FromEndpointSlice(&discoveryv1.EndpointSlice{Endpoints: []discoveryv1.Endpoint{{NodeName: &name}}})
 	}
-	a, b := node(), node()
+	a, b := newSlice(), newSlice()
 	if unsafe.StringData(a.Endpoints[0].Node) != unsafe.StringData(b.Endpoints[0].Node) {
 		t.Error("two endpoints hold two copies of the name of their node")
 	}

@@ -58,8 +58,8 @@ func decodeMapping(object map[string]any, into any) (wrongFields []error, err er
 // DecodeFromCluster reads an object that the API server has accepted. The cluster may have other CRDs of Gateway API than headgate was
 // built with, so unknown fields in the spec are not an error. They are recorded in Meta.UnknownFields.
 func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
-	api := k.New()
-	unknown, err := k.decodeInto(raw, api)
+	apiObject := k.New()
+	unknown, err := k.decodeInto(raw, apiObject)
 	if err != nil {
 		return nil, fmt.Errorf("this is not a valid %s of %s: %w", k.Name, k.APIVersion(), err)
 	}
@@ -68,7 +68,7 @@ func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
 			"remove the field, or upgrade headgate", unknown[0])
 	}
 	// Trim copies the fields that headgate reads. It returns nil for an unusable object.
-	object, err := k.Trim(api)
+	object, err := k.Trim(apiObject)
 	if object != nil {
 		object.Metadata().UnknownFields = FieldPaths(strings.Join(unknown, "\n"))
 	}
@@ -76,11 +76,11 @@ func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
 }
 
 // decodeInto decodes raw into apiObject. For a Gateway API kind, it also returns the paths of the unknown fields in the spec.
-func (k Kind) decodeInto(raw []byte, api any) (unknown []string, err error) {
+func (k Kind) decodeInto(raw []byte, apiObject any) (unknown []string, err error) {
 	if k.Group != GatewayGroup { // the Go types of other custom resources have only the fields that headgate reads
-		return nil, json.Unmarshal(raw, api)
+		return nil, json.Unmarshal(raw, apiObject)
 	}
-	wrongFields, err := DecodeStrictly(raw, api)
+	wrongFields, err := DecodeStrictly(raw, apiObject)
 	if err != nil {
 		return nil, err
 	}

@@ -46,13 +46,13 @@ type converter[API, T any, P pointerTo[T]] struct {
 
 func (converter[API, T, P]) New() any { return new(API) }
 
-func (l converter[API, T, P]) Trim(api any) (Object, error) {
+func (c converter[API, T, P]) Trim(api any) (Object, error) {
 	in, ok := api.(*API)
 	if !ok {
 		return nil, fmt.Errorf("got a %T, want a %T", api, in)
 	}
-	out, err := l.convert(in)
-	return l.object(out), err
+	out, err := c.convert(in)
+	return c.object(out), err
 }
 
 // object turns a nil pointer into a nil interface.

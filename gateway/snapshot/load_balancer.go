@@ -50,8 +50,8 @@ type AddressStatus struct {
 	Addresses []netip.Addr `json:"Addresses"`
 	// Direct lists the addresses that kube-proxy intercepts inside the cluster, because their ipMode is not Proxy.
 	Direct []netip.Addr `json:"Direct,omitempty"`
-	// LacksModes is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
-	LacksModes bool `json:"-"`
+	// LacksIPMode is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
+	LacksIPMode bool `json:"-"`
 	// HasHostname is set if there is an entry without an address, such as the host name of a cloud's load balancer.
 	HasHostname bool `json:"Named"`
 	// WrittenByHeadgate is set if headgate wrote the addresses.
@@ -99,7 +99,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		}
 		address = address.Unmap().WithZone("")
 		out.Status.Addresses = append(out.Status.Addresses, address)
-		out.Status.LacksModes = entry.IPMode == nil
+		out.Status.LacksIPMode = entry.IPMode == nil
 		if valueOrZero(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
 			out.Status.Direct = append(out.Status.Direct, address)
 		}

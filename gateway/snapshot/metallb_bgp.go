@@ -11,17 +11,17 @@ import (
 // BGPPeer is a metallb.io/v1beta2 or v1beta1 BGPPeer. Selectors are in the syntax of kubectl --selector.
 type BGPPeer struct {
 	Meta
-	Address    string        `json:"Address"`
-	Interface  string        `json:"Interface"`
-	VRF        string        `json:"VRF"`
-	Port       uint16        `json:"Port"`
-	ASN        uint32        `json:"ASN"`
-	LocalASN   uint32        `json:"LocalASN"`
-	DynamicASN string        `json:"DynamicASN"` // "internal" or "external", as an alternative to ASN
-	HoldTime   time.Duration `json:"HoldTime"`
-	Multihop   bool          `json:"Multihop"`
-	OneFamily  bool          `json:"OneFamily"` // spec.disableMP
-	BFDProfile string        `json:"BFDProfile"`
+	Address              string        `json:"Address"`
+	Interface            string        `json:"Interface"`
+	VRF                  string        `json:"VRF"`
+	Port                 uint16        `json:"Port"`
+	ASN                  uint32        `json:"ASN"`
+	LocalASN             uint32        `json:"LocalASN"`
+	DynamicASN           string        `json:"DynamicASN"` // "internal" or "external", as an alternative to ASN
+	HoldTime             time.Duration `json:"HoldTime"`
+	Multihop             bool          `json:"Multihop"`
+	DisableMultiprotocol bool          `json:"OneFamily"` // spec.disableMP
+	BFDProfile           string        `json:"BFDProfile"`
 	// Password holds spec.password under PasswordKey. PasswordSecret names a Secret of the peer's namespace.
 	Password       SecretData `json:"-"`
 	PasswordSecret string     `json:"PasswordSecret"`
@@ -136,7 +136,7 @@ func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
 	out := &BGPPeer{
 		Meta: unversioned(fromMeta(&in.ObjectMeta)), Address: spec.Address, Interface: spec.Interface, VRF: spec.VRF, Port: spec.Port,
 		ASN: spec.ASN, LocalASN: cmp.Or(spec.LocalASN, spec.MyASN), DynamicASN: spec.DynamicASN, HoldTime: spec.HoldTime.Duration,
-		Multihop: spec.Multihop, OneFamily: spec.DisableMP, BFDProfile: spec.BFDProfile, PasswordSecret: spec.PasswordSecret.Name,
+		Multihop: spec.Multihop, DisableMultiprotocol: spec.DisableMP, BFDProfile: spec.BFDProfile, PasswordSecret: spec.PasswordSecret.Name,
 		Source: spec.Source, RouterID: spec.RouterID, NodeSelectors: nodes,
 	}
 	if spec.Password != "" {

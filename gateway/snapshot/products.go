@@ -16,7 +16,7 @@ type Product struct {
 	Annotations []string
 	// Snippets lists the annotations that contain nginx directives, which may or may not restrict access.
 	Snippets []string
-	// ExposureAnnotations lists the annotations that limit exposure without checking clients, and therefore only cause a warning. They
+	// Warnings lists the annotations that limit exposure without checking clients, and therefore only cause a warning. They
 	// select an entry point or a private load balancer, or they redirect.
 	Warnings []string
 	// ServiceAnnotations lists the annotations that restrict access when they are set on a backend's Service.

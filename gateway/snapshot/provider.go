@@ -19,7 +19,7 @@ type Provider struct {
 
 // ProviderEndpoints are the URLs from OpenID Connect Discovery (section 3). JWKS is the final URL, after following redirects.
 type ProviderEndpoints struct {
-	Keys          string `json:"Keys"`
+	JWKS          string `json:"Keys"`
 	Authorization string `json:"Authorization"`
 	Token         string `json:"Token"`
 	UserInfo      string `json:"UserInfo"`
@@ -27,8 +27,8 @@ type ProviderEndpoints struct {
 	EndSession    string `json:"EndSession"`
 
 	// AuthMethods lists the client authentication methods of the token endpoint.
-	AuthMethods []string `json:"AuthMethods"`
-	Offline     bool     `json:"Offline"`
+	AuthMethods           []string `json:"AuthMethods"`
+	SupportsOfflineAccess bool     `json:"Offline"`
 }
 
 // Pending reports whether the first fetch has not ended yet. p may be nil.

@@ -152,8 +152,8 @@ type Meta struct {
 	Draft Object `json:"-"`
 }
 
-// HasDraft is the message for access control that fails closed because its object has a Draft.
-const HasDraft = "its manifest has a mistake, and its last good version may admit somebody who was removed; fix the manifest"
+// DraftMessage is the message for access control that fails closed because its object has a Draft.
+const DraftMessage = "its manifest has a mistake, and its last good version may admit somebody who was removed; fix the manifest"
 
 // OnlyDraft reports whether the object has no good version. Its Draft then points to the object itself.
 func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() == m }
@@ -162,9 +162,9 @@ func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() ==
 type Ingress struct {
 	Meta
 	Annotations map[string]string `json:"Annotations"`
-	// PolicyLabel is set if headgate.io/policies was written as a label instead of an annotation.
-	PolicyLabel bool                     `json:"PolicyLabel,omitempty"`
-	Spec        networkingv1.IngressSpec `json:"Spec"`
+	// PoliciesWrittenAsLabel is set if headgate.io/policies was written as a label instead of an annotation.
+	PoliciesWrittenAsLabel bool                     `json:"PolicyLabel,omitempty"`
+	Spec                   networkingv1.IngressSpec `json:"Spec"`
 	// Published is status.loadBalancer as read, for the status writer to compare.
 	Published []networkingv1.IngressLoadBalancerIngress `json:"Published"`
 }
@@ -214,8 +214,8 @@ type Service struct {
 	ClientIPAffinity time.Duration `json:"ClientIP"`
 	// Annotations holds the annotations with the prefix "headgate.io/", which configure load balancing and health checks.
 	Annotations map[string]string `json:"Annotations"`
-	// Foreign are the annotations by which other products restrict access to it.
-	Foreign map[string]string `json:"Foreign,omitempty"`
+	// ForeignAnnotations are the annotations by which other products restrict access to it.
+	ForeignAnnotations map[string]string `json:"Foreign,omitempty"`
 }
 
 // PortWithTarget returns the first port whose targetPort has the number or the name, or nil.

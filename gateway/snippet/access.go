@@ -37,12 +37,12 @@ func addressRule(text, value string) (model.AddressRule, error) {
 		return model.AddressRule{}, fmt.Errorf("%.50q is not an address; write one address, one network such as 192.0.2.0/24, or all", text)
 	}
 	// Use an allow-list of this one network to compute its first and last address.
-	clients := model.NewIPAllowList([]netip.Prefix{network}, nil)
+	list := model.NewIPAllowList([]netip.Prefix{network}, nil)
 	format := "4%x"
-	ranges := clients.IPv4
+	ranges := list.IPv4
 	if len(ranges) == 0 {
 		format = "6%x"
-		ranges = clients.IPv6
+		ranges = list.IPv6
 	}
 	return model.AddressRule{
 		First: fmt.Sprintf(format, ranges[0].First.AsSlice()), Last: fmt.Sprintf(format, ranges[0].Last.AsSlice()), Value: value,

@@ -279,7 +279,7 @@ func (b block) errorPage(d directive) (err error) {
 		return err
 	}
 	b.scope.ErrorPages = append(b.scope.ErrorPages, rule)
-	b.Statuses = append(b.Statuses, rule.Statuses...)
+	b.ErrorPageStatuses = append(b.ErrorPageStatuses, rule.Statuses...)
 	b.summarize("error page for %s: %s", strings.Join(statuses, ", "), withoutQuery(target))
 	return nil
 }

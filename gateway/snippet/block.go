@@ -34,12 +34,12 @@ type block struct {
 	*translation
 	level level
 	scope *model.Scope
-	// within describes the enclosing blocks for the summary, such as "path /admin: ". It is "" at the top level.
-	within string
+	// summaryPrefix describes the enclosing blocks for the summary, such as "path /admin: ". It is "" at the top level.
+	summaryPrefix string
 }
 
 func (b block) inner(at level, scope *model.Scope, title string) block {
-	return block{b.translation, at, scope, b.within + title + ": "}
+	return block{b.translation, at, scope, b.summaryPrefix + title + ": "}
 }
 
 func (b block) translateAll(list []directive) {
@@ -127,7 +127,7 @@ func (b block) summaryLine(text string) string {
 	if b.src.global {
 		name = "global " + name
 	}
-	line := fmt.Sprintf("%s: %.120s%.160s", name, b.within, text)
+	line := fmt.Sprintf("%s: %.120s%.160s", name, b.summaryPrefix, text)
 	// Replace line breaks and other unprintable characters by spaces.
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -148,7 +148,7 @@ func (b block) location(d directive) error {
 	failuresBefore := len(b.failures)
 	// "location /" covers every path, so its lines in the summary need no prefix.
 	if loc.Match == "" && loc.Path == "/" {
-		inner.within = b.within
+		inner.summaryPrefix = b.summaryPrefix
 	}
 	inner.translateAll(d.Block)
 	b.Rules.Routes = true // the snippet affects routing

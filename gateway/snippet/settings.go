@@ -48,7 +48,7 @@ func routeWide(read translateFunc) translateFunc {
 	return func(b block, d directive) error {
 		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
 		switch {
-		case b.within == "": // The directive is at the top level of the snippet.
+		case b.summaryPrefix == "": // The directive is at the top level of the snippet.
 			return read(b, d)
 		case restricts(d) || d.Name == "satisfy": // Dropping the directive could weaken access control, so the error is not harmless.
 			return errors.New(advice)

@@ -90,8 +90,8 @@ type Result struct {
 	Settings []Setting
 	// ErrorPageStatuses lists the statuses that have an error_page. Intercept is proxy_intercept_errors: whether the backend's errors get
 	// these pages.
-	Statuses  []int
-	Intercept model.Toggle
+	ErrorPageStatuses []int
+	Intercept         model.Toggle
 	// AuthHeaders lists the headers of the auth-url response that auth_request_set reads.
 	AuthHeaders []string
 	// Patterns maps each regular expression to the name of its snippet, or to "" for a global snippet. They use PCRE syntax, so only
@@ -156,18 +156,18 @@ func (t *Translator) Translate(in Ingress) *Result {
 
 // source is one snippet or typed annotation.
 type source struct {
-	name      string
-	global    bool  // it was written by the administrator
-	typed     bool  // it is a headgate.io annotation
-	level     level // the nginx context: http, server, or the Ingress's paths
-	list      []directive
-	err       error // the syntax error, if any
-	restricts bool  // it may restrict access
+	name       string
+	global     bool  // it was written by the administrator
+	typed      bool  // it is a headgate.io annotation
+	level      level // the nginx context: http, server, or the Ingress's paths
+	directives []directive
+	err        error // the syntax error, if any
+	restricts  bool  // it may restrict access
 }
 
 type directive = nginxsyntax.Directive
 
-func (s source) empty() bool { return s.list == nil && s.err == nil }
+func (s source) empty() bool { return s.directives == nil && s.err == nil }
 
 func (s source) asGlobal() source {
 	s.global = true
@@ -176,9 +176,9 @@ func (s source) asGlobal() source {
 
 func parse(name, text string, at level) source {
 	s := source{name: name, level: at}
-	s.list, s.err = parseBounded(text)
+	s.directives, s.err = parseBounded(text)
 	// A snippet that cannot be parsed might contain anything, so assume that it restricts access.
-	s.restricts = s.err != nil || slices.ContainsFunc(s.list, restricts)
+	s.restricts = s.err != nil || slices.ContainsFunc(s.directives, restricts)
 	return s
 }
 
@@ -231,7 +231,7 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 	sources := slices.Concat(own, t.global)
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.level, b.level) })
 	for _, s := range sources {
-		x.declare(s.list)
+		x.declare(s.directives)
 	}
 	for i := range sources {
 		x.translateSource(&sources[i])
@@ -254,7 +254,7 @@ func (x *translation) translateSource(s *source) {
 	}
 	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
 	topLevel := block{translation: x, level: s.level, scope: scopes[s.level]}
-	topLevel.translateAll(s.list)
+	topLevel.translateAll(s.directives)
 
 	if s.restricts {
 		x.Rules.Restricts = true
@@ -266,7 +266,7 @@ func (x *translation) translateSource(s *source) {
 		x.HostWide = true
 	}
 	// A restriction outside of any location applies to all paths of the Ingress.
-	restrictsAllPaths := slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
+	restrictsAllPaths := slices.ContainsFunc(s.directives, func(d directive) bool { return d.Name != "location" && restricts(d) })
 	if !restrictsAllPaths {
 		return
 	}

@@ -23,9 +23,9 @@ func outcome(findings []Finding) string {
 	return "whole"
 }
 
-// outcomes maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the cases
+// outcomesBySnippet maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the cases
 // with "\n", a semicolon is missing.
-var outcomes = map[string]string{
+var outcomesBySnippet = map[string]string{
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
 	"if ($cors) { return 204; } set $cors 1;":           "whole reported",
@@ -78,7 +78,7 @@ var outcomes = map[string]string{
 }
 
 func TestRestrictionsFailClosed(t *testing.T) {
-	for text, want := range outcomes {
+	for text, want := range outcomesBySnippet {
 		enabled := translate(Ingress{Configuration: text})
 		disabled := translate(Ingress{Configuration: text, SnippetsDisabled: true})
 		if got := outcome(enabled.Findings) + " " + outcome(disabled.Findings); got != want {
@@ -189,7 +189,7 @@ func TestTypedResponseHeadersNeedPermissionWithoutSnippets(t *testing.T) {
 
 // FuzzTranslate checks that no input causes a panic, produces an unprintable message, or cancels a "deny all" that precedes it.
 func FuzzTranslate(f *testing.F) {
-	for text := range outcomes {
+	for text := range outcomesBySnippet {
 		f.Add(text)
 	}
 	for name, k := range kindsByName() {

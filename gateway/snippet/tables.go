@@ -117,9 +117,9 @@ func mapRows(rows []directive) []directive {
 			rest = append(rest, row)
 		}
 	}
-	longest := func(a, b directive) int { return cmp.Compare(len(b.Name), len(a.Name)) }
-	slices.SortStableFunc(leading, longest)
-	slices.SortStableFunc(trailing, longest)
+	longestFirst := func(a, b directive) int { return cmp.Compare(len(b.Name), len(a.Name)) }
+	slices.SortStableFunc(leading, longestFirst)
+	slices.SortStableFunc(trailing, longestFirst)
 	return slices.Concat(leading, trailing, rest)
 }
 

@@ -192,7 +192,7 @@ func typedSources(in Ingress) []source {
 	for _, a := range Typed() {
 		if value, set := in.Annotations[TypedPrefix+a.Name]; set {
 			s := source{name: TypedPrefix + a.Name, typed: true, level: a.level, restricts: a.RestrictsAccess}
-			s.list, s.err = a.directives(value, in)
+			s.directives, s.err = a.directives(value, in)
 			sources = append(sources, s)
 		}
 	}

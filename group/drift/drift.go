@@ -135,13 +135,13 @@ func (c *Comparer) Run(ctx context.Context) error {
 		}
 		roundCtx, cancel := context.WithTimeout(ctx, interval)
 		// On an error, the list is empty and all hosts are forgotten, because their changes could be missed meanwhile.
-		names, _ := c.cfg.Channel.Members(roundCtx)
+		hosts, _ := c.cfg.Channel.Members(roundCtx)
 		// Computing the facts is expensive, so do it only after a change, and only if there is a host to compare with.
-		if current := c.cfg.Stamp(); current != stamp && len(names) > 0 {
+		if current := c.cfg.Stamp(); current != stamp && len(hosts) > 0 {
 			stamp = current
 			c.setFacts(c.cfg.Facts())
 		}
-		c.runRound(roundCtx, names)
+		c.runRound(roundCtx, hosts)
 		cancel()
 	}
 }
@@ -163,13 +163,13 @@ func (c *Comparer) setFacts(f Facts) {
 }
 
 // runRound sends our summary to each host that lacks it, and fetches the item names of persistent mismatches.
-func (c *Comparer) runRound(ctx context.Context, names []string) {
+func (c *Comparer) runRound(ctx context.Context, hosts []string) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.others, func(name string, _ *member) bool { return !slices.Contains(names, name) })
-	for _, name := range names {
+	maps.DeleteFunc(c.others, func(name string, _ *member) bool { return !slices.Contains(hosts, name) })
+	for _, name := range hosts {
 		m := c.getOrAddMember(name)
 		if !m.hasOurSummary && !time.Now().Before(m.nextAttempt) {
 			requests.Go(func() { c.exchangeSummaries(ctx, name, m) })
@@ -229,9 +229,9 @@ type response struct {
 // exchangeSummaries sends our summary to a member, and stores the summary in its response.
 func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member) {
 	c.mu.Lock()
-	q := request{From: c.cfg.Host, Summary: c.summary}
+	withOurSummary := request{From: c.cfg.Host, Summary: c.summary}
 	c.mu.Unlock()
-	reply, err := group.SendMessage[response](ctx, c.cfg.Channel, name, group.Message[request]{Head: q})
+	reply, err := group.SendMessage[response](ctx, c.cfg.Channel, name, group.Message[request]{Head: withOurSummary})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m.hasOurSummary = err == nil

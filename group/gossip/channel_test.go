@@ -45,9 +45,9 @@ const (
 )
 
 // setMember tells the host the address and metadata of a member, as memberlist would.
-func (r *testHost) setMember(name string, address netip.AddrPort, meta string) {
+func (h *testHost) setMember(name string, address netip.AddrPort, meta string) {
 	node := &memberlist.Node{Name: name, Addr: address.Addr().AsSlice(), Port: address.Port(), Meta: []byte(meta)}
-	events := &delegate{r.Gossip}
+	events := &delegate{h.Gossip}
 	events.NotifyUpdate(node)
 }
 
@@ -83,13 +83,13 @@ func startLegacyServer(
 		_ = conn.SetDeadline(time.Time{})
 		random := make([]byte, randomBytes)
 		_, _ = conn.Write(random)
-		e, _ := readFrame(conn)
-		var r request
-		_ = newSealer(secret, random, e.Random).open(fromClient, e, &r)
+		encrypted, _ := readFrame(conn)
+		var decrypted request
+		_ = newSealer(secret, random, encrypted.Random).open(fromClient, encrypted, &decrypted)
 		mu.Lock()
-		operations = append(operations, r.Op)
+		operations = append(operations, decrypted.Op)
 		mu.Unlock()
-		_ = writeFrame(conn, respond(random, e))
+		_ = writeFrame(conn, respond(random, encrypted))
 	})
 	return address, func() []operation {
 		mu.Lock()

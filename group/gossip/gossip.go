@@ -165,17 +165,17 @@ const KnowsPolicies = "policies"
 
 // Gossip is this host's membership in the group. It is safe for concurrent use.
 type Gossip struct {
-	cfg        Config
-	instance   uint64 // a random number that tells two processes with one name apart
-	started    time.Time
-	address    netip.AddrPort // advertised to the others
-	list       *memberlist.Memberlist
-	keys       *memberlist.Keyring          // memberlist's encryption keys, derived from ring
-	ring       atomic.Pointer[keyring]      // the shared secrets
-	meta       atomic.Pointer[[]byte]       // the value of SetMeta
-	queries    atomic.Pointer[QueryHandler] // handles the requests of other hosts
-	channel    *channelServer               // serves the TLS connections on the gossip port
-	conditions *conditionTracker            // the current faults
+	cfg            Config
+	instance       uint64 // a random number that tells two processes with one name apart
+	started        time.Time
+	address        netip.AddrPort // advertised to the others
+	list           *memberlist.Memberlist
+	encryptionKeys *memberlist.Keyring          // memberlist's encryption keys, derived from ring
+	ring           atomic.Pointer[keyring]      // the shared secrets
+	meta           atomic.Pointer[[]byte]       // the value of SetMeta
+	queryHandler   atomic.Pointer[QueryHandler] // handles the requests of other hosts
+	channel        *channelServer               // serves the TLS connections on the gossip port
+	conditions     *conditionTracker            // the current faults
 
 	ringMu         sync.Mutex    // serializes changes of the keyring
 	rotating       sync.Mutex    // one rotation at a time
@@ -230,7 +230,7 @@ func (g *Gossip) open() error {
 	for _, s := range secrets {
 		accepted = append(accepted, s.Key(gossipLabel))
 	}
-	g.keys, err = memberlist.NewKeyring(accepted, accepted[0])
+	g.encryptionKeys, err = memberlist.NewKeyring(accepted, accepted[0])
 	if err != nil {
 		return fmt.Errorf("keyring: %w", err)
 	}
@@ -267,7 +267,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.Transport = t
 	conf.BindAddr = g.cfg.Bind.Addr().String()
 	conf.BindPort = t.GetAutoBindPort()
-	conf.Keyring = g.keys
+	conf.Keyring = g.encryptionKeys
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second

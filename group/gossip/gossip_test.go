@@ -32,16 +32,16 @@ type logBuffer struct {
 	text bytes.Buffer
 }
 
-func (j *logBuffer) Write(b []byte) (int, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.Write(b)
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
 }
 
-func (j *logBuffer) String() string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.String()
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
 // testHost is a running Gossip instance, which represents one host of a group. It uses real sockets on the loopback interface.
@@ -89,17 +89,17 @@ func startHost(t *testing.T, spec hostSpec, peers ...*testHost) *testHost {
 }
 
 // memberNames returns the names of the members that the host knows, for example "a b c".
-func (r *testHost) memberNames() string {
+func (h *testHost) memberNames() string {
 	var names []string
-	for _, m := range r.Members() {
+	for _, m := range h.Members() {
 		names = append(names, m.Name)
 	}
 	return strings.Join(names, " ")
 }
 
 // hasCondition reports whether the host's status lists a condition (a problem with a peer) of kind k whose message contains text.
-func (r *testHost) hasCondition(k Kind, text string) bool {
-	return slices.ContainsFunc(r.Status().Conditions, func(c Condition) bool { return c.Kind == k && strings.Contains(c.Message, text) })
+func (h *testHost) hasCondition(k Kind, text string) bool {
+	return slices.ContainsFunc(h.Status().Conditions, func(c Condition) bool { return c.Kind == k && strings.Contains(c.Message, text) })
 }
 
 // waitForMembers waits until each of the hosts knows exactly the members in names, for example "a b".
@@ -589,21 +589,21 @@ func TestAdminEndpoints(t *testing.T) {
 			}
 		}
 	}
-	var s Status
-	expectResponse("GET", StatusPath, 200, &s)
-	if s.Host != "a" || len(s.Members) != 1 || len(s.Keys) != 1 {
-		t.Errorf("status %+v, want host a with one member and one key", s)
+	var status Status
+	expectResponse("GET", StatusPath, 200, &status)
+	if status.Host != "a" || len(status.Members) != 1 || len(status.Keys) != 1 {
+		t.Errorf("status %+v, want host a with one member and one key", status)
 	}
-	var r Reply
-	expectResponse("POST", RotatePath, 200, &r)
-	if r.Old != s.Keys[0] || !r.Finished || r.Error != "" {
-		t.Errorf("rotation %+v, want the first key to be replaced without an error", r)
+	var reply Reply
+	expectResponse("POST", RotatePath, 200, &reply)
+	if reply.Old != status.Keys[0] || !reply.Finished || reply.Error != "" {
+		t.Errorf("rotation %+v, want the first key to be replaced without an error", reply)
 	}
-	expectResponse("POST", FinishPath, 200, &r)
+	expectResponse("POST", FinishPath, 200, &reply)
 	expectResponse("GET", RotatePath, 405, nil)
 	a.cfg.Keyring = ""
-	expectResponse("POST", RotatePath, 409, &r)
-	if !strings.Contains(r.Error, "keyring file") {
-		t.Errorf("error %q", r.Error)
+	expectResponse("POST", RotatePath, 409, &reply)
+	if !strings.Contains(reply.Error, "keyring file") {
+		t.Errorf("error %q", reply.Error)
 	}
 }

@@ -61,8 +61,8 @@ func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (
 	}
 
 	sent := envelope{Greeting: c.greeting(), Random: newRandom()}
-	seal := newSealer(c.Secret, serverRandom, sent.Random)
-	if sent.Sealed, err = seal.seal(fromClient, sent.Greeting, r); err != nil {
+	encryption := newSealer(c.Secret, serverRandom, sent.Random)
+	if sent.Sealed, err = encryption.seal(fromClient, sent.Greeting, r); err != nil {
 		return greeting{}, peerResponse{}, err
 	}
 	if err := writeFrame(conn, sent); err != nil {
@@ -71,7 +71,7 @@ func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (
 	received, err := readFrame(conn)
 	var response peerResponse
 	if err == nil && received.Greeting.Verdict == welcome {
-		err = seal.open(fromServer, received, &response)
+		err = encryption.open(fromServer, received, &response)
 	}
 	return received.Greeting, response, err
 }
@@ -123,22 +123,22 @@ func (g *Gossip) serveLegacy(conn net.Conn) {
 
 // replyLegacy authenticates a request, handles it, and returns the response frame.
 func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
-	var seal sealer
+	var encryption sealer
 	var r request
 	// The client proves that it knows the secret if its request can be decrypted. The callback also sets the two variables above.
 	us := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
-		seal = newSealer(secret, serverRandom, e.Random)
+		encryption = newSealer(secret, serverRandom, e.Random)
 		if len(e.Random) != randomBytes {
 			return false
 		}
-		err := seal.open(fromClient, e, &r)
+		err := encryption.open(fromClient, e, &r)
 		return err == nil
 	})
 	if us.Verdict != welcome {
 		return envelope{Greeting: us}
 	}
 	response := g.handleLegacy(peer, e.Greeting, r)
-	sealed, _ := seal.seal(fromServer, us, response) // encoding a response cannot fail
+	sealed, _ := encryption.seal(fromServer, us, response) // encoding a response cannot fail
 	return envelope{Greeting: us, Sealed: sealed}
 }
 
@@ -213,8 +213,8 @@ const (
 	fromServer byte = 2
 )
 
-func newSealer(s Secret, server, client []byte) sealer {
-	salt := slices.Concat(server, client)
+func newSealer(s Secret, serverRandom, clientRandom []byte) sealer {
+	salt := slices.Concat(serverRandom, clientRandom)
 	block, err := aes.NewCipher(s.derive(salt, legacyLabel))
 	if err != nil {
 		panic(err) // cannot happen, because the derived key has a valid length

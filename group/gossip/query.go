@@ -49,7 +49,7 @@ const MaxQueryBytes = 32 << 10
 type QueryHandler func(topic Topic, payload []byte) ([]byte, error)
 
 // HandleQueries sets the handler for the queries of other hosts.
-func (g *Gossip) HandleQueries(handler QueryHandler) { g.queries.Store(&handler) }
+func (g *Gossip) HandleQueries(handler QueryHandler) { g.queryHandler.Store(&handler) }
 
 // Query sends a payload to a member and returns the response, without retrying. Each may have up to MaxQueryBytes, but only 3 KiB for
 // topics that release 0.2 supports. Errors omit changing details, so repeated failures have the same message.
@@ -57,12 +57,12 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []
 	if !topic.valid() {
 		return nil, fmt.Errorf("%q is not a valid topic", string(topic))
 	}
-	them, response, err := g.send(ctx, host, request{Op: operation(topic), Payload: payload})
+	handshake, response, err := g.send(ctx, host, request{Op: operation(topic), Payload: payload})
 	switch {
 	case errors.Is(err, errNoMember):
 		return nil, err
-	case err != nil || them.Verdict != welcome: // no connection, or the host has refused our key or group
-		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(them.Verdict), "err", err)
+	case err != nil || handshake.Verdict != welcome: // no connection, or the host has refused our key or group
+		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(handshake.Verdict), "err", err)
 		return nil, errors.New("it does not answer: see headgate gossip status")
 	case response.Error == unknownOperation(operation(topic)).Error():
 		return nil, ErrOlderRelease
@@ -73,7 +73,7 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []
 }
 
 func (g *Gossip) handleQuery(topic Topic, payload []byte) ([]byte, error) {
-	handler := g.queries.Load()
+	handler := g.queryHandler.Load()
 	switch {
 	case handler == nil:
 		return nil, errors.New("it is starting")

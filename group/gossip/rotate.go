@@ -327,20 +327,20 @@ func (g *Gossip) installKeys(next keyring) error {
 	for _, s := range next.Secrets {
 		key := s.Key(gossipLabel)
 		wanted = append(wanted, key)
-		if err := g.keys.AddKey(key); err != nil {
+		if err := g.encryptionKeys.AddKey(key); err != nil {
 			return fmt.Errorf("add a key: %w", err)
 		}
 	}
-	if err := g.keys.UseKey(wanted[0]); err != nil {
+	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil {
 		return fmt.Errorf("use a key: %w", err)
 	}
 	for {
-		keys := g.keys.GetKeys()
+		keys := g.encryptionKeys.GetKeys()
 		last := keys[len(keys)-1]
 		if slices.ContainsFunc(wanted, func(key []byte) bool { return bytes.Equal(key, last) }) {
 			return nil
 		}
-		if err := g.keys.RemoveKey(last); err != nil {
+		if err := g.encryptionKeys.RemoveKey(last); err != nil {
 			return fmt.Errorf("remove a key: %w", err)
 		}
 	}

@@ -228,11 +228,11 @@ type peekedConn struct {
 }
 
 // Read implements net.Conn.
-func (l *peekedConn) Read(b []byte) (int, error) {
-	if len(l.head) > 0 {
-		n := copy(b, l.head)
-		l.head = l.head[n:]
+func (c *peekedConn) Read(b []byte) (int, error) {
+	if len(c.head) > 0 {
+		n := copy(b, c.head)
+		c.head = c.head[n:]
 		return n, nil
 	}
-	return l.Conn.Read(b)
+	return c.Conn.Read(b)
 }

@@ -201,12 +201,12 @@ func TestSplitPeer(t *testing.T) {
 // Each step of a key rotation must be idempotent, and must never remove the key in use.
 func TestStepsOfARotation(t *testing.T) {
 	oldSecret, newSecret := NewSecret(), NewSecret()
-	k := keyring{Secrets: []Secret{oldSecret}, Seed: "s"}
+	ring := keyring{Secrets: []Secret{oldSecret}, Seed: "s"}
 	applyTwice := func(what string, f func(keyring) (keyring, error)) {
 		t.Helper()
 		for range 2 {
 			var err error
-			if k, err = f(k); err != nil {
+			if ring, err = f(ring); err != nil {
 				t.Fatalf("%s: %v", what, err)
 			}
 		}
@@ -214,33 +214,33 @@ func TestStepsOfARotation(t *testing.T) {
 	// expectKeyring checks the version (turn) of the keyring and its secrets. The first secret is the key in use.
 	expectKeyring := func(turn uint64, secrets ...Secret) {
 		t.Helper()
-		if joinSecretIDs(k.Secrets) != joinSecretIDs(secrets) || k.Turn != turn || k.Seed != "s" {
-			t.Fatalf("keys %s, turn %d; want %s, turn %d", joinSecretIDs(k.Secrets), k.Turn, joinSecretIDs(secrets), turn)
+		if joinSecretIDs(ring.Secrets) != joinSecretIDs(secrets) || ring.Turn != turn || ring.Seed != "s" {
+			t.Fatalf("keys %s, turn %d; want %s, turn %d", joinSecretIDs(ring.Secrets), ring.Turn, joinSecretIDs(secrets), turn)
 		}
 	}
 	applyTwice("accept", func(k keyring) (keyring, error) { return acceptKey(k, newSecret) })
 	expectKeyring(0, oldSecret, newSecret)
-	if _, err := acceptKey(k, NewSecret()); err == nil {
+	if _, err := acceptKey(ring, NewSecret()); err == nil {
 		t.Error("a third key is accepted before the rotation is finished")
 	}
-	if _, err := retireOtherKeys(k, newSecret.ID(), time.Now()); err == nil {
+	if _, err := retireOtherKeys(ring, newSecret.ID(), time.Now()); err == nil {
 		t.Error("the key in use is retired")
 	}
 	applyTwice("use", func(k keyring) (keyring, error) { return useKey(k, newSecret.ID(), time.Now()) })
 	expectKeyring(1, newSecret, oldSecret)
-	if _, err := forgetKey(k, newSecret.ID()); err == nil {
+	if _, err := forgetKey(ring, newSecret.ID()); err == nil {
 		t.Error("the key in use is forgotten")
 	}
 	applyTwice("retire", func(k keyring) (keyring, error) { return retireOtherKeys(k, newSecret.ID(), time.Now()) })
 	expectKeyring(1, newSecret)
-	if _, ok := k.retiredAt(oldSecret.ID()); !ok {
+	if _, ok := ring.retiredAt(oldSecret.ID()); !ok {
 		t.Error("the old key is not noted as retired")
 	}
-	if _, err := useKey(k, oldSecret.ID(), time.Now()); err == nil {
+	if _, err := useKey(ring, oldSecret.ID(), time.Now()); err == nil {
 		t.Error("a retired key is used again")
 	}
 	applyTwice("accept the old one again", func(k keyring) (keyring, error) { return acceptKey(k, oldSecret) })
-	if _, retired := k.retiredAt(oldSecret.ID()); retired {
+	if _, retired := ring.retiredAt(oldSecret.ID()); retired {
 		t.Error("a valid key is noted as retired")
 	}
 	applyTwice("forget", func(k keyring) (keyring, error) { return forgetKey(k, oldSecret.ID()) })

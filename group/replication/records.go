@@ -20,7 +20,7 @@ const (
 	kindTicketKey                    // a key for TLS session tickets
 	kindLogin                        // the state of a login session
 	kindBinding                      // the pod to which session affinity binds a client
-	kindCount                        // the number of kinds
+	numRecordKinds                   // the number of kinds
 
 	// The header is little-endian: kind (1 byte), key length (1), text length (2), a (4) and b (4). The key and the text follow it.
 	headerBytes = 12
@@ -83,24 +83,24 @@ type queuedRecord struct {
 }
 
 // sendQueue holds the unsent records, by kind and key.
-type sendQueue [kindCount]map[string]*queuedRecord
+type sendQueue [numRecordKinds]map[string]*queuedRecord
 
 // add queues a record, or returns false if the queue is full. If the key is already queued, rates are summed, the higher quota count
 // wins, and other kinds are replaced.
-func (p *sendQueue) add(r record, now time.Time) bool {
-	if r.kind >= kindCount {
+func (q *sendQueue) add(r record, now time.Time) bool {
+	if r.kind >= numRecordKinds {
 		return true // ignore an unknown kind, which comes from a newer proxy
 	}
-	queued := p[r.kind][r.key]
+	queued := q[r.kind][r.key]
 	switch {
-	case queued == nil && len(p[r.kind]) >= maxPending:
+	case queued == nil && len(q[r.kind]) >= maxPending:
 		return false
 	case queued == nil:
 		queued = &queuedRecord{queuedAt: now}
-		if p[r.kind] == nil {
-			p[r.kind] = map[string]*queuedRecord{}
+		if q[r.kind] == nil {
+			q[r.kind] = map[string]*queuedRecord{}
 		}
-		p[r.kind][r.key] = queued
+		q[r.kind][r.key] = queued
 	case r.kind == kindRate:
 		totalUsage := uint64(r.a) + uint64(queued.a)
 		r.a = uint32(min(totalUsage, math.MaxUint32))
@@ -117,49 +117,49 @@ func (p *sendQueue) add(r record, now time.Time) bool {
 	return true
 }
 
-func (p *sendQueue) empty() bool {
-	return !slices.ContainsFunc(p[:], func(m map[string]*queuedRecord) bool { return len(m) > 0 })
+func (q *sendQueue) empty() bool {
+	return !slices.ContainsFunc(q[:], func(m map[string]*queuedRecord) bool { return len(m) > 0 })
 }
 
 // takeMessage removes the most urgent records from the queue, and encodes them in at most maxBytes. Each kind in turn may use an equal
 // share of the remaining space.
 //
 // It first drops the rate records that have waited longer than the depth of their bucket, because that usage has already expired.
-func (p *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dropped int) {
-	ratesBefore := len(p[kindRate])
-	maps.DeleteFunc(p[kindRate], func(_ string, queued *queuedRecord) bool {
+func (q *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dropped int) {
+	ratesBefore := len(q[kindRate])
+	maps.DeleteFunc(q[kindRate], func(_ string, queued *queuedRecord) bool {
 		bucketDepth := time.Duration(queued.b) * time.Millisecond
 		return now.Sub(queued.queuedAt) > bucketDepth
 	})
-	dropped = ratesBefore - len(p[kindRate])
+	dropped = ratesBefore - len(q[kindRate])
 	// Kinds with queued records take their turns in this order. Space that one kind does not need goes to the following kinds.
 	order := slices.DeleteFunc([]recordKind{kindTicketKey, kindLogin, kindBinding, kindQuota, kindRate},
-		func(k recordKind) bool { return len(p[k]) == 0 })
-	for i, k := range order {
+		func(k recordKind) bool { return len(q[k]) == 0 })
+	for i, kind := range order {
 		freeBytes := maxBytes - len(message)
 		kindsLeft := len(order) - i
 		shareEnd := len(message) + freeBytes/kindsLeft
 		// Equally urgent records are sorted by text, so that the records of one quota file are adjacent.
-		byUrgency := slices.SortedFunc(maps.Values(p[k]), func(a, b *queuedRecord) int {
+		byUrgency := slices.SortedFunc(maps.Values(q[kind]), func(a, b *queuedRecord) int {
 			return cmp.Or(cmp.Compare(b.urgency, a.urgency), cmp.Compare(a.text, b.text))
 		})
 		previousText := ""
 		for _, queued := range byUrgency {
 			r := queued.record
-			if k == kindQuota && r.text == previousText {
+			if kind == kindQuota && r.text == previousText {
 				r.text = "" // an empty name means the same quota file as in the previous record
 			}
 			// The last record of a kind may exceed the kind's share, but not the message's limit.
 			if len(message) < shareEnd && len(message)+r.size() <= maxBytes {
 				message = r.appendTo(message)
 				previousText = queued.text
-				delete(p[k], queued.key)
-			} else if k != kindRate {
+				delete(q[kind], queued.key)
+			} else if kind != kindRate {
 				queued.urgency++
 			}
 		}
-		if len(p[k]) == 0 {
-			p[k] = nil // free the memory, because a Go map never shrinks
+		if len(q[kind]) == 0 {
+			q[kind] = nil // free the memory, because a Go map never shrinks
 		}
 	}
 	return message, dropped

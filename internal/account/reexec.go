@@ -95,8 +95,8 @@ func HasTerminal() bool {
 // lossyWriter ignores write errors. Otherwise a closed output would break the child's pipe and terminate the child.
 type lossyWriter struct{ io.Writer }
 
-func (c lossyWriter) Write(p []byte) (int, error) {
-	_, _ = c.Writer.Write(p)
+func (w lossyWriter) Write(p []byte) (int, error) {
+	_, _ = w.Writer.Write(p)
 	return len(p), nil
 }
 

@@ -82,18 +82,18 @@ func TestFullCarrierReturnsUnsentKeys(t *testing.T) {
 	for key := range 8 * fdsPerMessage {
 		stored[key] = unix.Stderr
 	}
-	rest, err := fillCarrier(pair[1], slices.Sorted(maps.Keys(stored)), stored)
+	unsentKeys, err := fillCarrier(pair[1], slices.Sorted(maps.Keys(stored)), stored)
 	must(t, err)
 	closeAll(pair[1:])
 	must(t, drainCarrier(pair[0], taken))
 	closeAll(append(slices.Collect(maps.Values(taken)), pair[0]))
-	if len(taken) == 0 || len(rest) == 0 {
-		t.Fatalf("%d descriptors were sent and %d were not, want some of each", len(taken), len(rest))
+	if len(taken) == 0 || len(unsentKeys) == 0 {
+		t.Fatalf("%d descriptors were sent and %d were not, want some of each", len(taken), len(unsentKeys))
 	}
-	if rest[0] != len(taken) { // the keys count from 0, and are sent in order
-		t.Errorf("the first unsent key is %d, want %d", rest[0], len(taken))
+	if unsentKeys[0] != len(taken) { // the keys count from 0, and are sent in order
+		t.Errorf("the first unsent key is %d, want %d", unsentKeys[0], len(taken))
 	}
-	if len(taken)+len(rest) != len(stored) {
-		t.Errorf("of %d descriptors, %d have arrived and %d are left", len(stored), len(taken), len(rest))
+	if len(taken)+len(unsentKeys) != len(stored) {
+		t.Errorf("of %d descriptors, %d have arrived and %d are left", len(stored), len(taken), len(unsentKeys))
 	}
 }

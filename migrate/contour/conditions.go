@@ -24,7 +24,7 @@ type conditions struct {
 	// path is "" if no condition has a path. Contour compares prefixes as strings, so /app also matches /apple.
 	path            string
 	kind            pathKind
-	valueConditions []condition // on headers and query parameters
+	valueConditions []valueCondition // on headers and query parameters
 }
 
 type pathKind uint8
@@ -35,8 +35,8 @@ const (
 	byRegex
 )
 
-// condition is a condition on a header or a query parameter.
-type condition struct {
+// valueCondition is a condition on a header or a query parameter.
+type valueCondition struct {
 	field   framework.Field
 	isQuery bool
 	name    string
@@ -51,7 +51,7 @@ var slashes = regexp.MustCompile(`//+`)
 // and returns c combined with a list of further conditions. Paths are concatenated.
 func (c conditions) and(list framework.Field) conditions {
 	c.valueConditions = slices.Clone(c.valueConditions)
-	paths := 0
+	pathCount := 0
 	for _, item := range list.Items() {
 		// The keys are in the order of the pathKind constants.
 		for kind, key := range []string{"prefix", "exact", "regex"} {
@@ -59,8 +59,8 @@ func (c conditions) and(list framework.Field) conditions {
 			if text == "" {
 				continue
 			}
-			paths++
-			if paths > 1 || text[0] != '/' {
+			pathCount++
+			if pathCount > 1 || text[0] != '/' {
 				item.Close("Contour takes one path for each list of conditions, and it must begin with a slash")
 				continue
 			}
@@ -71,18 +71,18 @@ func (c conditions) and(list framework.Field) conditions {
 			c.path = slashes.ReplaceAllString(c.path+text, "/")
 		}
 		if header := item.Get("header"); header.Exists() {
-			c.valueConditions = append(c.valueConditions, readCondition(condition{field: header, name: header.Get("name").Text()}))
+			c.valueConditions = append(c.valueConditions, readCondition(valueCondition{field: header, name: header.Get("name").Text()}))
 		}
 		if parameter := item.Get("queryParameter"); parameter.Exists() {
 			c.valueConditions = append(c.valueConditions,
-				readCondition(condition{field: parameter, name: parameter.Get("name").Text(), isQuery: true}))
+				readCondition(valueCondition{field: parameter, name: parameter.Get("name").Text(), isQuery: true}))
 		}
 	}
 	return c
 }
 
 // readCondition fills in the pattern and the flags of a condition from c.field.
-func readCondition(c condition) condition {
+func readCondition(c valueCondition) valueCondition {
 	flags := ""
 	orMissing := c.field.Get("treatMissingAsEmpty").Bool()
 	if c.field.Get("ignoreCase").Bool() {
@@ -243,11 +243,11 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	case byPrefix:
 	}
 	// Conditions that match a missing header are left out; see resolveRouteOverlaps.
-	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v condition) bool { return v.orMissing })
+	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v valueCondition) bool { return v.orMissing })
 	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
 	for len(values) > 0 {
 		first := values[0]
-		var same, others []condition
+		var same, others []valueCondition
 		for _, v := range values {
 			hasSameName := v.name == first.name
 			if !v.isQuery { // Only header names are case-insensitive.
@@ -267,7 +267,7 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 
 // addValue adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads. For
 // example, `notexact: a` becomes `(?!(?:a)$).*`.
-func addValue(m *gatewayv1.HTTPRouteMatch, same []condition) {
+func addValue(m *gatewayv1.HTTPRouteMatch, same []valueCondition) {
 	first := same[0]
 	name := first.name
 	value := cmp.Or(first.exact, first.pattern)

@@ -14,8 +14,8 @@ import (
 // with a special character, or with only dots. For example, it matches "/shop/" in "/shop/*/cart".
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
-// maxDelegated is how many hosts one policy may have.
-const maxDelegated = 256
+// maxHostsPerPolicy is how many hosts one policy may have.
+const maxHostsPerPolicy = 256
 
 // delegatePaths preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
 // includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
@@ -46,7 +46,7 @@ func (c *converter) delegatePaths(hosts []*host) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		g := c.Gateway(name)
-		for chunk := range slices.Chunk(entries[name], maxDelegated) {
+		for chunk := range slices.Chunk(entries[name], maxHostsPerPolicy) {
 			// The policy is linked to no source field, so that an error in one HTTPProxy cannot make the whole Gateway fail closed.
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}

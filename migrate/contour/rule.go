@@ -16,7 +16,7 @@ import (
 
 // convertRoute converts one route of an HTTPProxy into a Gateway API rule. Reading a framework.Field marks it as converted.
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
-func (h *host) convertRoute(m *member, r *route) *framework.Rule {
+func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
 	if !r.invalidInclude { // the placeholder for an invalid include has no settings, and fails closed
@@ -29,7 +29,7 @@ func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 		return rule // there is nothing to preserve
 	}
 	// The root HTTPProxy delegates a prefix by including an HTTPProxy of another namespace there.
-	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == m.conditions.path
+	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == proxy.conditions.path
 	if isDelegatedPrefix {
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
 	} else {

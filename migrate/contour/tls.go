@@ -54,29 +54,29 @@ func (h *host) secureListener() *framework.Listener {
 	if tls.Peek() == nil {
 		return nil
 	}
-	l := framework.HTTPS("", "") // port 443, without a certificate so far
-	l.Passthrough = tls.Get("passthrough").Bool()
+	listener := framework.HTTPS("", "") // port 443, without a certificate so far
+	listener.Passthrough = tls.Get("passthrough").Bool()
 	isTCP := h.root.Get("spec.tcpproxy").Exists()
 	switch {
 	case isTCP:
-		l.Protocol = gatewayv1.TLSProtocolType
-	case l.Passthrough:
+		listener.Protocol = gatewayv1.TLSProtocolType
+	case listener.Passthrough:
 		tls.Close("passthrough needs a tcpproxy, so Contour does not serve the host over TLS")
-		l.Passthrough = false
+		listener.Passthrough = false
 	}
-	if name := tls.Get("secretName"); name.Text() != "" && !l.Passthrough {
-		l.Secret = h.secret(name)
+	if name := tls.Get("secretName"); name.Text() != "" && !listener.Passthrough {
+		listener.Secret = h.secret(name)
 	}
 	warnAboutTLSVersions(tls.Get("minimumProtocolVersion"), tls.Get("maximumProtocolVersion"))
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
 		fallback.Differs("a client that sends no server name does not reach a listener with a host name")
 	}
 	// With a tcpproxy, clientValidation stays unread, so the host fails closed.
-	if validation := tls.Get("clientValidation"); validation.Exists() && l.Protocol == gatewayv1.HTTPSProtocolType {
+	if validation := tls.Get("clientValidation"); validation.Exists() && listener.Protocol == gatewayv1.HTTPSProtocolType {
 		h.verifyClients(validation)
 	}
-	l.Gateway = h.gateway // set last, because verifyClients may have chosen another Gateway
-	return &l
+	listener.Gateway = h.gateway // set last, because verifyClients may have chosen another Gateway
+	return &listener
 }
 
 func warnAboutTLSVersions(lowest, highest framework.Field) {

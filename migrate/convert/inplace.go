@@ -92,7 +92,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 		files = append(files, lint.File{Name: name, Content: []byte(report.Compact(manifest))})
 		return name
 	}
-	for _, o := range m.Adoption.Kept {
+	for _, o := range m.Adoption.Objects {
 		fileName := add(o.Copy())
 		adoptedByFile[fileName] = o
 	}

@@ -82,7 +82,7 @@ func (m *migration) servedObjects() (all []*framework.Object) {
 		all = append(all, framework.NewObject("", o.Map(), o.Namespace))
 	}
 	if m.hasAdoption() {
-		all = append(all, m.Adoption.Kept...)
+		all = append(all, m.Adoption.Objects...)
 	}
 	return all
 }
@@ -166,19 +166,19 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 
 // addFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it. The level Alike makes it a
 // mere note.
-func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
+func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 	finding := report.Finding{
-		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message),
+		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(linted.Field, linted.Message),
 	}
 	// Choose the level. linted.Missing is the referenced object that lint did not find, if that is the cause.
-	reason := problem.Reason(f.Reason)
-	lacksOtherThanPolicy := !f.Missing.IsZero() && reason != problem.PolicyNotFound
+	reason := problem.Reason(linted.Reason)
+	lacksOtherThanPolicy := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
 	switch {
-	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
+	case linted.Missing.Kind == "Gateway", linted.Missing.Kind == "ListenerSet":
 		return // That parent is linted in its own run.
-	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
+	case linted.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 		// Requests would fail, so the level stays NotServed.
-	case f.Missing.Key.Name == framework.ClosedPolicy:
+	case linted.Missing.Key.Name == framework.ClosedPolicy:
 		return // The migration references this missing policy on purpose, to make the route fail closed. That is already reported.
 	case reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
@@ -190,10 +190,10 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 			m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
-		if slices.ContainsFunc(m.Secrets, func(s framework.Secret) bool { return f.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
+		if slices.ContainsFunc(m.Secrets, func(s framework.Secret) bool { return linted.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
 			return // A step of the plan creates this Secret.
 		}
-	case reason == problem.DoubtfulInput && f.Field == "": // an old API version, which the input's cluster evidently serves
+	case reason == problem.DoubtfulInput && linted.Field == "": // an old API version, which the input's cluster evidently serves
 		finding.Level = report.Alike
 	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
 		finding.Level = report.Alike
@@ -202,14 +202,14 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	}
 	// If the finding rejects a listener, it affects the routes of that listener.
 	for _, l := range specOf(o).Key("listeners").Items() {
-		if finding.Level == report.NotServed && strings.HasPrefix(f.Field, l.Path()) {
+		if finding.Level == report.NotServed && strings.HasPrefix(linted.Field, l.Path()) {
 			m.reportRejectedListener(o, l, finding)
 		}
 	}
 	// Decide which input routes get the finding. A Gateway's finding affects all its routes only if it is an error outside the listeners.
 	// An object without dependent routes reports to the route that it was made from, if there is one.
 	routes := o.Routes
-	isErrorOutsideListeners := f.Severity == lint.Error && !strings.HasPrefix(f.Field, "spec.listeners[")
+	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
 	if o.Kind == "Gateway" && !isErrorOutsideListeners {
 		routes = nil
 	} else if len(routes) == 0 && m.Verdicts[o.From] != nil {

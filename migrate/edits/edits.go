@@ -57,7 +57,7 @@ func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Resu
 	var r Result
 	for _, name := range namesInOrder(theirDocuments, ourDocuments) {
 		// The user has reopened a route that now has a new reason to fail closed. Discard the edit.
-		if slices.Contains(withNewCause, ours[name].source()) && theirs[name].opens(base[name]) {
+		if slices.Contains(withNewCause, ours[name].source()) && theirs[name].hasFewerClosedRulesThan(base[name]) {
 			r.ClosedAgain = append(r.ClosedAgain, name)
 			theirs[name] = base[name]
 		}
@@ -139,8 +139,8 @@ func (d document) source() string {
 	return name
 }
 
-// opens reports whether an edited object has fewer rules that fail closed than the generated object. It ignores YAML comments.
-func (d document) opens(generated document) bool {
+// hasFewerClosedRulesThan reports whether an edited object has fewer rules that fail closed than the generated object. It ignores YAML comments.
+func (d document) hasFewerClosedRulesThan(generated document) bool {
 	// A rule fails closed by referencing the policy with the name ClosedPolicy.
 	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }
 	return d.value != nil && closedRules(d.value) < closedRules(generated.value)

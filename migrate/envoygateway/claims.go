@@ -55,38 +55,38 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 }
 
 // oidcMethod converts the oidc section into an authentication method of an EdgePolicy.
-func (c conversion) oidcMethod(f framework.Field) framework.Map {
+func (c conversion) oidcMethod(section framework.Field) framework.Map {
 	// headgate reads the client ID and the client secret from one Secret, so generate it.
-	id := []framework.Value{{Text: f.Key("clientID").Text()}}
-	if ref := f.Key("clientIDRef"); ref.Exists() {
+	id := []framework.Value{{Text: section.Key("clientID").Text()}}
+	if ref := section.Key("clientIDRef"); ref.Exists() {
 		id = c.secretKey(ref, "client-id")
 	}
-	secret := c.generateSecret(f, "-oidc", map[string][]framework.Value{
-		"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret"),
+	secret := c.generateSecret(section, "-oidc", map[string][]framework.Value{
+		"clientID": id, "clientSecret": c.secretKey(section.Key("clientSecret"), "client-secret"),
 	})
-	f.Key("redirectURL").
+	section.Key("redirectURL").
 		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
-	f.Key("logoutPath").Use()
+	section.Key("logoutPath").Use()
 	// Accept these options only with the values that match headgate's behaviour. Any other value stays unread.
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
-		acceptIfValue(f.Key(name), false)
+		acceptIfValue(section.Key(name), false)
 	}
-	acceptIfValue(f.Key("refreshToken"), true)
+	acceptIfValue(section.Key("refreshToken"), true)
 	for _, name := range []string{"cookieConfig", "csrfTokenTTL"} {
-		if cookies := f.Key(name); cookies.Exists() {
+		if cookies := section.Key(name); cookies.Exists() {
 			cookies.Note("headgate has cookies of its own")
 		}
 	}
 	for _, name := range []string{"authorizationEndpoint", "tokenEndpoint", "endSessionEndpoint"} {
-		if endpoint := f.Key("provider").Key(name); endpoint.Exists() {
+		if endpoint := section.Key("provider").Key(name); endpoint.Exists() {
 			endpoint.Note("headgate finds it by discovery at the issuer")
 		}
 	}
 	login := withoutEmpty(framework.Map{
-		"issuer": f.Get("provider.issuer").Text(), "secret": secret, "scopes": f.Key("scopes").Texts(),
-		"cookieDomain": f.Key("cookieDomain").Text(),
+		"issuer": section.Get("provider.issuer").Text(), "secret": secret, "scopes": section.Key("scopes").Texts(),
+		"cookieDomain": section.Key("cookieDomain").Text(),
 	})
-	if f.Key("forwardAccessToken").Bool() {
+	if section.Key("forwardAccessToken").Bool() {
 		login["forwardTokens"] = framework.Map{"accessToken": "Authorization"}
 	}
 	return framework.Map{"oidc": login}
@@ -252,14 +252,14 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 
 // requiredClaims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies
 // the provider by its issuer and, if needed, its audiences.
-func requiredClaims(f framework.Field) map[string][]string {
+func requiredClaims(principal framework.Field) map[string][]string {
 	claims := map[string][]string{}
-	providers := f.Object().Get("spec.jwt.providers").Items()
+	providers := principal.Object().Get("spec.jwt.providers").Items()
 	providerIndex := slices.IndexFunc(providers, func(provider framework.Field) bool {
-		return provider.Key("name").Text() == f.Key("provider").Text()
+		return provider.Key("name").Text() == principal.Key("provider").Text()
 	})
 	if providerIndex < 0 {
-		f.Close("jwt.providers of this policy lacks its provider")
+		principal.Close("jwt.providers of this policy lacks its provider")
 		return claims
 	}
 	issuer := providers[providerIndex].Key("issuer").Text()
@@ -274,16 +274,16 @@ func requiredClaims(f framework.Field) map[string][]string {
 		// Another provider has the same issuer. The audiences only tell them apart if both have some, and none in common.
 		sharesAudience := slices.ContainsFunc(otherAudiences, func(a string) bool { return slices.Contains(audiences, a) })
 		if len(audiences) == 0 || len(otherAudiences) == 0 || sharesAudience {
-			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
+			principal.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
 			delete(claims, "aud")
 		}
 	}
-	if scopes := f.Key("scopes").Texts(); len(scopes) > 1 {
-		f.Key("scopes").Close("a rule of headgate cannot demand several scopes at once")
+	if scopes := principal.Key("scopes").Texts(); len(scopes) > 1 {
+		principal.Key("scopes").Close("a rule of headgate cannot demand several scopes at once")
 	} else if len(scopes) == 1 {
 		claims["scope"] = scopes
 	}
-	for _, claim := range f.Key("claims").Items() {
+	for _, claim := range principal.Key("claims").Items() {
 		claim.Key("valueType").Use()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()

@@ -159,14 +159,14 @@ func (c conversion) trustedProxies() []string {
 // convertClientIPDetection converts the settings with which Envoy determines the client IP.
 func (c conversion) convertClientIPDetection(spec framework.Field) {
 	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
-		networks := c.trusted // the result of trustedProxies
+		networks := c.trustedProxyCIDRs // the result of trustedProxies
 		switch {
 		case !f.Exists():
 			continue
 		case strings.HasSuffix(f.Path(), trustedCIDRs):
 			networks = f.Texts()
 			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
-		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trusted, " ") == privateNetworks:
+		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks:
 			// One trusted hop, for which trustedProxies has chosen the private networks.
 			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
 				"write the networks of your proxy into trustedProxies")
@@ -201,13 +201,13 @@ func otherDetections(spec framework.Field) (all []framework.Field) {
 // clientIPMayDiffer reports whether headgate may determine different client IPs on a Gateway than Envoy does.
 func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 	// c.trusted is the result of trustedProxies. Both agree if neither trusts a proxy, or if the Gateway lists the same networks.
-	agrees := c.trusted == nil
+	agrees := c.trustedProxyCIDRs == nil
 	for _, f := range g.From { // the input objects that configure the Gateway
 		if f.Object().Kind != "ClientTrafficPolicy" {
 			continue
 		}
 		gatewayCIDRs := f.Key("spec").Get(trustedCIDRs).Texts()
-		trustsOtherNetworks := gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trusted)
+		trustsOtherNetworks := gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trustedProxyCIDRs)
 		if len(otherDetections(f.Key("spec"))) > 0 || trustsOtherNetworks {
 			return true
 		}

@@ -99,17 +99,17 @@ func Product() framework.Product {
 
 type conversion struct {
 	*framework.Conversion
-	// trusted is the value of trustedProxies in headgate.yaml.
-	trusted []string
-	// applied is the set of policies that apply to at least one rule.
-	applied map[*framework.Object]bool
+	// trustedProxyCIDRs is the value of trustedProxies in headgate.yaml.
+	trustedProxyCIDRs []string
+	// appliedPolicies is the set of policies that apply to at least one rule.
+	appliedPolicies map[*framework.Object]bool
 	// installations has an entry for each Gateway, because Envoy Gateway runs separate proxies for each.
 	installations map[*framework.Gateway]*framework.Installation
 }
 
 func convert(base *framework.Conversion) {
-	c := conversion{Conversion: base, applied: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
-	c.trusted = c.trustedProxies()
+	c := conversion{Conversion: base, appliedPolicies: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
+	c.trustedProxyCIDRs = c.trustedProxies()
 	// First convert the settings that apply to whole Gateways.
 	for _, o := range c.Objects("EnvoyProxy") {
 		skipDeploymentFields(o.Key("spec"))
@@ -152,7 +152,7 @@ func convert(base *framework.Conversion) {
 	// Finally, explain why overridden policies are missing from the output.
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
 		for _, o := range c.Objects(kind) {
-			if !c.applied[o] && len(c.Targets(o)) > 0 {
+			if !c.appliedPolicies[o] && len(c.Targets(o)) > 0 {
 				o.Key("spec").Note("it is in force for no route of the input, because each has a nearer policy")
 			}
 		}
@@ -271,13 +271,13 @@ func effectivePolicies(all []attachment) (specs policyStack) {
 }
 
 // get returns a field from the most specific policy that sets it. If none does, it returns the missing field of the first policy.
-func (l policyStack) get(path string) framework.Field {
-	for _, spec := range l {
+func (s policyStack) get(path string) framework.Field {
+	for _, spec := range s {
 		if field := spec.Get(path); field.Exists() {
 			return field
 		}
 	}
-	return l[0].Get(path)
+	return s[0].Get(path)
 }
 
 // checkGrant returns the namespace of a reference. If the reference lacks a ReferenceGrant, it fails closed and ok is false.

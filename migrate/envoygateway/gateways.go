@@ -16,28 +16,28 @@ import (
 // routes fail closed.
 
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
-func (c conversion) convertClientValidation(f framework.Field, t framework.Target) {
-	spec := &t.Gateway.Spec
+func (c conversion) convertClientValidation(clientValidation framework.Field, target framework.Target) {
+	spec := &target.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
-	acceptIfValue(f.Key("mode"), "RequireAndVerify") // any other mode stays unread, and so fails closed
-	if f.Key("optional").Bool() {
+	acceptIfValue(clientValidation.Key("mode"), "RequireAndVerify") // any other mode stays unread, and so fails closed
+	if clientValidation.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
 	}
-	for _, ref := range f.Key("caCertificateRefs").Items() {
+	for _, ref := range clientValidation.Key("caCertificateRefs").Items() {
 		kind := cmp.Or(ref.Key("kind").Text(), "Secret")
 		name := ref.Key("name").Text()
 		namespace, granted := c.checkGrant(ref, kind)
 		if !granted { // checkGrant has reported the missing ReferenceGrant
 			return
 		}
-		if namespace != t.Gateway.Namespace {
+		if namespace != target.Gateway.Namespace {
 			if kind != "Secret" {
 				ref.Close("copy this %s into the namespace of the Gateway", kind)
 				return
 			}
 			// Generate a Secret with only ca.crt, because a ReferenceGrant would also expose the private key.
 			keys := map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")}
-			name = c.Secret(ref, t.Gateway.Namespace, name, keys)
+			name = c.Secret(ref, target.Gateway.Namespace, name, keys)
 		}
 		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{
 			Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name),
@@ -45,17 +45,17 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 	}
 	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
 	// The policy targets the listener that target.Section names. If there is none, it applies to the whole Gateway.
-	listenerIndex := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
+	listenerIndex := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == target.Section })
 	coversWholeGateway := listenerIndex < 0
 	coversTLSListener := slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
-		covered := coversWholeGateway || string(l.Name) == t.Section
+		covered := coversWholeGateway || string(l.Name) == target.Section
 		return covered && l.Protocol == gatewayv1.TLSProtocolType
 	})
 	switch {
 	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
-		f.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
+		clientValidation.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
 	case coversTLSListener:
-		f.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
+		clientValidation.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
 	case coversWholeGateway:
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
@@ -64,8 +64,8 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{
 			PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}},
 		}
-		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != t.Section }) {
-			f.Differs("all listeners of port %d ask for a certificate", port)
+		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != target.Section }) {
+			clientValidation.Differs("all listeners of port %d ask for a certificate", port)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 // convertSourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the
 // ranges check the connection's source, but the policy checks the forwarded client IP.
 func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
-	if c.trusted != nil { // headgate.yaml will have trustedProxies
+	if c.trustedProxyCIDRs != nil { // headgate.yaml will have trustedProxies
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
 		return
 	}

@@ -16,12 +16,12 @@ import (
 // For example, a route lists the prefix "/" with a login, and then "/docs" without one. Envoy sends /docs to the first rule, but
 // Gateway API would choose the second. So the conversion drops the second rule, which never got a request.
 func (c conversion) preserveOrder() {
-	ordered := func(g *framework.Gateway) bool {
+	preservesOrder := func(g *framework.Gateway) bool {
 		specs := c.proxiesOf(g)
 		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool()
 	}
 	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
-		return r.Kind != "HTTPRoute" || !slices.ContainsFunc(r.Gateways, ordered)
+		return r.Kind != "HTTPRoute" || !slices.ContainsFunc(r.Gateways, preservesOrder)
 	})
 	// The order between different routes cannot be reproduced, so report the routes that overlap.
 	for _, r := range routes {
@@ -36,7 +36,7 @@ func (c conversion) preserveOrder() {
 		if len(r.Rules) <= 1 {
 			continue
 		}
-		if slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !ordered(g) }) {
+		if slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !preservesOrder(g) }) {
 			r.Source.Get("spec.parentRefs").Close("only some of its Gateways have preserveRouteOrder; write a route for each Gateway")
 		} else {
 			orderRules(r)

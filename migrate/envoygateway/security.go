@@ -29,7 +29,7 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 		if !isEffective && winnerIsCertain && !winnerMerges {
 			continue
 		}
-		c.applied[a.spec.Object()] = true
+		c.appliedPolicies[a.spec.Object()] = true
 		// Warn if the result is stricter than in Envoy Gateway, where this policy would lose, or where the winner's block of the same kind
 		// would replace its block.
 		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
@@ -70,7 +70,7 @@ func (c conversion) addGatewayWideChecks() {
 				installation.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
-				if !c.applied[o] { // no existing rule has read these settings
+				if !c.appliedPolicies[o] { // no existing rule has read these settings
 					server.Use()
 				}
 				installation.AddCheck(&framework.Check{From: server})
@@ -128,28 +128,28 @@ func authenticationPolicy(methods []framework.Map, header framework.Field) frame
 }
 
 // apiKeys converts apiKeyAuth into one authentication method for each combination of a Secret and a header.
-func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
+func (c conversion) apiKeys(apiKeyAuth framework.Field) (methods []framework.Map) {
 	var headers []string
-	for _, from := range f.Key("extractFrom").Items() {
+	for _, from := range apiKeyAuth.Key("extractFrom").Items() {
 		headers = append(headers, from.Key("headers").Texts()...)
 		if from.Key("params").Exists() || from.Key("cookies").Exists() {
 			from.Differs("headgate takes an API key only from a header")
 		}
 	}
 	if slices.Contains(headers, "Authorization") {
-		f.Key("extractFrom").Note("in Authorization, the key must follow the word Bearer")
+		apiKeyAuth.Key("extractFrom").Note("in Authorization, the key must follow the word Bearer")
 	}
-	if !f.Key("sanitize").Bool() {
-		f.Key("sanitize").Differs("the backend does not get the key")
+	if !apiKeyAuth.Key("sanitize").Bool() {
+		apiKeyAuth.Key("sanitize").Differs("the backend does not get the key")
 	}
 	// The keys of the Secrets are the names of the clients.
 	var clients []string
-	for _, ref := range f.Key("credentialRefs").Items() {
-		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != f.Object().Namespace {
+	for _, ref := range apiKeyAuth.Key("credentialRefs").Items() {
+		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != apiKeyAuth.Object().Namespace {
 			ref.Close("an EdgePolicy reads only the Secrets of its namespace; copy this one there")
 			continue
 		}
-		secretClients, _ := c.SecretKeys(f.Object().Namespace, ref.Key("name").Text())
+		secretClients, _ := c.SecretKeys(apiKeyAuth.Object().Namespace, ref.Key("name").Text())
 		if slices.ContainsFunc(secretClients, func(client string) bool { return slices.Contains(clients, client) }) {
 			ref.Close("an earlier Secret has one of its clients, and headgate would admit both keys; remove one")
 		}
@@ -159,25 +159,25 @@ func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
 		}
 	}
 	if len(methods) == 0 {
-		f.Close("headgate needs a Secret in credentialRefs, and a header in extractFrom")
+		apiKeyAuth.Close("headgate needs a Secret in credentialRefs, and a header in extractFrom")
 	}
 	return methods
 }
 
-func convertCORS(f framework.Field, r *framework.Route, rule *framework.Rule) {
+func convertCORS(cors framework.Field, r *framework.Route, rule *framework.Rule) {
 	if r.Kind != "HTTPRoute" {
-		r.Source.Get("metadata.name").Differs("only an HTTPRoute has the filter CORS, so that of %s is left out", f.Object())
+		r.Source.Get("metadata.name").Differs("only an HTTPRoute has the filter CORS, so that of %s is left out", cors.Object())
 		return
 	}
-	f.Key("allowOrigins").Note("preflight requests get 204 instead of 200")
+	cors.Key("allowOrigins").Note("preflight requests get 204 instead of 200")
 	filter := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins:  framework.As[gatewayv1.CORSOrigin](f.Key("allowOrigins").Texts()),
-		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](f.Key("allowMethods").Texts()),
-		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](f.Key("allowHeaders").Texts()),
-		ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](f.Key("exposeHeaders").Texts()),
-		MaxAge:        int32(f.Key("maxAge").Duration().Seconds()),
+		AllowOrigins:  framework.As[gatewayv1.CORSOrigin](cors.Key("allowOrigins").Texts()),
+		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](cors.Key("allowMethods").Texts()),
+		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](cors.Key("allowHeaders").Texts()),
+		ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](cors.Key("exposeHeaders").Texts()),
+		MaxAge:        int32(cors.Key("maxAge").Duration().Seconds()),
 	}
-	if f.Key("allowCredentials").Bool() {
+	if cors.Key("allowCredentials").Bool() {
 		filter.AllowCredentials = new(true)
 	}
 	if !rule.Has(gatewayv1.HTTPRouteFilterCORS) {
@@ -186,44 +186,44 @@ func convertCORS(f framework.Field, r *framework.Route, rule *framework.Rule) {
 }
 
 // convertExtAuth converts the extAuth section into an ExternalAuth filter, which runs before the rule's other filters.
-func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *framework.Rule) {
+func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, rule *framework.Rule) {
 	// The server speaks either HTTP or gRPC.
-	server := f.Key("http")
-	headers := f.Key("headersToExtAuth").Texts()
+	server := extAuth.Key("http")
+	headers := extAuth.Key("headersToExtAuth").Texts()
 	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
 		Path: server.Key("path").Text(), AllowedRequestHeaders: headers, AllowedResponseHeaders: server.Key("headersToBackend").Texts(),
 	}}
 	if !server.Exists() {
-		server = f.Key("grpc")
+		server = extAuth.Key("grpc")
 		filter = &gatewayv1.HTTPExternalAuthFilter{
 			ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers},
 		}
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
-		c.checkRecomputeRoute(f, r, http.AllowedResponseHeaders)
+		c.checkRecomputeRoute(extAuth, r, http.AllowedResponseHeaders)
 		// in Gateway API, an empty list would mean all headers
 		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
-	} else if field := f.Key("recomputeRoute"); field.Bool() {
+	} else if field := extAuth.Key("recomputeRoute"); field.Bool() {
 		field.Close(
 			"headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
 	}
-	if size := f.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
+	if size := extAuth.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
 		filter.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}
 		if size.Int() > math.MaxUint16 {
 			size.Differs("a body of more than %d bytes gets 413", math.MaxUint16)
 		}
 	}
 	// Report the settings that have no equivalent.
-	if timeout := f.Key("timeout"); timeout.Duration() > authTimeout {
+	if timeout := extAuth.Key("timeout"); timeout.Duration() > authTimeout {
 		timeout.Differs("headgate waits %s for the server", authTimeout)
 	} else if timeout.Exists() {
 		timeout.Note("headgate waits %s for the server", authTimeout)
 	}
-	acceptIfValue(f.Key("includeRouteMetadata"), false)
-	if f.Key("failOpen").Bool() {
-		f.Key("failOpen").Differs("requests fail while the server does not answer")
+	acceptIfValue(extAuth.Key("includeRouteMetadata"), false)
+	if extAuth.Key("failOpen").Bool() {
+		extAuth.Key("failOpen").Differs("requests fail while the server does not answer")
 	}
-	if status := f.Key("statusOnError"); status.Exists() {
+	if status := extAuth.Key("statusOnError"); status.Exists() {
 		status.Note("headgate chooses the status with which it refuses requests while the server does not answer")
 	}
 	// Resolve the server: the first of backendRefs, or else the older field backendRef.
@@ -244,9 +244,9 @@ func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *
 	}
 	switch {
 	case !resolved:
-		f.Close("its server is neither a Service nor a Backend with one endpoint")
+		extAuth.Close("its server is neither a Service nor a Backend with one endpoint")
 	case r.Kind == "GRPCRoute":
-		r.Source.Get("metadata.name").Close("a GRPCRoute has no filter ExternalAuth for %s", f.Object())
+		r.Source.Get("metadata.name").Close("a GRPCRoute has no filter ExternalAuth for %s", extAuth.Object())
 	default:
 		c.closeUngrantedReferences(r.Source.Namespace, namespace, filter.BackendRef.Name)
 		rule.Filters = append([]gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: filter}}, rule.Filters...)

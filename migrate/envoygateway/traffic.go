@@ -23,7 +23,7 @@ import (
 // convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
 func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
-		c.applied[spec.Object()] = true
+		c.appliedPolicies[spec.Object()] = true
 		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
 		acceptIfValue(spec.Key("useClientProtocol"), false)
 	}

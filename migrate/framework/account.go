@@ -23,9 +23,9 @@ func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
 		// The findings below go to the rule's backendRefs if the rule comes from the route's own source object, and otherwise to the whole
 		// object. Field.Close adds a finding of level Closed.
-		at := r.Source.Get("metadata.name")
+		findingField := r.Source.Get("metadata.name")
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
-			at = rule.From[0].Key("backendRefs")
+			findingField = rule.From[0].Key("backendRefs")
 		}
 		// Extensions are the rule's product-specific filters. Source.used holds the paths of the fields that a converter has read.
 		for _, e := range rule.Extensions {
@@ -35,14 +35,14 @@ func (c *Conversion) checkRules(r *Route) {
 		}
 		for _, b := range rule.BackendRefs {
 			if !isService(&b.BackendObjectReference) {
-				at.Close("the backend %s is not a Service", b.Name)
+				findingField.Close("the backend %s is not a Service", b.Name)
 				continue
 			}
 			key := serviceOf(r, &b.BackendObjectReference)
 			if b.Port == nil {
-				at.Close("the backend %s has no port", b.Name)
+				findingField.Close("the backend %s has no port", b.Name)
 			} else if *b.Port < 0 || *b.Port > math.MaxUint16 {
-				at.Close("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
+				findingField.Close("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
 			}
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil {
 				for _, name := range service.Annotations("") { // The empty prefix selects all annotations.
@@ -53,7 +53,7 @@ func (c *Conversion) checkRules(r *Route) {
 			}
 		}
 		if !r.IsHTTP() && slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess) {
-			at.Close("an EdgePolicy checks only requests, and this is a %s", r.Kind)
+			findingField.Close("an EdgePolicy checks only requests, and this is a %s", r.Kind)
 		}
 	}
 }

@@ -41,39 +41,39 @@ func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, c
 
 // appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route
 // references the check's policy. A check without a policy also applies to the rules that were converted from its input field.
-func (k *Check) appliesToRule(r *Route, rule *Rule) bool {
-	if slices.Contains(k.Rules, rule) {
+func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
+	if slices.Contains(c.Rules, rule) {
 		return true
 	}
-	if k.Policy == nil {
-		return slices.ContainsFunc(rule.From, k.From.contains)
+	if c.Policy == nil {
+		return slices.ContainsFunc(rule.From, c.From.contains)
 	}
-	return slices.Contains(r.Policies, k.Policy) || slices.Contains(rule.Policies, k.Policy)
+	return slices.Contains(r.Policies, c.Policy) || slices.Contains(rule.Policies, c.Policy)
 }
 
 // failedToConvert reports whether the check could not be converted.
-func (k *Check) failedToConvert() bool {
-	if k.From.Closes() {
+func (c *Check) failedToConvert() bool {
+	if c.From.Closes() {
 		return true
 	}
-	return k.Policy != nil && closesRoutes(k.Policy.from...)
+	return c.Policy != nil && closesRoutes(c.Policy.from...)
 }
 
 // appliesToGateway reports whether a Gateway of the installation has a listener that the check guards.
-func (k *Check) appliesToGateway(g *Gateway) bool {
-	if len(k.Ports) == 0 {
+func (c *Check) appliesToGateway(g *Gateway) bool {
+	if len(c.Ports) == 0 {
 		return true
 	}
 	if g.Source == nil { // The Gateway is generated, so decide by its routes instead of its ports.
 		return slices.ContainsFunc(g.routes, func(r *Route) bool {
-			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return k.appliesToRule(r, rule) })
+			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return c.appliesToRule(r, rule) })
 		})
 	}
 	listeners := slices.Clone(g.Spec.Listeners)
-	for _, ofListenerSet := range g.listeners {
+	for _, ofListenerSet := range g.listenersBySet {
 		listeners = append(listeners, ofListenerSet...)
 	}
-	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(k.Ports, int(l.Port)) })
+	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(c.Ports, int(l.Port)) })
 }
 
 // requireReview adds a finding about the installation as a whole. It changes no route's verdict, but it changes the exit code.
@@ -101,10 +101,10 @@ func closesRoutes(fields ...Field) bool {
 // gatewayCheck is a check on one Gateway.
 type gatewayCheck struct {
 	*Check
-	// lacking are the objects with a rule that reaches a backend without the check.
-	lacking []*Object
-	// complete is set if the Gateway applies the check to all its hosts.
-	complete bool
+	// sourcesWithoutCheck are the objects with a rule that reaches a backend without the check.
+	sourcesWithoutCheck []*Object
+	// coversAllHosts is set if the Gateway applies the check to all its hosts.
+	coversAllHosts bool
 }
 
 // sourcesWithout returns the objects with a rule that reaches a backend without the check.
@@ -152,14 +152,14 @@ func (c *Conversion) attachChecksToGateways() {
 				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.appliesToGateway(g) {
 					continue
 				}
-				onGateway := gatewayCheck{Check: check, lacking: g.sourcesWithout(check)}
+				onGateway := gatewayCheck{Check: check, sourcesWithoutCheck: g.sourcesWithout(check)}
 				if check.Policy == nil || check.failedToConvert() {
 					c.refuseNewHosts(g, check)
 				} else {
 					exemptHosts, attached := c.attachCheck(g, check)
 					if attached {
 						exempt[placement{g, check.Policy}] = exemptHosts
-						onGateway.complete = len(exemptHosts) == 0
+						onGateway.coversAllHosts = len(exemptHosts) == 0
 					}
 				}
 				g.checks = append(g.checks, onGateway)
@@ -213,7 +213,7 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
 	// It is harmless to add an IP allow-list to a redirect, because its target rejects the same clients. A login must not be added,
 	// because it would ask for the password over plain HTTP.
-	onlyAddresses := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
+	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
 			if !r.IsHTTP() || rule.closed || check.appliesToRule(r, rule) {
@@ -221,7 +221,7 @@ func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
 			}
 			hasNoBackend := len(rule.BackendRefs) == 0
 			switch {
-			case hasNoBackend && onlyAddresses:
+			case hasNoBackend && checksOnlyClientIPs:
 				continue
 			case hasNoBackend && len(r.Hostnames) == 0: // the redirect of a whole port
 				hosts = append(hosts, g.servedHosts()...)

@@ -27,8 +27,8 @@ type Conversion struct {
 	servesClassless bool
 	// values caches the result of Values.
 	values []Field
-	// replaced holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
-	replaced map[string][]*Object
+	// replacementServices holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
+	replacementServices map[string][]*Object
 	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
 	affectsAllRoutes []Field
 	// installations lists the deployments of this product. exposures describes its workloads and Helm releases that are not public.

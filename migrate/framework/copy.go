@@ -47,7 +47,7 @@ func (c *Conversion) copyGatewayAPI() {
 		if c.ownsGateway(o) {
 			c.owners[o] = c
 			g := &Gateway{Source: o, Namespace: o.Namespace, Name: o.Name, From: []Field{o.Field}, Annotations: map[string]string{}}
-			g.listeners = map[*Object][]gatewayv1.Listener{}
+			g.listenersBySet = map[*Object][]gatewayv1.Listener{}
 			o.Key("spec").Decode(&g.Spec)
 			dropCoreGroup(g.Spec.Listeners)
 			c.closeForParameters(g)
@@ -63,7 +63,7 @@ func (c *Conversion) copyGatewayAPI() {
 			var listeners []gatewayv1.Listener
 			o.Get("spec.listeners").Decode(&listeners)
 			dropCoreGroup(listeners)
-			g.listeners[o] = listeners
+			g.listenersBySet[o] = listeners
 		}
 	}
 	for _, kind := range RouteKinds() {
@@ -178,7 +178,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 		switch part := f.Key(name); {
 		case name == "matches" && r.Kind == "GRPCRoute":
 			part.Use()
-			rule.methods = part.value // gRPC matches do not fit into an HTTPRouteRule, so they are kept unparsed.
+			rule.grpcMatches = part.value // gRPC matches do not fit into an HTTPRouteRule, so they are kept unparsed.
 		case name == "filters":
 			rule.copyFilters(part)
 		default:

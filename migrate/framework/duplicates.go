@@ -59,7 +59,7 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 		for _, host := range hosts {
 			for _, m := range matches {
 				gateway := r.Gateways[i].layout.Key // r.Parents and r.Gateways are parallel lists.
-				parts := []any{gateway, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}
+				parts := []any{gateway, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.grpcMatches}
 				keys = append(keys, report.Compact(parts)) // as JSON
 			}
 		}

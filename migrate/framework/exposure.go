@@ -109,7 +109,7 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 	for _, s := range services {
 		c.markIfInternal(values.object, s.Get("metadata.annotations"))
 	}
-	c.replaced[values.object.Namespace+"/"+values.object.Name] = services
+	c.replacementServices[values.object.Namespace+"/"+values.object.Name] = services
 	return services
 }
 

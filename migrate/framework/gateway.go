@@ -40,10 +40,10 @@ type Gateway struct {
 
 	label        string // tells generated Gateways apart, such as "internal"; "" for the main one
 	listenerSets []*Object
-	// listeners holds the listeners of each ListenerSet.
-	listeners map[*Object][]gatewayv1.Listener
-	layout    gateways.Layout // builds the listeners of a generated Gateway
-	routes    []*Route        // the routes that are attached to it
+	// listenersBySet holds the listeners of each ListenerSet.
+	listenersBySet map[*Object][]gatewayv1.Listener
+	layout         gateways.Layout // builds the listeners of a generated Gateway
+	routes         []*Route        // the routes that are attached to it
 	// checks lists the gateway-wide access control that applies to it. warnings reports where that cannot be fully enforced.
 	checks   []gatewayCheck
 	warnings []func()
@@ -80,7 +80,7 @@ func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
 func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
 	for _, set := range g.listenerSets {
 		if parentRefKind(ref) == set.Kind && string(ref.Name) == set.Name && r.parentRefNamespace(ref) == set.Namespace {
-			return g.listeners[set]
+			return g.listenersBySet[set]
 		}
 	}
 	return g.Spec.Listeners
@@ -290,28 +290,28 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	} else {
 		add("Gateway", g.Namespace, g.Name, g.Spec)
 	}
-	m := c.Manifests[gatewayIndex]
-	c.inheritMetadata(m, g.Source)
-	maps.Copy(m.Annotations, g.Annotations)
+	gatewayManifest := c.Manifests[gatewayIndex]
+	c.inheritMetadata(gatewayManifest, g.Source)
+	maps.Copy(gatewayManifest.Annotations, g.Annotations)
 	if g.Closed {
-		m.appendToAnnotation(policiesAnnotation, ClosedPolicy)
+		gatewayManifest.appendToAnnotation(policiesAnnotation, ClosedPolicy)
 	}
-	c.annotatePolicies(m, g.Policies, sourcesOf(g.routes))
-	c.annotateReplaced(m, g.From, g.Policies)
-	c.withholdAddresses(m)
-	c.assignAddresses(m, g)
-	m.Routes = sourcesOf(g.routes)
+	c.annotatePolicies(gatewayManifest, g.Policies, sourcesOf(g.routes))
+	c.annotateReplaced(gatewayManifest, g.From, g.Policies)
+	c.withholdAddresses(gatewayManifest)
+	c.assignAddresses(gatewayManifest, g)
+	gatewayManifest.Routes = sourcesOf(g.routes)
 	// Copy the ListenerSets, and point them to the Gateway's copy.
 	for _, set := range g.listenerSets {
 		spec := ToMap(set.Key("spec").value)
-		spec["listeners"] = g.listeners[set]
+		spec["listeners"] = g.listenersBySet[set]
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
 		setManifest := add(set.Kind, set.Namespace, c.renamed[set], spec)
 		c.inheritMetadata(setManifest, set)
 	}
 	// Record the first reason, if any, why the Gateway or one of its ListenerSets cannot share the addresses of the edge hosts.
 	for _, part := range c.Manifests[gatewayIndex:] {
-		m.WhyOwnAddress = cmp.Or(m.WhyOwnAddress, c.whyOwnAddress(part))
+		gatewayManifest.WhyOwnAddress = cmp.Or(gatewayManifest.WhyOwnAddress, c.whyOwnAddress(part))
 	}
 }
 

@@ -30,12 +30,12 @@ type Adoption struct {
 	Classes  []config.IngressClass
 	Gateways []config.Gateway
 	Policies []config.DefaultPolicy
-	// Kept are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
-	Kept []*Object
+	// Objects are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
+	Objects []*Object
 }
 
 // Includes reports whether headgate serves an object as it is. The receiver may be nil.
-func (a *Adoption) Includes(o *Object) bool { return a != nil && slices.Contains(a.Kept, o) }
+func (a *Adoption) Includes(o *Object) bool { return a != nil && slices.Contains(a.Objects, o) }
 
 // servesClass reports whether an Ingress class is adopted. "" stands for the Ingresses without a class. The receiver may be nil.
 func (a *Adoption) servesClass(name string) bool {

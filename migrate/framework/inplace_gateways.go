@@ -27,7 +27,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 	for _, g := range c.gateways {
 		parts := []any{g.Spec.Listeners, g.Spec.TLS, g.Annotations}
 		for _, set := range g.listenerSets {
-			parts = append(parts, g.listeners[set])
+			parts = append(parts, g.listenersBySet[set])
 		}
 		texts[g] = report.Compact(parts)
 	}
@@ -95,7 +95,7 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 		return "headgate needs other listeners or TLS settings than it has"
 	}
 	// g.checks is the gateway-wide access control. It does not matter for a Closed Gateway, which rejects all requests anyway.
-	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.complete }) {
+	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.coversAllHosts }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
 	// The daemon blocks a Gateway that has an access policy of the old gateway, unless an EdgePolicy was made from that policy.
@@ -181,7 +181,7 @@ func (c *Conversion) adoptGateway(g *Gateway) {
 	// Exclusive reserves the addresses for this Gateway. Shadow leaves writing its status to the old controller until --take-over.
 	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
-	c.Adoption.Kept = slices.Concat(c.Adoption.Kept, []*Object{g.Source}, g.listenerSets)
+	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
@@ -210,7 +210,7 @@ func (c *Conversion) assignAddresses(m *Manifest, g *Gateway) {
 
 // adoptRoute serves a route in place, and attaches its policies through headgate.yaml.
 func (c *Conversion) adoptRoute(r *Route) {
-	c.Adoption.Kept = append(c.Adoption.Kept, r.Source)
+	c.Adoption.Objects = append(c.Adoption.Objects, r.Source)
 	if !r.IsHTTP() {
 		return
 	}

@@ -27,10 +27,10 @@ type classPlan struct {
 	*Conversion
 	installation *Installation
 	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
-	gateway   *Gateway
-	names     []string     // all but the first become aliases
-	addresses []netip.Addr // from --class-address; empty if the class uses the shared addresses
-	ingresses []*Object
+	gateway    *Gateway
+	classNames []string     // all but the first become aliases
+	addresses  []netip.Addr // from --class-address; empty if the class uses the shared addresses
+	ingresses  []*Object
 	// copyReasons says why an Ingress cannot be served in place.
 	copyReasons map[*Object]string
 }
@@ -44,7 +44,7 @@ func (c *Conversion) adoptClasses() {
 			continue
 		}
 		if why := p.whyNotAdopted(); why != "" {
-			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.names[0], why)
+			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
 		}
 		plans = append(plans, p)
@@ -78,20 +78,20 @@ func (p *classPlan) reportProtectedCatchAlls() {
 
 // planClass collects the Ingresses, class names, addresses and main Gateway of an installation.
 func (c *Conversion) planClass(installation *Installation) *classPlan {
-	p := &classPlan{Conversion: c, installation: installation, names: slices.Clone(installation.Scope.Classes)}
+	p := &classPlan{Conversion: c, installation: installation, classNames: slices.Clone(installation.Scope.Classes)}
 	for _, r := range c.routes {
 		if r.Installation != installation || r.Source.Kind != "Ingress" || slices.Contains(p.ingresses, r.Source) {
 			continue
 		}
 		p.ingresses = append(p.ingresses, r.Source)
-		if name := ClassOf(r.Source); name != "" && !slices.Contains(p.names, name) {
-			p.names = append(p.names, name)
+		if name := ClassOf(r.Source); name != "" && !slices.Contains(p.classNames, name) {
+			p.classNames = append(p.classNames, name)
 		}
 	}
-	if len(p.names) == 0 {
-		p.names = []string{c.product.Command} // Fall back to the product's name, such as "traefik".
+	if len(p.classNames) == 0 {
+		p.classNames = []string{c.product.Command} // Fall back to the product's name, such as "traefik".
 	}
-	for _, name := range p.names {
+	for _, name := range p.classNames {
 		p.addresses = append(p.addresses, c.options.InPlace.ClassAddresses[name]...)
 	}
 	// Pick the main Gateway. Secondary Gateways have a longer label, such as "internal" for an internal load balancer.
@@ -114,7 +114,7 @@ func (p *classPlan) whyNotAdopted() string {
 		return why
 	}
 	for _, other := range p.installations {
-		for _, name := range p.names {
+		for _, name := range p.classNames {
 			servedByOther := other != p.installation && slices.Contains(other.Scope.Classes, name)
 			if servedByOther || p.Adoption.servesClass(name) {
 				return "another installation serves that class, too"
@@ -137,7 +137,7 @@ func (p *classPlan) whyNotAdopted() string {
 	severalGateways := isSecondaryGateway || len(p.installations) > 1 || len(p.Products) > 1
 	if usesSharedAddresses && severalGateways {
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
-			"give --class-address %s=ADDRESS", p.names[0])
+			"give --class-address %s=ADDRESS", p.classNames[0])
 	}
 	return ""
 }
@@ -243,11 +243,11 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if p.servesIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
-	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.lacking, o) }) {
+	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.sourcesWithoutCheck, o) }) {
 		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
 	}
 	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones.
-	var checks []string
+	var policySignatures []string
 	for _, r := range p.routesOf(o) {
 		if why := p.whyListenerNeedsCopy(r); why != "" {
 			return why
@@ -259,10 +259,10 @@ func (p *classPlan) whyCopied(o *Object) string {
 			if why := p.whyRuleNeedsCopy(r, rule); why != "" {
 				return why
 			}
-			checks = append(checks, r.policySignature(rule))
+			policySignatures = append(policySignatures, r.policySignature(rule))
 		}
 	}
-	if len(slices.Compact(checks)) != 1 {
+	if len(slices.Compact(policySignatures)) != 1 {
 		return "its paths do not all have the same policies"
 	}
 	return ""
@@ -341,7 +341,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 // writeClass adds the class to the configuration, and attaches the policies of its Ingresses.
 func (p *classPlan) writeClass() {
 	// Shadow leaves writing the status of the Ingresses to the old controller until --take-over.
-	class := config.IngressClass{Name: p.names[0], Aliases: p.names[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
+	class := config.IngressClass{Name: p.classNames[0], Aliases: p.classNames[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
 	for _, o := range p.ingresses {
 		if why := p.copyReasons[o]; why != "" {
 			reportCopied(o, why)
@@ -373,7 +373,7 @@ func (p *classPlan) writeClass() {
 
 // adoptIngress serves an Ingress in place.
 func (p *classPlan) adoptIngress(o *Object) {
-	p.Adoption.Kept = append(p.Adoption.Kept, o)
+	p.Adoption.Objects = append(p.Adoption.Objects, o)
 	for _, note := range slices.Sorted(maps.Keys(p.compareRequests(o, p.redirects).notes)) {
 		o.Get("metadata.name").Note("%s", note)
 	}

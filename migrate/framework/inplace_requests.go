@@ -79,18 +79,18 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 		}
 		for _, path := range p.samplePaths(ownPath.host, neighbors) {
 			inHeadgate := chooseIngressPath(neighbors, path)
-			plain := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
-			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
+			oldHTTPRule := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
+			oldHTTPSRule := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
-			oldRoute := cmp.Or(secure.route, plain.route)
+			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
 			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != o
 			if inHeadgate.ingress == nil && wentToOtherObject {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
-			if inHeadgate.ingress != o && !plain.comesFrom(o) && !secure.comesFrom(o) {
+			if inHeadgate.ingress != o && !oldHTTPRule.comesFrom(o) && !oldHTTPSRule.comesFrom(o) {
 				continue // The request concerns only other objects.
 			}
-			p.compareSchemes(&result, sample{ownPath.host, path, inHeadgate, redirects}, plain, secure)
+			p.compareSchemes(&result, sample{ownPath.host, path, inHeadgate, redirects}, oldHTTPRule, oldHTTPSRule)
 			if result.conflict != "" {
 				return result
 			}
@@ -107,28 +107,28 @@ type sample struct {
 }
 
 // compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS.
-func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure matchedRule) {
-	servedPlain := plain.rule != nil && !redirectsToHTTPS(plain.rule)
+func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
+	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
 	switch {
 	case s.inHeadgate.ingress == nil: // headgate returns 404, which compareBackends handles.
-	case servedPlain && s.redirected:
+	case wasServedOverHTTP && s.redirected:
 		result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
 		return
-	case !servedPlain && !s.redirected:
+	case !wasServedOverHTTP && !s.redirected:
 		result.conflict = "it is served only over HTTPS, and headgate would serve it over HTTP, too, as it does the other Ingresses"
 		return
-	case s.redirected && plain.rule == nil:
+	case s.redirected && oldHTTPRule.rule == nil:
 		result.notes["requests over HTTP are redirected to HTTPS, instead of getting 404"] = true
 	case s.redirected:
 		result.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
-	case secure.rule == nil:
+	case oldHTTPSRule.rule == nil:
 		result.notes["it is served over HTTPS, too"] = true
 	}
-	if servedPlain {
-		p.compareBackends(result, s, plain)
+	if wasServedOverHTTP {
+		p.compareBackends(result, s, oldHTTPRule)
 	}
-	if secure.rule != nil || !servedPlain {
-		p.compareBackends(result, s, secure)
+	if oldHTTPSRule.rule != nil || !wasServedOverHTTP {
+		p.compareBackends(result, s, oldHTTPSRule)
 	}
 }
 
@@ -274,22 +274,22 @@ func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool)
 	return 0, hasPathPrefix(path, value)
 }
 
-func (c matchedRule) comesFrom(source *Object) bool {
-	return c.route != nil && c.route.Source == source
+func (r matchedRule) comesFrom(source *Object) bool {
+	return r.route != nil && r.route.Source == source
 }
 
 // leadsTo reports whether the rule's only backend is the Service of the Ingress path.
-func (c matchedRule) leadsTo(path ingressPath) bool {
-	if len(c.rule.BackendRefs) != 1 {
+func (r matchedRule) leadsTo(path ingressPath) bool {
+	if len(r.rule.BackendRefs) != 1 {
 		return false
 	}
-	service := serviceOf(c.route, &c.rule.BackendRefs[0].BackendObjectReference)
+	service := serviceOf(r.route, &r.rule.BackendRefs[0].BackendObjectReference)
 	return service.Namespace == path.ingress.Namespace && service.Name == path.service
 }
 
 // continuesSegment reports whether the request only reached the rule because the old gateway compares prefixes as strings.
-func (c matchedRule) continuesSegment(request string) bool {
-	return slices.ContainsFunc(pathsOf(c.route.Source), func(p ingressPath) bool { return request == p.path+"~" && p.path != "/" })
+func (r matchedRule) continuesSegment(request string) bool {
+	return slices.ContainsFunc(pathsOf(r.route.Source), func(p ingressPath) bool { return request == p.path+"~" && p.path != "/" })
 }
 
 // redirectsToHTTPS reports whether a rule does nothing but send the client to the same URL with HTTPS.

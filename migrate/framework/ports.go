@@ -69,8 +69,8 @@ func (c *Conversion) dropRefusedListeners() {
 	// Drop the ListenerSets and Gateways that lose all their listeners. A generated Gateway has no listeners yet, and stays.
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool {
 		g.listenerSets = slices.DeleteFunc(g.listenerSets, func(set *Object) bool {
-			g.listeners[set] = c.withoutRefused(set, g.listeners[set])
-			return len(g.listeners[set]) == 0
+			g.listenersBySet[set] = c.withoutRefused(set, g.listenersBySet[set])
+			return len(g.listenersBySet[set]) == 0
 		})
 		originalCount := len(g.Spec.Listeners)
 		g.Spec.Listeners = c.withoutRefused(g.Source, g.Spec.Listeners)

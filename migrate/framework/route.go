@@ -60,9 +60,9 @@ type Rule struct {
 	// Extensions are the ExtensionRef filters of a copied rule. The rule fails closed unless the converter marks each Field as used.
 	Extensions []Extension
 
-	// methods are the matches of a copied rule of a GRPCRoute.
-	methods any
-	closed  bool // the rule must reject all requests
+	// grpcMatches are the matches of a copied rule of a GRPCRoute.
+	grpcMatches any
+	closed      bool // the rule must reject all requests
 }
 
 // Extension is an ExtensionRef filter, which references an object in the route's namespace. Field is the filter in the input.

@@ -78,8 +78,8 @@ type run struct {
 	// names holds the reserved output names, each with its object's content. renamed holds the new names of Gateways and ListenerSets.
 	names    map[objectID]string
 	renamed  map[*Object]string
-	settings map[string]*settingRequest // the requested settings of headgate.yaml, by key
-	grants   map[grant][]grantedReference      // the references that need a ReferenceGrant
+	settings map[string]*settingRequest   // the requested settings of headgate.yaml, by key
+	grants   map[grant][]grantedReference // the references that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
@@ -107,7 +107,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	var found []*Conversion
 	for _, p := range products {
 		servesIngresses := len(p.Annotations) > 0
-		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, exposures: map[*Object]Exposure{}}
+		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposures: map[*Object]Exposure{}}
 		c.servesClassless = servesIngresses && len(products) == 1
 		c.addChartObjects()
 		if c.productInUse() {

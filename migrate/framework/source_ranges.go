@@ -108,7 +108,7 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 		all[name] = append(all[name], SourceRangesIn(values)...)
 		// Public Services may be used instead of the chart's own private Service. The release then counts as a load balancer only if it has
 		// ranges itself.
-		for _, s := range c.replaced[name] {
+		for _, s := range c.replacementServices[name] {
 			all[s.String()] = SourceRangesIn(s.Field)
 			if len(all[name]) == 0 {
 				delete(all, name)

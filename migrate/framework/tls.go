@@ -12,17 +12,17 @@ import (
 // VerifyBackend adds a BackendTLSPolicy to the migration's output. The policy verifies that the backend's certificate has one of the
 // names, and is signed by the CA in a Secret of any namespace. origin is the input field that asks for the verification. If the Secret
 // or the names are missing, origin.Close makes the routes that depend on that field reject all requests.
-func (c *Conversion) VerifyBackend(from Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
+func (c *Conversion) VerifyBackend(origin Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
 	if ca.Name == "" || len(names) == 0 {
-		from.Close("a backend is verified by an authority and a name; write both")
+		origin.Close("a backend is verified by an authority and a name; write both")
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.
-		ca.Name = c.Secret(from, service.Namespace, ca.Name, map[string][]Value{
+		ca.Name = c.Secret(origin, service.Namespace, ca.Name, map[string][]Value{
 			"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}},
 		})
 	}
-	c.BackendTLS(from, service, port, gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}, names...)
+	c.BackendTLS(origin, service, port, gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}, names...)
 }
 
 // VerifyingGateway creates a Gateway whose HTTPS listeners verify client certificates against a CA Secret. A separate Gateway is

@@ -188,8 +188,8 @@ func restoreGRPCMatches(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Ma
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
 		all = append(all, ToMap(rule))
-		if from[i].methods != nil {
-			all[i]["matches"] = from[i].methods
+		if from[i].grpcMatches != nil {
+			all[i]["matches"] = from[i].grpcMatches
 		}
 	}
 	return all

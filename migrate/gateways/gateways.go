@@ -55,8 +55,8 @@ func hostOf(l gatewayv1.Listener) string {
 }
 
 // Listen adds a listener, unless there is one for the same port, protocol and host.
-func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, tls *gatewayv1.ListenerTLSConfig) {
-	if at := y.find(port, protocol, host); at >= 0 && hostOf(y.listeners[at]) == host {
+func (layout *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, tls *gatewayv1.ListenerTLSConfig) {
+	if at := layout.find(port, protocol, host); at >= 0 && hostOf(layout.listeners[at]) == host {
 		return
 	}
 	l := gatewayv1.Listener{Port: gatewayv1.PortNumber(port), Protocol: protocol, TLS: tls}
@@ -73,25 +73,25 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 	case port == 443 && usesTLS:
 		l.Name = gatewayv1.SectionName(Label(host))
 	}
-	if l.Name == "" || slices.ContainsFunc(y.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
+	if l.Name == "" || slices.ContainsFunc(layout.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
 		l.Name = gatewayv1.SectionName(protocolAndPort)
 		if host != "" {
 			l.Name += gatewayv1.SectionName("-" + Label(host))
 		}
 	}
-	y.listeners = append(y.listeners, l)
-	y.routeNamespaces = append(y.routeNamespaces, nil)
+	layout.listeners = append(layout.listeners, l)
+	layout.routeNamespaces = append(layout.routeNamespaces, nil)
 }
 
 // Covers reports whether a listener would get the requests for a host.
-func (y *Layout) Covers(port int, protocol gatewayv1.ProtocolType, host string) bool {
-	return y.find(port, protocol, host) >= 0
+func (layout *Layout) Covers(port int, protocol gatewayv1.ProtocolType, host string) bool {
+	return layout.find(port, protocol, host) >= 0
 }
 
 // find returns the index of the most specific listener for a host, or -1. The protocol "" stands for any.
-func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) int {
+func (layout *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) int {
 	best, longest := -1, -1
-	for i, l := range y.listeners {
+	for i, l := range layout.listeners {
 		protocolMatches := protocol == "" || l.Protocol == protocol
 		if int(l.Port) != port || !protocolMatches {
 			continue
@@ -112,14 +112,14 @@ func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) in
 
 // Attach allows routes from the namespaces on the listener that serves a host and port. It returns a parent reference to that
 // listener, or nil if there is none.
-func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, namespaces ...string) *gatewayv1.ParentReference {
-	i := y.find(port, protocol, host)
+func (layout *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, namespaces ...string) *gatewayv1.ParentReference {
+	i := layout.find(port, protocol, host)
 	if i < 0 {
 		return nil
 	}
-	y.routeNamespaces[i] = append(y.routeNamespaces[i], namespaces...)
+	layout.routeNamespaces[i] = append(layout.routeNamespaces[i], namespaces...)
 	ref := &gatewayv1.ParentReference{
-		Namespace: new(gatewayv1.Namespace(y.Key.Namespace)), Name: gatewayv1.ObjectName(y.parentName(i)), SectionName: new(y.listeners[i].Name),
+		Namespace: new(gatewayv1.Namespace(layout.Key.Namespace)), Name: gatewayv1.ObjectName(layout.parentName(i)), SectionName: new(layout.listeners[i].Name),
 	}
 	if i >= maxListeners {
 		ref.Kind = new(gatewayv1.Kind("ListenerSet"))
@@ -128,18 +128,18 @@ func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, 
 }
 
 // parentName returns the name of the Gateway or ListenerSet that has the i-th listener.
-func (y *Layout) parentName(i int) string {
+func (layout *Layout) parentName(i int) string {
 	if i < maxListeners {
-		return y.Key.Name
+		return layout.Key.Name
 	}
-	return fmt.Sprintf("%s-%d", y.Key.Name, i/maxListeners)
+	return fmt.Sprintf("%s-%d", layout.Key.Name, i/maxListeners)
 }
 
 // allowedRoutes returns the setting that admits routes from the namespaces. It returns nil if the default, which is the Gateway's own
 // namespace, is enough.
-func (y *Layout) allowedRoutes(namespaces []string) *gatewayv1.AllowedRoutes {
+func (layout *Layout) allowedRoutes(namespaces []string) *gatewayv1.AllowedRoutes {
 	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
-	onlyOwnNamespace := len(namespaces) == 1 && namespaces[0] == y.Key.Namespace
+	onlyOwnNamespace := len(namespaces) == 1 && namespaces[0] == layout.Key.Namespace
 	if len(namespaces) == 0 || onlyOwnNamespace {
 		return nil
 	}
@@ -153,36 +153,36 @@ func (y *Layout) allowedRoutes(namespaces []string) *gatewayv1.AllowedRoutes {
 
 // Write calls add for each generated object: the Gateway (spec plus the listeners), its ListenerSets, and the ReferenceGrants for its
 // certificates.
-func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
+func (layout *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
 	secrets := map[string][]string{} // the certificates in other namespaces, by namespace
-	for i, l := range y.listeners {
-		y.listeners[i].AllowedRoutes = y.allowedRoutes(y.routeNamespaces[i])
+	for i, l := range layout.listeners {
+		layout.listeners[i].AllowedRoutes = layout.allowedRoutes(layout.routeNamespaces[i])
 		if l.TLS == nil {
 			continue
 		}
 		for _, ref := range l.TLS.CertificateRefs {
-			if namespace := string(*ref.Namespace); namespace != y.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
+			if namespace := string(*ref.Namespace); namespace != layout.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
 				secrets[namespace] = append(secrets[namespace], string(ref.Name))
 			}
 		}
 	}
-	spec.Listeners = y.listeners[:min(len(y.listeners), maxListeners)]
+	spec.Listeners = layout.listeners[:min(len(layout.listeners), maxListeners)]
 	referringKinds := []string{"Gateway"}
-	if len(y.listeners) > maxListeners {
+	if len(layout.listeners) > maxListeners {
 		spec.AllowedListeners = &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromSame)}}
 		referringKinds = append(referringKinds, "ListenerSet")
 	}
-	add("Gateway", y.Key.Namespace, y.Key.Name, spec)
-	for i := maxListeners; i < len(y.listeners); i += maxListeners {
-		set := gatewayv1.ListenerSetSpec{ParentRef: gatewayv1.ParentGatewayReference{Name: gatewayv1.ObjectName(y.Key.Name)}}
-		for _, l := range y.listeners[i:min(len(y.listeners), i+maxListeners)] {
+	add("Gateway", layout.Key.Namespace, layout.Key.Name, spec)
+	for i := maxListeners; i < len(layout.listeners); i += maxListeners {
+		set := gatewayv1.ListenerSetSpec{ParentRef: gatewayv1.ParentGatewayReference{Name: gatewayv1.ObjectName(layout.Key.Name)}}
+		for _, l := range layout.listeners[i:min(len(layout.listeners), i+maxListeners)] {
 			set.Listeners = append(set.Listeners, gatewayv1.ListenerEntry(l))
 		}
-		add("ListenerSet", y.Key.Namespace, y.parentName(i), set)
+		add("ListenerSet", layout.Key.Namespace, layout.parentName(i), set)
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(secrets)) {
-		for _, grant := range Grants(referringKinds, y.Key.Namespace, "Secret", secrets[namespace]) {
-			add("ReferenceGrant", namespace, y.Key.Name+"-certificates", grant)
+		for _, grant := range Grants(referringKinds, layout.Key.Namespace, "Secret", secrets[namespace]) {
+			add("ReferenceGrant", namespace, layout.Key.Name+"-certificates", grant)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 			`)\.ya?ml$`)
 		var files []string
 		content := map[string][]byte{}
-		for _, file := range f.order {
+		for _, file := range f.addedFiles {
 			// A values file has a matching name, and contains no Kubernetes objects.
 			if shown := f.displayName(file); valuesFile.MatchString(shown) && len(kindsIn(f.content[file])) == 0 {
 				files = append(files, shown)

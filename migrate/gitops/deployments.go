@@ -105,7 +105,7 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	// When the file was read, variables without a value were replaced by placeholders. Turn those in the patches back into ${NAME},
 	// because this object's own postBuild may provide their values.
 	for i, p := range out.Additions.Patches {
-		out.Additions.Patches[i].Patch = f.variablesForStandIns().Replace(p.Patch)
+		out.Additions.Patches[i].Patch = f.variablesForPlaceholders().Replace(p.Patch)
 	}
 	for name, value := range spec.PostBuild.Substitute {
 		text, isText := value.(string)
@@ -173,7 +173,7 @@ func (f *Files) buildAll() []*build {
 	const maxRounds = 20
 	tops := f.topFolders()
 	cache := map[string]*build{}
-	run := func(d deployment) *build {
+	buildCached := func(d deployment) *build {
 		key := report.Compact(d) // the deployment as JSON
 		if cache[key] == nil {
 			cache[key] = f.buildDeployment(d)
@@ -192,16 +192,16 @@ func (f *Files) buildAll() []*build {
 		previous = current
 		builds = nil
 		for _, d := range deployments {
-			builds = append(builds, run(d))
+			builds = append(builds, buildCached(d))
 		}
 		// Build the kustomizations that no build has reached yet. Leave out the files that Flux or Argo CD deploys, because their version of
 		// these objects counts.
-		managed := filesOf(builds)
-		reached := maps.Clone(managed)
+		managedFiles := filesOf(builds)
+		reachedFiles := maps.Clone(managedFiles)
 		for _, folder := range tops {
-			if !reached[f.kustomizationIn(folder)] {
-				b := run(deployment{Folder: folder}).without(managed)
-				maps.Copy(reached, b.files)
+			if !reachedFiles[f.kustomizationIn(folder)] {
+				b := buildCached(deployment{Folder: folder}).without(managedFiles)
+				maps.Copy(reachedFiles, b.files)
 				builds = append(builds, b)
 			}
 		}
@@ -217,7 +217,7 @@ func (f *Files) topFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}
 	seen := map[string]bool{}
-	for _, file := range f.order { // the files that the user has added
+	for _, file := range f.addedFiles { // the files that the user has added
 		folder := path.Dir(file)
 		// Also look for a file named "Kustomization". It has no extension, so it was not added with the other files of its folder.
 		if !isKustomization(file) {
@@ -264,7 +264,7 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	}
 	// Add the files that no build uses. A text search avoids parsing those that cannot matter.
 	deployed := filesOf(builds)
-	for _, file := range f.order {
+	for _, file := range f.addedFiles {
 		mentions := func(word string) bool { return bytes.Contains(f.content[file], []byte(word)) }
 		if deployed[file] {
 			continue

@@ -38,9 +38,9 @@ type Files struct {
 
 	// content holds the files by their absolute paths. addedFiles lists the paths that were passed to Add, in order, and displayNames has
 	// the name that the user wrote for each.
-	content map[string][]byte
-	order   []string
-	names   map[string]string
+	content      map[string][]byte
+	addedFiles   []string
+	displayNames map[string]string
 
 	in        *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
@@ -48,10 +48,10 @@ type Files struct {
 	sources map[*framework.Object]Document
 
 	// configMapVariables are the variables from the ConfigMaps that Flux references. placeholders replace the variables without a value.
-	configMapVariables, standIns map[string]string
-	nextStandIn                  int             // the number of the next placeholder
-	variablesInOutput            map[string]bool // the variables whose placeholders occur in routes or policies
-	usesFlux                     bool            // whether any file mentions a Flux Kustomization
+	configMapVariables, placeholders map[string]string
+	nextPlaceholder                  int             // the number of the next placeholder
+	variablesInOutput                map[string]bool // the variables whose placeholders occur in routes or policies
+	usesFlux                         bool            // whether any file mentions a Flux Kustomization
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -74,13 +74,13 @@ type Document struct {
 func (f *Files) Add(name string, content []byte) {
 	if f.content == nil {
 		f.content = map[string][]byte{}
-		f.names = map[string]string{}
+		f.displayNames = map[string]string{}
 	}
 	file := resolve(cmp.Or(f.WorkDir, "/"), name)
-	if _, known := f.names[file]; !known {
+	if _, known := f.displayNames[file]; !known {
 		f.content[file] = content
-		f.names[file] = path.Clean(name)
-		f.order = append(f.order, file)
+		f.displayNames[file] = path.Clean(name)
+		f.addedFiles = append(f.addedFiles, file)
 	}
 }
 
@@ -93,9 +93,9 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			"if it has overlays of the input, name it, too")
 	}
 	f.variablesInOutput = map[string]bool{}
-	f.standIns = map[string]string{}
+	f.placeholders = map[string]string{}
 	f.sources = map[*framework.Object]Document{}
-	f.usesFlux = slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
+	f.usesFlux = slices.ContainsFunc(f.addedFiles, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
 
 	// Collect the objects of all builds, and then those of the files that no build uses.
 	builds := f.buildAll()
@@ -107,7 +107,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.documents = append(f.documents, f.finishObject(b, o, found)...)
 		}
 	}
-	for _, file := range f.order {
+	for _, file := range f.addedFiles {
 		if !deployed[file] && !isKustomization(file) {
 			f.readLooseFile(file, found)
 		}
@@ -140,8 +140,8 @@ func (f *Files) Documents() []Document { return f.documents }
 func (f *Files) readLooseFile(file string, found *notes) {
 	// If the user has also added a kustomization in the same folder, a file that it does not list is not deployed. Standard input belongs
 	// to no folder.
-	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool { return f.names[name] != "" })
-	if !folderHasKustomization || f.names[file] == "stdin" {
+	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool { return f.displayNames[name] != "" })
+	if !folderHasKustomization || f.displayNames[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, found)...)
 	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
 		found.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
@@ -184,7 +184,7 @@ func (f *Files) addObject(d Document) {
 	}
 	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
-		f.recordUsedStandIns(string(d.JSON))
+		f.recordUsedPlaceholders(string(d.JSON))
 	}
 	f.sources[o] = d
 	f.in.Add(o)
@@ -201,9 +201,9 @@ func (f *Files) addFinding(level report.Level, subject, format string, args ...a
 
 // affectsRouting reports whether a kind is a route, Gateway, policy or similar, which determines how requests are served.
 func (f *Files) affectsRouting(kind string) bool {
-	const others = `ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate Issuer ClusterIssuer
+	const nonRoutingKinds = `ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate Issuer ClusterIssuer
 		ValidatingWebhookConfiguration HelmRelease OCIRepository HelmChart HelmChartConfig Application`
-	return f.in.Reads(kind) && !slices.Contains(strings.Fields(others), kind) && !strings.HasSuffix(kind, "NetworkPolicy")
+	return f.in.Reads(kind) && !slices.Contains(strings.Fields(nonRoutingKinds), kind) && !strings.HasSuffix(kind, "NetworkPolicy")
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

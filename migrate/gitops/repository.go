@@ -34,7 +34,7 @@ func (f *Files) displayName(file string) string {
 	if err != nil {
 		relative = file
 	}
-	return cmp.Or(f.names[file], relative) // prefer the name that the user wrote
+	return cmp.Or(f.displayNames[file], relative) // prefer the name that the user wrote
 }
 
 // load returns the content of a file, from the input or else from the repository.
@@ -53,7 +53,7 @@ func (f *Files) load(file string) (content []byte, found bool) {
 
 // listFolder returns the files and subfolders in a folder, sorted. It skips hidden entries, unless the user has added them.
 func (f *Files) listFolder(folder string) (files, folders []string) {
-	for _, file := range f.order {
+	for _, file := range f.addedFiles {
 		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
 			if first, _, nested := strings.Cut(rest, "/"); nested {
 				folders = append(folders, path.Join(folder, first))

@@ -20,10 +20,10 @@ var (
 	portName    = regexp.MustCompile(`(?i)(^|_)PORT$`)
 )
 
-// standInFor returns a placeholder for a variable without a value, so that the manifests can be validated. The placeholder occurs in
+// placeholderFor returns a placeholder for a variable without a value, so that the manifests can be validated. The placeholder occurs in
 // no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
 // variable, such as the regex group ${1}.
-func (f *Files) standInFor(name string) string {
+func (f *Files) placeholderFor(name string) string {
 	if name[0] <= '9' { // A name that starts with a digit is a regex group.
 		return ""
 	}
@@ -32,21 +32,21 @@ func (f *Files) standInFor(name string) string {
 	if mayBeForeign && !f.usesFlux {
 		return ""
 	}
-	for f.standIns[name] == "" {
-		text := standIn(name, f.nextStandIn)
-		f.nextStandIn++
+	for f.placeholders[name] == "" {
+		text := formatPlaceholder(name, f.nextPlaceholder)
+		f.nextPlaceholder++
 		// An address or a port may really occur in a file, and then the next number is tried. The names "xvar…" need no such check.
 		containsText := func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }
-		if strings.HasPrefix(text, "xvar") || !slices.ContainsFunc(f.order, containsText) {
-			f.standIns[name] = text
+		if strings.HasPrefix(text, "xvar") || !slices.ContainsFunc(f.addedFiles, containsText) {
+			f.placeholders[name] = text
 		}
 	}
-	return f.standIns[name]
+	return f.placeholders[name]
 }
 
-// standIn returns placeholder number n. Placeholders have a fixed width, so that none is a prefix of another. The addresses come from
+// formatPlaceholder returns placeholder number n. Placeholders have a fixed width, so that none is a prefix of another. The addresses come from
 // the benchmarking range of RFC 2544.
-func standIn(name string, n int) string {
+func formatPlaceholder(name string, n int) string {
 	switch {
 	case emailName.MatchString(name):
 		return fmt.Sprintf("xvar%04dx@example.com", n)
@@ -79,7 +79,7 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 				return []byte(strings.ReplaceAll(value, "\n", " "))
 			}
 		}
-		switch text := f.standInFor(name); {
+		switch text := f.placeholderFor(name); {
 		case text == "": // not a variable
 			return whole
 		case hasDefault:
@@ -90,20 +90,20 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 	})
 }
 
-// recordUsedStandIns notes the variables whose placeholders occur in a text, so that restorer can report them.
-func (f *Files) recordUsedStandIns(text string) {
-	for name, placeholder := range f.standIns {
+// recordUsedPlaceholders notes the variables whose placeholders occur in a text, so that restorer can report them.
+func (f *Files) recordUsedPlaceholders(text string) {
+	for name, placeholder := range f.placeholders {
 		if strings.Contains(text, placeholder) {
 			f.variablesInOutput[name] = true
 		}
 	}
 }
 
-// variablesForStandIns returns a replacer that turns each placeholder back into its ${NAME}.
-func (f *Files) variablesForStandIns() *strings.Replacer {
+// variablesForPlaceholders returns a replacer that turns each placeholder back into its ${NAME}.
+func (f *Files) variablesForPlaceholders() *strings.Replacer {
 	var pairs []string
-	for _, name := range sortedKeys(f.standIns) {
-		pairs = append(pairs, f.standIns[name], "${"+name+"}")
+	for _, name := range sortedKeys(f.placeholders) {
+		pairs = append(pairs, f.placeholders[name], "${"+name+"}")
 	}
 	return strings.NewReplacer(pairs...)
 }
@@ -115,5 +115,5 @@ func (f *Files) restorer() *strings.Replacer {
 			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
 			strings.Join(sortedKeys(f.variablesInOutput), ", "))
 	}
-	return f.variablesForStandIns()
+	return f.variablesForPlaceholders()
 }

@@ -134,7 +134,7 @@ func (p path) isCanaryOf(main path) bool {
 func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
 	mainBackends := slices.Clone(main.BackendRefs)
-	total := 0
+	weightScale := 0
 	mainWeight := 0
 	addHeaderRule := func(kind gatewayv1.HeaderMatchType, name, value string, to ...gatewayv1.HTTPBackendRef) {
 		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: to, Matches: []gatewayv1.HTTPRouteMatch{{
@@ -173,11 +173,11 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		// A canary gets Weight out of Total requests. The first canary's Total is the scale for all weights, and the main backend keeps the
 		// rest.
 		if canary.Weight > 0 {
-			if total == 0 {
-				total = min(canary.Total, maxWeight)
-				mainWeight = total
+			if weightScale == 0 {
+				weightScale = min(canary.Total, maxWeight)
+				mainWeight = weightScale
 			}
-			scaled := min(canary.Weight, canary.Total) * total / canary.Total
+			scaled := min(canary.Weight, canary.Total) * weightScale / canary.Total
 			weight := max(1, scaled)
 			mainWeight = max(0, mainWeight-weight)
 			backend.Weight = new(int32(weight))

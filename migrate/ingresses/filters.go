@@ -30,19 +30,19 @@ func splitList[T ~string](text string) []T {
 // convertCORS converts the CORS annotations of an Ingress path into an HTTPRoute filter. The annotations have already been parsed into
 // headgate's own filters, p.Filters. Findings go to t.Lost if behaviour is lost, and otherwise to t.Notes.
 func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
-	c, found := model.FilterOf[cors.Filter](p.Filters.List)
+	settings, found := model.FilterOf[cors.Filter](p.Filters.List)
 	if !found {
 		return nil
 	}
 	f := &gatewayv1.HTTPCORSFilter{
-		AllowMethods: splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)),
-		MaxAge:       int32(min(max(1, c.MaxAge), math.MaxInt32)),
-		AllowHeaders: splitList[gatewayv1.HTTPHeaderName](c.Headers), ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](c.Expose),
+		AllowMethods: splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(settings.Methods)),
+		MaxAge:       int32(min(max(1, settings.MaxAge), math.MaxInt32)),
+		AllowHeaders: splitList[gatewayv1.HTTPHeaderName](settings.Headers), ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](settings.Expose),
 		// An Ingress sends a literal "*", which browsers reject for requests with credentials. The filter would echo each origin instead,
 		// and so allow credentials from all of them.
-		AllowCredentials: pointerOrNil(c.Credentials && !slices.Contains(c.Origins, "*")),
+		AllowCredentials: pointerOrNil(settings.Credentials && !slices.Contains(settings.Origins, "*")),
 	}
-	for _, origin := range splitList[string](strings.Join(c.Origins, ",")) {
+	for _, origin := range splitList[string](strings.Join(settings.Origins, ",")) {
 		if origin != "*" && !strings.HasPrefix(origin, "http://") && !strings.HasPrefix(origin, "https://") {
 			addFinding(&t.Lost, p.ingress, "cors-allow-origin %s: Gateway API knows only http and https", origin)
 			continue

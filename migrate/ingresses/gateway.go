@@ -93,19 +93,19 @@ func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
 		suffix, isWildcard := strings.CutPrefix(string(other.name), "*")
 		wildcardMatches := isWildcard && strings.HasSuffix(string(h.name), suffix)
 		matches := other.name == model.AnyHost || wildcardMatches
-		return matches && other.tls != nil && other.passthrough == nil
+		return matches && other.tlsIngress != nil && other.passthrough == nil
 	}
 	switch {
 	case h.passthrough != nil:
 		return nil
-	case h.tls == nil && slices.ContainsFunc(all, covers):
+	case h.tlsIngress == nil && slices.ContainsFunc(all, covers):
 		return new(framework.HTTPS("", "")) // without a Secret, the listener that already covers the host is used
-	case h.tls == nil:
+	case h.tlsIngress == nil:
 		return nil
 	}
 	if h.secret.Name == "" {
 		h.secret = snapshot.Key{Namespace: t.Gateway.Namespace, Name: "default-certificate"}
-		addFinding(&t.Lost, h.tls, "a listener has no default certificate; create Secret %s", h.secret)
+		addFinding(&t.Lost, h.tlsIngress, "a listener has no default certificate; create Secret %s", h.secret)
 	}
 	t.Notes = append(t.Notes, "routes send no Strict-Transport-Security header; a ResponseHeaderModifier can set it")
 	return new(framework.HTTPS(h.secret.Namespace, h.secret.Name))

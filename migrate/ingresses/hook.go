@@ -12,36 +12,36 @@ import (
 // Convert converts the spec of an Ingress that belongs to another product, such as Traefik. It adds a route for each host, and passes
 // it to hook, in which that product's converter applies its annotations. To find the origin of a rule, hook can read rule.From[0],
 // which is the field of the Ingress's path, or spec.defaultBackend.
-func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.Route)) {
-	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
-	o.Key("spec").Decode(&in.Spec)
+func Convert(c *framework.Conversion, object *framework.Object, hook func(*framework.Route)) {
+	parsedIngress := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: object.Namespace, Name: object.Name}}}
+	object.Key("spec").Decode(&parsedIngress.Spec)
 	// Parse the spec with the daemon's own reader, whose result is called a claim. Any error makes the routes fail closed.
 	t := &translation{}
 	claims := []*claim.Claim{}
-	input := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}}
+	input := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{parsedIngress}}
 	t.Source.NewReader().Read(input, func(_ claim.Key, read *claim.Claim) {
 		claims = append(claims, read)
 		for _, p := range read.Problems {
 			if !p.Warning {
-				o.Key("spec").Close("%s: %s", p.Field, p.Message)
+				object.Key("spec").Close("%s: %s", p.Field, p.Message)
 			}
 		}
 	})
 	hosts := t.collectHosts(claims)
 	for _, h := range hosts {
 		// On lists the listeners on which the route is served.
-		r := &framework.Route{Source: o, On: []framework.Listener{framework.HTTP()}}
+		r := &framework.Route{Source: object, On: []framework.Listener{framework.HTTP()}}
 		if len(hosts) > 1 {
-			r.Name = o.Name + "-" + h.label()
+			r.Name = object.Name + "-" + h.label()
 		}
 		if h.name != model.AnyHost {
 			r.Hostnames = []string{string(h.name)}
 		}
-		if h.tls != nil {
-			r.On = append(r.On, framework.HTTPS(o.Namespace, h.secret.Name))
+		if h.tlsIngress != nil {
+			r.On = append(r.On, framework.HTTPS(object.Namespace, h.secret.Name))
 		}
 		for _, p := range h.paths {
-			if rule := t.plainRule(c, o, p); rule != nil {
+			if rule := t.plainRule(c, object, p); rule != nil {
 				r.Rules = append(r.Rules, rule)
 			}
 		}
@@ -50,12 +50,12 @@ func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.
 }
 
 // plainRule converts one path without its annotations. It returns nil if no request can match the path, such as "/a//b".
-func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p path) *framework.Rule {
-	pathField := o.Get("spec.defaultBackend")
-	backend := o.Get("spec.defaultBackend")
+func (t *translation) plainRule(c *framework.Conversion, object *framework.Object, p path) *framework.Rule {
+	pathField := object.Get("spec.defaultBackend")
+	backend := object.Get("spec.defaultBackend")
 	// A fallback is the default backend. Any other path knows its indexes in spec.rules.
 	if !p.IsFallback() {
-		ingressRule := o.Get("spec.rules").Items()[p.Rule]
+		ingressRule := object.Get("spec.rules").Items()[p.Rule]
 		pathField = ingressRule.Get("http.paths").Items()[p.Index]
 		backend = pathField.Key("backend")
 	}
@@ -69,9 +69,9 @@ func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p 
 	if p.Backend.Invalid == "" { // Invalid holds an error message; an invalid backend is left out
 		port := int(p.Backend.PortNumber)
 		if port == 0 { // the port is given by name, so look it up in the Service
-			port = c.Port(o.Namespace, p.Backend.Service, backend.Get("service.port.name"))
+			port = c.Port(object.Namespace, p.Backend.Service, backend.Get("service.port.name"))
 		}
-		rule.BackendRefs = append(rule.BackendRefs, c.Backend(o.Namespace, p.Backend.Service, port))
+		rule.BackendRefs = append(rule.BackendRefs, c.Backend(object.Namespace, p.Backend.Service, port))
 	}
 	return rule
 }

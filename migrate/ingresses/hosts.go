@@ -17,9 +17,9 @@ type host struct {
 	name     model.HostName
 	paths    []path // the oldest Ingress first
 	canaries []path
-	// tls is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
-	tls    *claim.Claim
-	secret snapshot.Key
+	// tlsIngress is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
+	tlsIngress *claim.Claim
+	secret     snapshot.Key
 	// closedReason is the reason why all converted rules of the host must fail closed, or "".
 	closedReason string
 	// passthrough is the path whose backend gets the host's TLS connections (ssl-passthrough), or nil.
@@ -112,7 +112,7 @@ func (h *host) readTLS(c *claim.Claim) {
 		}
 	}
 	if entry != nil && h.secret.Name == "" {
-		h.tls = c
+		h.tlsIngress = c
 		h.secret = snapshot.Key{Namespace: c.Meta.Namespace, Name: entry.Secret}
 	}
 }
@@ -131,7 +131,7 @@ func (t *translation) applyToHost(h *host) {
 			h.passthrough = cmp.Or(h.passthrough, &p)
 		}
 		if p.Filters.ToHTTPS == claim.RedirectAlways { // force-ssl-redirect needs an HTTPS listener even without spec.tls
-			h.tls = cmp.Or(h.tls, p.ingress)
+			h.tlsIngress = cmp.Or(h.tlsIngress, p.ingress)
 		}
 		if h.name == model.AnyHost || h.name.Wildcard() {
 			addFinding(&t.Notes, p.ingress,

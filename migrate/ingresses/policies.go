@@ -23,8 +23,8 @@ type access struct {
 	policyRefs []string
 	// converted are the annotations that the fields above replace, without their prefix.
 	converted []string
-	// rest is the Ingress, parsed again without those annotations.
-	rest *claim.Claim
+	// withoutConverted is the Ingress, parsed again without those annotations.
+	withoutConverted *claim.Claim
 }
 
 func (a *access) converts(annotation string) bool { return slices.Contains(a.converted, annotation) }
@@ -33,7 +33,7 @@ func (a *access) converts(annotation string) bool { return slices.Contains(a.con
 // readAccess then parses the Ingress again without the converted annotations, to find any remaining access control as the daemon
 // would.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
-	a := &access{checks: framework.Map{}, limits: framework.Map{}, rest: c}
+	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
 	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control. Its rules fail closed.
 	if c.Invalid != "" || c.Withheld != "" {
 		return a
@@ -51,7 +51,7 @@ func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 		return a.converts(withoutPrefix)
 	})
 	alone := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{&rest}}
-	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.rest = read })
+	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.withoutConverted = read })
 	return a
 }
 
@@ -164,12 +164,12 @@ func (a *access) whyUnconverted(p path) string {
 		return "a snippet may control access"
 	}
 	// Find the same path in the Ingress without the converted annotations. If it is not there, check the original.
-	rest := pathsOf(a.rest)
+	rest := pathsOf(a.withoutConverted)
 	at := slices.IndexFunc(rest, func(other *claim.Path) bool { return other.Position == p.Position })
 	if at < 0 {
 		return whyRestricted(p.ingress, p.Path)
 	}
-	return whyRestricted(a.rest, rest[at])
+	return whyRestricted(a.withoutConverted, rest[at])
 }
 
 // routeAnnotations returns the annotation with which the converted routes reference the same policies as the Ingress.

@@ -88,7 +88,7 @@ func (t *translation) routesOf(h *host) []*route {
 		}
 		_, isRedirect := model.FilterOf[redirect.Filter](p.Filters.List)
 		// A host with TLS redirects HTTP to HTTPS, unless ssl-redirect is off, or the path already redirects elsewhere.
-		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
+		onlyHTTPS := h.tlsIngress != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
 		// Keep the rules of a path and its canaries in one route, because their order matters.
 		at := slices.IndexFunc(routes, func(r *route) bool {
 			return r.ingress == p.ingress && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules

@@ -77,7 +77,7 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 	kind := gatewayv1.PathMatchPathPrefix
 	var value string
-	isLiteral := !p.Regex || p.Plain() // Plain: the text is an ordinary path, although regexes are enabled
+	isLiteral := !p.Regex || p.HasOnlyPlainCharacters() // Plain: the text is an ordinary path, although regexes are enabled
 	parts := prefixPattern.FindStringSubmatch(p.Value)
 	switch {
 	case p.Exact && isLiteral:
@@ -162,9 +162,9 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if target.Origin != "" || strings.Contains(target.Text, "?") {
 		return nil
 	}
-	start, group, hasGroup := strings.Cut("/"+strings.TrimPrefix(target.Text, "/"), "$")
+	fixedPart, group, hasGroup := strings.Cut("/"+strings.TrimPrefix(target.Text, "/"), "$")
 	if !hasGroup {
-		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(start))}
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(fixedPart))}
 	}
 	parts := prefixPattern.FindStringSubmatch(p.Value)
 	if parts == nil {
@@ -178,8 +178,8 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	}
 	// The slash after the prefix must be either in the captured group or at the end of the target's fixed part.
 	slashIsCaptured := afterPrefix == "(.*)" || afterPrefix == "(/.*)"
-	if !slashIsCaptured && !strings.HasSuffix(start, "/") {
+	if !slashIsCaptured && !strings.HasSuffix(fixedPart, "/") {
 		return nil
 	}
-	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(start)))}
+	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(fixedPart)))}
 }

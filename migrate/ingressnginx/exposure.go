@@ -34,32 +34,32 @@ type exposure struct {
 
 func keyOf(s *corev1.Service) snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
 
-func (f exposure) name() string {
-	if f.service == nil {
+func (e exposure) name() string {
+	if e.service == nil {
 		return ""
 	}
-	return keyOf(f.service).String()
+	return keyOf(e.service).String()
 }
 
 // subject names the Service as the subject of a finding in the report.
-func (f exposure) subject() string { return "Service " + f.name() }
+func (e exposure) subject() string { return "Service " + e.name() }
 
-func (f exposure) isLoadBalancer() bool {
-	return f.service != nil && f.service.Spec.Type == corev1.ServiceTypeLoadBalancer
+func (e exposure) isLoadBalancer() bool {
+	return e.service != nil && e.service.Spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
 // isCloudLoadBalancer reports whether the address belongs to a cloud provider's load balancer, so that headgate cannot take it over as
 // a virtual IP (VIP). The signs are a status without an IP address, or a provider's annotation.
-func (f exposure) isCloudLoadBalancer() bool {
-	if !f.isLoadBalancer() {
+func (e exposure) isCloudLoadBalancer() bool {
+	if !e.isLoadBalancer() {
 		return false
 	}
-	for _, entry := range f.service.Status.LoadBalancer.Ingress {
+	for _, entry := range e.service.Status.LoadBalancer.Ingress {
 		if entry.IP == "" {
 			return true
 		}
 	}
-	for name := range f.service.Annotations {
+	for name := range e.service.Annotations {
 		if isCloudProviderAnnotation(name) {
 			return true
 		}

@@ -215,8 +215,8 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 	if !ranged {
 		first, _, _ = strings.Cut(text, "/")
 	}
-	a, err := netip.ParseAddr(first)
-	isPlainUnicast := a.IsGlobalUnicast() && a.Zone() == "" && !a.Is4In6()
+	hostIP, err := netip.ParseAddr(first)
+	isPlainUnicast := hostIP.IsGlobalUnicast() && hostIP.Zone() == "" && !hostIP.Is4In6()
 	if err != nil || !isPlainUnicast {
 		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members",
 			inst, displayName(text), whyNoHost(first))
@@ -227,14 +227,14 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 			"%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.members",
 			inst, displayName(text))
 	}
-	if slices.Contains(t.hosts, a) {
+	if slices.Contains(t.hosts, hostIP) {
 		return
 	}
 	if len(t.hosts) >= maxHosts {
 		t.findings.add(LeftOut, at, "more than %d hosts: headgate is made for 2 to 16", maxHosts)
 		return
 	}
-	t.hosts = append(t.hosts, a)
+	t.hosts = append(t.hosts, hostIP)
 }
 
 // whyNoHost explains why a text is not a valid host address. keepalived would reject these too, except for a link-local address.

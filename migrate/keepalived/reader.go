@@ -199,11 +199,11 @@ func (r *reader) evalCondition(l line) (applies bool, text string) {
 }
 
 // processLines processes lines in order. The lines of a multi-line parameter are processed in its place.
-func (r *reader) processLines(queue []line, file string, depth int) error {
-	slices.Reverse(queue) // the next line is now the last element
-	for len(queue) > 0 {
-		l := queue[len(queue)-1]
-		queue = queue[:len(queue)-1]
+func (r *reader) processLines(stack []line, file string, depth int) error {
+	slices.Reverse(stack) // the next line is now the last element
+	for len(stack) > 0 {
+		l := stack[len(stack)-1]
+		stack = stack[:len(stack)-1]
 		applies, text := r.evalCondition(l)
 		if !applies {
 			r.findings.add(Note, l.place,
@@ -245,7 +245,7 @@ func (r *reader) processLines(queue []line, file string, depth int) error {
 			continue
 		}
 		slices.Reverse(expanded)
-		queue = append(queue, expanded...)
+		stack = append(stack, expanded...)
 	}
 	return nil
 }

@@ -40,23 +40,23 @@ func (c *converter) consumersOf(class string) []*consumer {
 		return all
 	}
 	var all []*consumer
-	for _, o := range c.Objects(kindConsumer) {
-		if framework.ClassOf(o) != class {
+	for _, object := range c.Objects(kindConsumer) {
+		if framework.ClassOf(object) != class {
 			continue
 		}
-		user := &consumer{Object: o, name: o.Key("username").Text()}
-		if id := o.Key("custom_id"); id.Exists() {
+		user := &consumer{Object: object, name: object.Key("username").Text()}
+		if id := object.Key("custom_id"); id.Exists() {
 			id.Differs("backends do not get X-Consumer-Custom-ID")
 		}
 		if !validSecretKey.MatchString(user.name) || slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name }) {
-			user.name = o.Namespace + "_" + o.Name
-			o.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
+			user.name = object.Namespace + "_" + object.Name
+			object.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
-		for _, field := range o.Key("credentials").Items() {
+		for _, field := range object.Key("credentials").Items() {
 			// Drop the whole consumer, because the unreadable credential may put it into a denied group.
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
-				o.Key("credentials").Use()
+				object.Key("credentials").Use()
 				user.keys = nil
 				user.logins = nil
 				user.signers = nil
@@ -292,25 +292,25 @@ func (r *rule) prepareAuthentication(admitted int) bool {
 // applies it only on those.
 func (r *rule) applyConsumerPlugins(user *consumer) {
 	field := user.Annotation(annotationPrefix + "plugins")
-	for _, o := range r.pluginsOf(user.Object) {
+	for _, object := range r.pluginsOf(user.Object) {
 		switch {
-		case o == nil:
+		case object == nil:
 			field.Close(missingPluginMessage)
-		case o.Key("disabled").Bool():
-			o.Note("it is disabled, and is left out")
-		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.referenced, o):
+		case object.Key("disabled").Bool():
+			object.Note("it is disabled, and is left out")
+		case slices.Contains(r.attached[r.class], object) && !slices.Contains(r.referenced, object):
 			// Other routes or Services reference the plugin, but this rule does not, so the plugin does not apply here.
-		case o.Key("plugin").Text() == rateLimiting:
-			r.From = append(r.From, o.Field)
-			r.addLimits(o.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
-			reportUnreadConfig(o)
+		case object.Key("plugin").Text() == rateLimiting:
+			r.From = append(r.From, object.Field)
+			r.addLimits(object.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
+			reportUnreadConfig(object)
 			if r.plugins[rateLimiting] != nil {
 				field.Differs("the limit of a route applies beside this one, and is not replaced")
 			}
-		case isHarmless(o.Key("plugin").Text()):
-			field.Differs("%s is not converted for one consumer", o)
+		case isHarmless(object.Key("plugin").Text()):
+			field.Differs("%s is not converted for one consumer", object)
 		default:
-			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", o, user)
+			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", object, user)
 		}
 	}
 }

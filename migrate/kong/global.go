@@ -35,16 +35,16 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 		reportField: source.Field,
 		plugins:     map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
 	}
-	global := slices.DeleteFunc(placeholder.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
-	if len(global) == 0 {
+	accessPlugins := slices.DeleteFunc(placeholder.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
+	if len(accessPlugins) == 0 {
 		return
 	}
 	// Select these plugins for the placeholder, and convert them into placeholder.spec, the spec of an EdgePolicy.
-	placeholder.overridePlugins(placeholder.reportField, global)
+	placeholder.overridePlugins(placeholder.reportField, accessPlugins)
 	placeholder.applyPlugins()
 	// Closes reports that a plugin could not be converted, and has made its routes fail closed.
-	if at := slices.IndexFunc(global, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
-		installation.AddCheck(&framework.Check{From: global[at].Field})
+	if at := slices.IndexFunc(accessPlugins, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
+		installation.AddCheck(&framework.Check{From: accessPlugins[at].Field})
 		return
 	}
 	// A Gateway cannot enforce the plugins in these three cases either.
@@ -52,15 +52,15 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 	redirects := placeholder.plugins["redirect"] != nil  // only a route's rule can redirect
 	respondsItself := placeholder.spec["respond"] != nil // a route's own fixed response would override this one
 	if combinationFails || redirects || respondsItself {
-		installation.AddCheck(&framework.Check{From: global[0].Field})
+		installation.AddCheck(&framework.Check{From: accessPlugins[0].Field})
 		return
 	}
 	delete(placeholder.spec, "limits") // a consumer's limits stay with the rules, so that no request is counted twice
 	if len(placeholder.spec) == 0 {
 		return
 	}
-	check := &framework.Check{From: global[0].Field}
-	for _, o := range global { // Every call returns the same policy, and links one more plugin to it.
+	check := &framework.Check{From: accessPlugins[0].Field}
+	for _, o := range accessPlugins { // Every call returns the same policy, and links one more plugin to it.
 		check.Policy = c.PolicyIn("", o.Field, "kong-global", placeholder.spec)
 	}
 	// List the existing rules whose own policies already contain all these plugins.

@@ -35,13 +35,13 @@ func (c *converter) readControllers() {
 	flagOf := func(variable string) string { return strings.ReplaceAll(strings.ToLower(variable), "_", "-") }
 	for _, o := range c.Workloads() {
 		for _, container := range o.Get("spec.template.spec.containers").Items() {
-			if !strings.Contains(peek(container.Key("image")), controllerImage) {
+			if !strings.Contains(peekText(container.Key("image")), controllerImage) {
 				continue
 			}
 			options := framework.Settings{}
 			for _, variable := range container.Key("env").Items() {
-				if name, is := strings.CutPrefix(peek(variable.Key("name")), "CONTROLLER_"); is {
-					options[flagOf(name)] = framework.Setting{Value: peek(variable.Key("value")), From: variable}
+				if name, isOption := strings.CutPrefix(peekText(variable.Key("name")), "CONTROLLER_"); isOption {
+					options[flagOf(name)] = framework.Setting{Value: peekText(variable.Key("value")), From: variable}
 				}
 			}
 			maps.Copy(options, framework.Flags(container.Key("args")))
@@ -60,10 +60,10 @@ func (c *converter) readControllers() {
 		}
 		options := framework.Flags(controller.Key("args"))
 		for _, name := range controller.Key("env").Keys() {
-			options[flagOf(name)] = framework.Setting{Value: peek(controller.Key("env").Key(name)), From: controller.Key("env").Key(name)}
+			options[flagOf(name)] = framework.Setting{Value: peekText(controller.Key("env").Key(name)), From: controller.Key("env").Key(name)}
 		}
 		if class := controller.Key("ingressClass"); class.Exists() {
-			options["ingress-class"] = framework.Setting{Value: peek(class), From: class}
+			options["ingress-class"] = framework.Setting{Value: peekText(class), From: class}
 		}
 		if watched := controller.Key("watchNamespaces"); len(watched.Items()) > 0 {
 			options["watch-namespace"] = framework.Setting{Value: strings.Join(watched.Texts(), ","), From: watched}
@@ -90,13 +90,13 @@ func (c *converter) readInstallations() {
 		settings := map[string]framework.Field{}
 		for _, container := range pod.Get("spec.containers").Items() {
 			for _, variable := range container.Key("env").Items() {
-				if name, is := strings.CutPrefix(peek(variable.Key("name")), "KONG_"); is {
+				if name, isSetting := strings.CutPrefix(peekText(variable.Key("name")), "KONG_"); isSetting {
 					settings[strings.ToLower(name)] = variable.Key("value")
 				}
 			}
 		}
 		_, listens := settings["proxy_listen"]
-		listenerIsOn := listens && peek(settings["proxy_listen"]) != "off"
+		listenerIsOn := listens && peekText(settings["proxy_listen"]) != "off"
 		usesDefaultListener := !listens && settings["database"].Exists()
 		if listenerIsOn || usesDefaultListener { // The workload is a Kong proxy.
 			c.readSettings(pod, settings)
@@ -143,8 +143,8 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	if !has {
 		return
 	}
-	networks := splitList(peek(trusted))
-	header := cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
+	networks := splitList(peekText(trusted))
+	header := cmp.Or(peekText(settings["real_ip_header"]), "X-Real-IP")
 	// The trust cannot be converted if its networks are unknown, if it uses the PROXY protocol, or if it covers all addresses.
 	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {

@@ -111,7 +111,7 @@ func convert(conversion *framework.Conversion) {
 // findClasses collects Kong's ingress classes from the IngressClass objects, or else from the Ingresses, or else from the consumers.
 func (c *converter) findClasses() {
 	for _, o := range c.Objects("IngressClass") {
-		if strings.Contains(peek(o.Get("spec.controller")), annotationPrefix) {
+		if strings.Contains(peekText(o.Get("spec.controller")), annotationPrefix) {
 			c.classes = append(c.classes, o.Name)
 		}
 	}

@@ -88,21 +88,21 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 			return prefixRegexMatch(path)
 		}
 	}
-	encodedOnce := percentEncoded.ReplaceAllString(*plain.Value, "%$1")
+	encodedOnce := doublyEncoded.ReplaceAllString(*plain.Value, "%$1")
 	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: &encodedOnce}
 }
 
-// percentEncoded matches an escape that was encoded twice, such as %2520. The generic conversion encodes paths, but Kong's are already
+// doublyEncoded matches an escape that was encoded twice, such as %2520. The generic conversion encodes paths, but Kong's are already
 // encoded.
-var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
+var doublyEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 
 // closeLostPatterns handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It adds a
 // rule that fails closed for each, so that their requests do not fall through to another rule.
 func closeLostPatterns(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, pathField := range entry.Get("http.paths").Items() {
-			isForThisHost := peek(entry.Key("host")) == strings.Join(r.Hostnames, "") // The route has at most one hostname.
-			isRegex := strings.HasPrefix(peek(pathField.Key("path")), marker)
+			isForThisHost := peekText(entry.Key("host")) == strings.Join(r.Hostnames, "") // The route has at most one hostname.
+			isRegex := strings.HasPrefix(peekText(pathField.Key("path")), marker)
 			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
 			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {
 				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
@@ -141,7 +141,7 @@ func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 			value = strings.TrimSpace(value)
 			values[i] = regexp.QuoteMeta(value)
 			// Kong treats a single value that starts with ~* as a regular expression.
-			if pattern, is := strings.CutPrefix(value, "~*"); is && len(values) == 1 {
+			if pattern, isRegex := strings.CutPrefix(value, "~*"); isRegex && len(values) == 1 {
 				values[i] = unanchoredRegex(pattern)
 			}
 		}

@@ -29,8 +29,8 @@ func isHarmless(kind string) bool {
 		file-log http-log tcp-log udp-log syslog loggly`), kind)
 }
 
-// peek returns a field's string value without marking the field as converted.
-func peek(field framework.Field) string {
+// peekText returns a field's string value without marking the field as converted.
+func peekText(field framework.Field) string {
 	text, _ := field.Peek().(string)
 	return text
 }
@@ -50,7 +50,7 @@ func (c *converter) findPlugin(from *framework.Object, name string) *framework.O
 
 // pluginsOf returns the plugins in an object's annotation, with nil for each missing plugin. It does not mark the annotation as converted.
 func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
-	for _, name := range splitList(peek(o.Annotation(annotationPrefix + "plugins"))) {
+	for _, name := range splitList(peekText(o.Annotation(annotationPrefix + "plugins"))) {
 		all = append(all, c.findPlugin(o, name))
 	}
 	return all
@@ -71,7 +71,7 @@ func (r *rule) globalPlugins() []*framework.Object {
 
 // mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients.
 func mayRestrict(plugin *framework.Object) bool {
-	kind := peek(plugin.Key("plugin"))
+	kind := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
 		return false
 	}
@@ -106,32 +106,32 @@ func (r *rule) choosePlugins() {
 // overridePlugins adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
 func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Object) {
 	chosen := map[string]*framework.Object{}
-	for _, o := range plugins {
-		if o == nil {
+	for _, plugin := range plugins {
+		if plugin == nil {
 			r.failClosed(field, missingPluginMessage)
 			continue
 		}
-		if o.Key("disabled").Bool() {
-			o.Note("it is disabled, and is left out")
+		if plugin.Key("disabled").Bool() {
+			plugin.Note("it is disabled, and is left out")
 			continue
 		}
-		kind := o.Key("plugin").Text()
+		kind := plugin.Key("plugin").Text()
 		// If a consumer or a consumer group references the same plugin, Kong applies it only to that consumer's requests on this route.
-		consumerScoped := o.Labels["global"] != "true" &&
+		consumerScoped := plugin.Labels["global"] != "true" &&
 			slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
-				return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
+				return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), plugin)
 			})
 		switch {
 		case consumerScoped && isHarmless(kind): // Kong runs it only for that consumer
 		case consumerScoped:
-			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", o)
-		case r.kongMaySkipClusterPlugin(o, kind):
+			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", plugin)
+		case r.kongMaySkipClusterPlugin(plugin, kind):
 			r.failClosed(field,
-				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
-		case chosen[kind] != nil && chosen[kind] != o:
-			r.failClosed(field, "%s and %s are of the same type; remove one", chosen[kind], o)
+				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", plugin)
+		case chosen[kind] != nil && chosen[kind] != plugin:
+			r.failClosed(field, "%s and %s are of the same type; remove one", chosen[kind], plugin)
 		default:
-			chosen[kind] = o
+			chosen[kind] = plugin
 		}
 	}
 	maps.Copy(r.plugins, chosen)
@@ -164,44 +164,44 @@ func (r *rule) applyPlugins() {
 		kinds = append(slices.Delete(kinds, at, at+1), "redirect")
 	}
 	for _, kind := range kinds {
-		o := r.plugins[kind]
-		r.From = append(r.From, o.Field) // findings about the plugin now affect this rule
+		plugin := r.plugins[kind]
+		r.From = append(r.From, plugin.Field) // findings about the plugin now affect this rule
 		// accessKey identifies the rule's access control, so that rules with different checks can be told apart.
 		if !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") {
-			r.accessKey += o.String()
+			r.accessKey += plugin.String()
 		}
 		switch convert := converters[kind]; {
 		case convert != nil:
-			convert(o.Key("config"))
-			reportUnreadConfig(o)
+			convert(plugin.Key("config"))
+			reportUnreadConfig(plugin)
 		case kind == "prometheus":
-			o.Note("headgate has metrics of its own for each route")
+			plugin.Note("headgate has metrics of its own for each route")
 		case isHarmless(kind):
-			o.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", kind)
+			plugin.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", kind)
 		default:
-			o.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", kind)
+			plugin.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", kind)
 		}
 	}
 }
 
 // reportUnreadConfig reports the settings in a plugin's config that its converter has not read.
 // Unread fields outside of config fail closed.
-func reportUnreadConfig(o *framework.Object) {
-	o.Key("instance_name").AcceptText()
-	if field := o.Key("protocols"); field.Exists() {
+func reportUnreadConfig(plugin *framework.Object) {
+	plugin.Key("instance_name").AcceptText()
+	if field := plugin.Key("protocols"); field.Exists() {
 		protocols := field.Texts()
 		if !slices.Contains(protocols, "http") || !slices.Contains(protocols, "https") {
 			field.Close("a policy holds for both http and https; list both, or remove the field")
 		}
 	}
-	for _, field := range o.Key("config").Unread() {
+	for _, field := range plugin.Key("config").Unread() {
 		switch items, isList := field.Peek().([]any); {
 		case isList && len(items) == 0: // an empty list has no effect
-		case isHarmless(o.Key("plugin").Text()):
+		case isHarmless(plugin.Key("plugin").Text()):
 			field.Differs("it is not converted")
 		default:
 			field.Close("it is not converted, and may restrict access")
 		}
 	}
-	o.Key("config").Use()
+	plugin.Key("config").Use()
 }

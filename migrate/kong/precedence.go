@@ -45,17 +45,17 @@ func keepPrecedence(rules []*rule) {
 		s.blockBarePath(all)
 	}
 	for _, guarded := range all {
-		for _, s := range all {
-			wouldBypassChecks := guarded.accessKey != "" && guarded.accessKey != s.accessKey && len(s.BackendRefs) > 0
-			if !wouldBypassChecks || !guarded.overlaps(s) {
+		for _, rival := range all {
+			wouldBypassChecks := guarded.accessKey != "" && guarded.accessKey != rival.accessKey && len(rival.BackendRefs) > 0
+			if !wouldBypassChecks || !guarded.overlaps(rival) {
 				continue
 			}
-			kongPrefersGuarded := slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) > 0
+			kongPrefersGuarded := slices.Compare(guarded.rankInKong(rival), rival.rankInKong(guarded)) > 0
 			if !kongPrefersGuarded {
 				continue
 			}
-			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.keepsRequestsOf(guarded, s) }) {
-				s.reportField.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
+			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.keepsRequestsOf(guarded, rival) }) {
+				rival.reportField.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
 					"make the matches distinct, or give both the same plugins", guarded.route.Source)
 			}
 		}
@@ -221,8 +221,8 @@ func (s selector) rankInKong(rival selector) []int {
 	return []int{conditionKinds, plainHost, s.headerCount, regexRank, priority, length}
 }
 
-// rank returns the selector's sort key in headgate; the higher key wins.
-func (s selector) rank() []int {
+// rankInHeadgate returns the selector's sort key in headgate; the higher key wins.
+func (s selector) rankInHeadgate() []int {
 	// An exact hostname beats all wildcards, and a longer wildcard beats a shorter one.
 	host := len(s.host)
 	if s.host != "" && s.host[0] != '*' {
@@ -244,5 +244,5 @@ func (s selector) keepsRequestsOf(guarded, rival selector) bool {
 	if !sameMatch || !sameListener || !coversHost {
 		return false
 	}
-	return slices.Compare(s.rank(), rival.rank()) > 0
+	return slices.Compare(s.rankInHeadgate(), rival.rankInHeadgate()) > 0
 }

@@ -16,21 +16,21 @@ import (
 type signer struct {
 	issuer string
 	// file is the key's name in the generated Secret. Its extension tells the policy the type of the key.
-	file string
-	key  framework.Value // where the signing key is stored: the Secret, and its entry (Key)
+	file   string
+	keyRef framework.Value // where the signing key is stored: the Secret, and its entry (Key)
 }
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
-func readSigner(data map[string]string, key framework.Value) (signer, bool) {
+func readSigner(data map[string]string, secretRef framework.Value) (signer, bool) {
 	// Kong stores the issuer in the entry "key". The signing key is a public key, or a shared secret for HS256 and its relatives.
-	s := signer{issuer: data["key"], file: "key.pem", key: key}
-	s.key.Key = "rsa_public_key"
-	_, err := jwk.FromPEM([]byte(data[s.key.Key]))
+	s := signer{issuer: data["key"], file: "key.pem", keyRef: secretRef}
+	s.keyRef.Key = "rsa_public_key"
+	_, err := jwk.FromPEM([]byte(data[s.keyRef.Key]))
 	algorithm := cmp.Or(data["algorithm"], "HS256")
 	if strings.HasPrefix(algorithm, "HS") {
 		s.file = "key.hmac"
-		s.key.Key = "secret"
-		_, err = jwk.FromSecret([]byte(data[s.key.Key]))
+		s.keyRef.Key = "secret"
+		_, err = jwk.FromSecret([]byte(data[s.keyRef.Key]))
 	}
 	// The issuer appears in the output, so it must differ from the secret.
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
@@ -45,9 +45,9 @@ func (r *rule) convertJWT(config framework.Field) {
 	users := r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 })
 	users = slices.DeleteFunc(users, func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)
-	optional := []string{"aud", "sub"}
+	optionalClaims := []string{"aud", "sub"}
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
-		optional = append(optional, "exp")
+		optionalClaims = append(optionalClaims, "exp")
 		config.Key("claims_to_verify").Note("expired tokens are refused, although it lacks exp")
 	}
 	if claim := config.Key("key_claim_name"); cmp.Or(claim.Text(), "iss") != "iss" {
@@ -71,11 +71,11 @@ func (r *rule) convertJWT(config framework.Field) {
 			anyAlias = anyAlias || s.issuer != user.name
 			// Copy the key into the namespace of the main Gateway, where the policy will be.
 			mainGateway := r.Gateway("")
-			copyName := s.key.Namespace + "-" + s.key.Secret
-			secret := r.Secret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.key}})
+			copyName := s.keyRef.Namespace + "-" + s.keyRef.Secret
+			secret := r.Secret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})
 			for _, place := range places {
 				methods = append(methods, framework.Map{
-					"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place},
+					"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optionalClaims, "secret": secret, "from": place},
 				})
 			}
 		}

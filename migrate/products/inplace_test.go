@@ -40,13 +40,13 @@ func TestInPlace(t *testing.T) {
 			title, _, _ := strings.Cut(input, "\n")
 			for line := range strings.Lines(input) {
 				mark, expectation, _ := strings.Cut(strings.TrimSpace(line), " ")
-				subject, want, _ := strings.Cut(expectation, ": ")
-				found := strings.Contains(got[subject], want)
+				subject, fragment, _ := strings.Cut(expectation, ": ")
+				found := strings.Contains(got[subject], fragment)
 				if mark == "#=" && !found {
-					t.Errorf("%s, %q: %s must contain %q:\n%s", file, title, subject, want, got[subject])
+					t.Errorf("%s, %q: %s must contain %q:\n%s", file, title, subject, fragment, got[subject])
 				}
 				if mark == "#!" && found {
-					t.Errorf("%s, %q: %s must not contain %q:\n%s", file, title, subject, want, got[subject])
+					t.Errorf("%s, %q: %s must not contain %q:\n%s", file, title, subject, fragment, got[subject])
 				}
 			}
 		}

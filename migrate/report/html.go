@@ -54,39 +54,39 @@ func renderEach[T any](items []T, render func(T) *html.Node) []*html.Node {
 //
 // The page is built from nodes rather than with html/template, because templates call methods by name. That forces the linker to keep
 // every exported method of the program, which adds 36 MB to the binary and 19 MiB to each of its processes.
-func (r *Page) HTML() ([]byte, error) {
+func (p *Page) HTML() ([]byte, error) {
 	head := element("head",
 		element("meta", attributes{"charset", "utf-8"}),
 		element("meta", attributes{"http-equiv", "Content-Security-Policy", "content", "default-src 'none'; style-src 'unsafe-inline'"}),
 		element("meta", attributes{"name", "viewport", "content", "width=device-width, initial-scale=1"}),
-		element("title", "From ", r.From, ": ", r.Title),
+		element("title", "From ", p.From, ": ", p.Title),
 		element("style", style))
 	b := bytes.NewBufferString("<!DOCTYPE html>\n")
-	if err := html.Render(b, element("html", attributes{"lang", "en"}, head, r.htmlBody())); err != nil {
+	if err := html.Render(b, element("html", attributes{"lang", "en"}, head, p.htmlBody())); err != nil {
 		return nil, fmt.Errorf("write the report as HTML: %w", err)
 	}
 	return append(b.Bytes(), '\n'), nil
 }
 
-// htmlBody renders the summary and the sections. r.From names the old gateway. A route is "alike" if headgate serves it as the old
+// htmlBody renders the summary and the sections. p.From names the old gateway. A route is "alike" if headgate serves it as the old
 // gateway did, and "closed" if headgate rejects its requests because its access control could not be converted.
-func (r *Page) htmlBody() *html.Node {
+func (p *Page) htmlBody() *html.Node {
 	count := func(level Level, n int, caption string) *html.Node {
 		return element("div", element("b", cssClass(string(level)), n), caption)
 	}
 	var closed []*html.Node
-	if r.Summary.Closed > 0 {
-		closed = append(closed, count(Closed, r.Summary.Closed, "closed, in whole or in part"))
+	if p.Summary.Closed > 0 {
+		closed = append(closed, count(Closed, p.Summary.Closed, "closed, in whole or in part"))
 	}
 	nav := element("nav")
 	body := element("body",
-		element("h1", "From ", r.From, " to headgate"),
-		element("p", cssClass("dim"), r.Installation, element("br"), r.Counts),
+		element("h1", "From ", p.From, " to headgate"),
+		element("p", cssClass("dim"), p.Installation, element("br"), p.Counts),
 		element("div", cssClass("counts"), closed,
-			count(NotServed, r.Summary.NotServed, "not served, in whole or in part"),
-			count(Different, r.Summary.Different, "served differently"),
-			count(Alike, r.Summary.Alike, "served alike"),
-			count("", CountActionable(r.Findings), "settings that need a person")),
+			count(NotServed, p.Summary.NotServed, "not served, in whole or in part"),
+			count(Different, p.Summary.Different, "served differently"),
+			count(Alike, p.Summary.Alike, "served alike"),
+			count("", CountActionable(p.Findings), "settings that need a person")),
 		nav)
 	// addSection adds a section and its navigation link, unless the section has no items.
 	addSection := func(id, title string, itemCount int, content any) {
@@ -97,7 +97,7 @@ func (r *Page) htmlBody() *html.Node {
 		}
 	}
 	// A cause is one finding together with all routes that it affects.
-	causes := Causes(r.Routes)
+	causes := Causes(p.Routes)
 	// Causes that make routes fail closed are sorted first, so their count splits the list.
 	closedCount := 0
 	for _, cause := range causes {
@@ -106,20 +106,20 @@ func (r *Page) htmlBody() *html.Node {
 		}
 	}
 	closingCauses, otherCauses := causes[:closedCount], causes[closedCount:]
-	annotationTable := table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
+	annotationTable := table(p.Annotations, []string{"annotation", "Ingresses", "difference from " + p.From},
 		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} })
-	settingsTable := table(r.Settings, []string{"key", "value", "origin"},
+	settingsTable := table(p.Settings, []string{"key", "value", "origin"},
 		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} })
-	routesTitle := r.Noun // such as "Ingresses"
+	routesTitle := p.Noun // such as "Ingresses"
 
 	addSection("closed", "Closed, so that nothing opens", len(closingCauses), renderEach(closingCauses, Cause.htmlNodeWithRoutes))
-	addSection("installation", "The installation", len(r.Findings), renderEach(r.Findings, Finding.htmlNode))
+	addSection("installation", "The installation", len(p.Findings), renderEach(p.Findings, Finding.htmlNode))
 	addSection("causes", "Differences and notes", len(otherCauses), renderEach(otherCauses, Cause.htmlNodeWithRoutes))
-	addSection(strings.ToLower(routesTitle), routesTitle, len(r.Routes), renderEach(r.Routes, Route.htmlNode))
-	addSection("annotations", "Annotations in use", len(r.Annotations), annotationTable)
-	addSection("settings", "headgate.yaml", len(r.Settings), settingsTable)
-	addSection("plan", "The plan", len(r.Plan), element("ol", renderEach(r.Plan, Step.htmlNode)))
-	addSection("back", rollbackHeading, len(r.WayBack), element("ol", renderEach(r.WayBack, Step.htmlNode)))
+	addSection(strings.ToLower(routesTitle), routesTitle, len(p.Routes), renderEach(p.Routes, Route.htmlNode))
+	addSection("annotations", "Annotations in use", len(p.Annotations), annotationTable)
+	addSection("settings", "headgate.yaml", len(p.Settings), settingsTable)
+	addSection("plan", "The plan", len(p.Plan), element("ol", renderEach(p.Plan, Step.htmlNode)))
+	addSection("back", rollbackHeading, len(p.WayBack), element("ol", renderEach(p.WayBack, Step.htmlNode)))
 	return body
 }
 

@@ -118,25 +118,25 @@ func (f Finding) fullMessage() string {
 func (r Route) name() string { return strings.TrimSpace(r.Kind + " " + r.Namespace + "/" + r.Name) }
 
 // Text returns the report for a terminal.
-func (r *Page) Text() []byte {
+func (p *Page) Text() []byte {
 	var out textWriter
-	out.writeLine("From %s: %s", r.From, r.Installation)
-	out.writeLine("%s", r.Counts)
-	if n := CountActionable(r.Findings); n > 0 {
+	out.writeLine("From %s: %s", p.From, p.Installation)
+	out.writeLine("%s", p.Counts)
+	if n := CountActionable(p.Findings); n > 0 {
 		out.writeLine("Settings that need a person: %d", n)
 	}
-	causes := Causes(r.Routes)
+	causes := Causes(p.Routes)
 	out.writeCauses(causes, Closed)
-	if len(r.Findings) > 0 {
+	if len(p.Findings) > 0 {
 		out.writeHeading("The installation")
-		out.writeFindings("  ", r.Findings)
+		out.writeFindings("  ", p.Findings)
 	}
 	for _, level := range []Level{NotServed, Different, Alike} {
 		out.writeCauses(causes, level)
 	}
-	out.writeUnchangedRoutes(r.Routes)
+	out.writeUnchangedRoutes(p.Routes)
 	title := "Annotations in use that have limits"
-	for _, a := range r.Annotations {
+	for _, a := range p.Annotations {
 		if a.Difference == "" {
 			continue
 		}
@@ -146,7 +146,7 @@ func (r *Page) Text() []byte {
 		}
 		out.writeLine("  %s (%d): %s", a.Name, a.Ingresses, a.Difference)
 	}
-	out.writeSteps("The plan", r.Plan)
-	out.writeSteps(rollbackHeading, r.WayBack)
+	out.writeSteps("The plan", p.Plan)
+	out.writeSteps(rollbackHeading, p.WayBack)
 	return out.Bytes()
 }

@@ -15,8 +15,8 @@ func (t *translation) registerEquivalents() {
 		return
 	}
 	// t.steps caches each converted middleware. The first step is the middleware itself, and the others are the members of a chain.
-	for _, id := range slices.Sorted(maps.Keys(t.steps)) {
-		steps := t.steps[id]
+	for _, id := range slices.Sorted(maps.Keys(t.middlewareSteps)) {
+		steps := t.middlewareSteps[id]
 		middleware := steps[0].from.Object()
 		if middleware == nil || middleware.Kind != "Middleware" || slices.ContainsFunc(steps, (*step).needsMoreThanPolicy) {
 			continue

@@ -75,47 +75,47 @@ type routeAdapter struct {
 // requests, it returns a redirect route, which the caller attaches to the listener instead. Otherwise it returns nil.
 //
 //nolint:revive // flag-parameter: a fact about the route
-func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route {
-	entry := x.install.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
+func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route {
+	entry := a.install.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if entry == nil {
-		entry = &entryPoint{installation: x.install} // Use an entry point without options, so that the defaults apply.
+		entry = &entryPoint{installation: a.install} // Use an entry point without options, so that the defaults apply.
 	}
 	isTerminatedTLS := protocol == gatewayv1.TLSProtocolType && !passthrough
 	if protocol == gatewayv1.HTTPSProtocolType || isTerminatedTLS {
-		x.closeForClientCertificates(entry)
+		a.closeForClientCertificates(entry)
 	}
-	if !x.route.IsHTTP() {
+	if !a.route.IsHTTP() {
 		return nil
 	}
 	redirectRouter := entry.newRedirectRouter()
 	if redirectRouter == nil || protocol != gatewayv1.HTTPProtocolType {
-		x.entryPointSteps = append(x.entryPointSteps,
-			x.resolveMiddlewareNames(x.install, entry.option("http.middlewares").value, entry.option("http.middlewares").from)...)
+		a.entryPointSteps = append(a.entryPointSteps,
+			a.resolveMiddlewareNames(a.install, entry.option("http.middlewares").value, entry.option("http.middlewares").from)...)
 		return nil
 	}
-	if x.redirects[entry] == nil {
+	if a.redirects[entry] == nil {
 		redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
 		// The empty match stands for all requests. The redirect treats them alike, so use the first branch (a match and its effect).
 		everything := rule.Match{}
 		redirect := redirectRouter.chain(everything).branches(everything, "http", entry.port)[0]
 		applySteps(redirectRule, redirectRouter.steps, redirect, "http")
-		x.redirects[entry] = x.AddRoute(&framework.Route{
-			Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{redirectRule},
+		a.redirects[entry] = a.AddRoute(&framework.Route{
+			Source: a.route.Source, Name: a.route.Source.Name + "-redirect", Hostnames: a.route.Hostnames, Rules: []*framework.Rule{redirectRule},
 		})
 	}
-	return x.redirects[entry]
+	return a.redirects[entry]
 }
 
 // closeForClientCertificates makes the route fail closed if the entry point's TLS options ask for client certificates.
-func (x *routeAdapter) closeForClientCertificates(e *entryPoint) {
+func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
-		x.route.From = append(x.route.From, optionsRef.from) // Findings about the option then affect the route.
+		a.route.From = append(a.route.From, optionsRef.from) // Findings about the option then affect the route.
 	}
-	options := x.tlsOptionsFor(e, "", nil) // for no particular host or router
-	x.recordMinTLSVersions(options)
+	options := a.tlsOptionsFor(e, "", nil) // for no particular host or router
+	a.recordMinTLSVersions(options)
 	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
-			x.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
+			a.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
 				f.Object())
 		}
 	}
@@ -123,24 +123,24 @@ func (x *routeAdapter) closeForClientCertificates(e *entryPoint) {
 
 // attachToParent attaches the route to a Gateway. If some listeners redirect or are unreachable, it replaces the parent reference with
 // one reference for each remaining listener.
-func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *framework.Gateway) {
+func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *framework.Gateway) {
 	if ref.Port != nil {
-		ref.Port = new(x.install.externalPort(*ref.Port, x.route.Kind == "UDPRoute"))
+		ref.Port = new(a.install.externalPort(*ref.Port, a.route.Kind == "UDPRoute"))
 	}
 	var kept []gatewayv1.ParentReference
 	keepsAllListeners := true
-	listeners := gateway.ListenersOf(x.route, ref)
+	listeners := gateway.ListenersOf(a.route, ref)
 	for j, listener := range listeners {
-		port := x.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
+		port := a.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
 		listeners[j].Port = port // This also changes the listener in the Gateway's copy.
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
 		selectsOtherName := ref.SectionName != nil && *ref.SectionName != listener.Name
 		selectsOtherPort := ref.Port != nil && *ref.Port != port
-		if selectsOtherName || selectsOtherPort || isHTTP != x.route.IsHTTP() {
+		if selectsOtherName || selectsOtherPort || isHTTP != a.route.IsHTTP() {
 			continue
 		}
-		if x.install.isUnreachable(listener) {
-			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there",
+		if a.install.isUnreachable(listener) {
+			a.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there",
 				listener.Name)
 			keepsAllListeners = false
 			continue
@@ -148,7 +148,7 @@ func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 		listenerRef := ref
 		listenerRef.SectionName = &listener.Name
 		passthrough := listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough
-		redirectRoute := x.applyEntryPoint(int(port), listener.Protocol, passthrough)
+		redirectRoute := a.applyEntryPoint(int(port), listener.Protocol, passthrough)
 		if redirectRoute != nil {
 			redirectRoute.Parents = append(redirectRoute.Parents, listenerRef)
 			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
@@ -161,8 +161,8 @@ func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 		kept = []gatewayv1.ParentReference{ref}
 	}
 	for _, listenerRef := range kept {
-		x.route.Parents = append(x.route.Parents, listenerRef)
-		x.route.Gateways = append(x.route.Gateways, gateway)
+		a.route.Parents = append(a.route.Parents, listenerRef)
+		a.route.Gateways = append(a.route.Gateways, gateway)
 	}
 }
 

@@ -162,10 +162,10 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		refField.Close("the chain contains itself")
 		return []*step{{from: refField, restrictsAccess: true}}
 	}
-	if t.steps[id] == nil {
-		t.steps[id] = []*step{t.convertMiddleware(s, def)}
+	if t.middlewareSteps[id] == nil {
+		t.middlewareSteps[id] = []*step{t.convertMiddleware(s, def)}
 		members := t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))
-		t.steps[id] = append(t.steps[id], members...)
+		t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
 		if s.file {
 			// Unread fields of a file must be checked here. These two lists were read item by item, so first mark them as read as a whole.
 			def.spec.Get("chain.middlewares").AcceptTexts()
@@ -173,7 +173,7 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 			closeUnread(def.spec)
 		}
 	}
-	return t.steps[id]
+	return t.middlewareSteps[id]
 }
 
 // convertMiddleware converts one middleware according to its type.

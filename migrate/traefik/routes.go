@@ -27,8 +27,8 @@ type target struct {
 }
 
 // guarded reports whether the target may reject a client. steps are the router's converted middlewares.
-func (x target) guarded() bool {
-	return anyRestrictsAccess(x.steps) || x.allowedClients != "" || x.deniedClients != ""
+func (t target) guarded() bool {
+	return anyRestrictsAccess(t.steps) || t.allowedClients != "" || t.deniedClients != ""
 }
 
 // interchangeable reports whether second may receive requests that also match first. That holds for routers of equal priority, whose

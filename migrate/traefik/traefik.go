@@ -29,14 +29,14 @@ func Product() framework.Product {
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
 		product.Harmless = append(product.Harmless, annotationPrefix+name)
 	}
-	balancing := strings.Fields(
+	loadBalancingFields := strings.Fields(
 		"spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
 	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
 		for kind := range strings.FieldsSeq(
 			"IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
 			k := framework.Kind{
 				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", DefinesRoutes: strings.HasPrefix(kind, "IngressRoute"),
-				Harmless: balancing,
+				Harmless: loadBalancingFields,
 			}
 			if kind == "ServersTransport" || kind == "TLSStore" {
 				k.Harmless = []string{"spec"}
@@ -107,8 +107,8 @@ type translation struct {
 	*framework.Conversion
 	installations []*installation
 	// middlewareSteps caches the converted middlewares, by installation, namespace and name.
-	steps        map[string][]*step
-	certificates []certificate // all TLS Secrets that the input references
+	middlewareSteps map[string][]*step
+	certificates    []certificate // all TLS Secrets that the input references
 	// dnsNames caches the DNS names of each certificate Secret.
 	dnsNames map[snapshot.Key][]string
 	// pendingSettings holds keys of headgate.yaml whose values are collected from several places, such as trustedProxies.
@@ -150,7 +150,7 @@ func (t *translation) addSettingValues(from framework.Field, key string, values 
 
 func convert(c *framework.Conversion) {
 	t := &translation{
-		Conversion: c, steps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{}, idleReasons: map[*framework.Object][]string{},
+		Conversion: c, middlewareSteps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{}, idleReasons: map[*framework.Object][]string{},
 		mtlsGateways: map[string]string{}, http1Ports: map[servicePort]bool{}, dnsNames: map[snapshot.Key][]string{},
 		merged: map[*framework.Object]bool{},
 	}

@@ -67,16 +67,16 @@ func New(c Config) Service {
 // contextLock is a mutex for which a caller stops waiting when its context ends.
 type contextLock chan struct{}
 
-func (t contextLock) acquire(ctx context.Context) error {
+func (l contextLock) acquire(ctx context.Context) error {
 	select {
-	case t <- struct{}{}:
+	case l <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return api.Errorf(http.StatusServiceUnavailable, "nothing is changed: other requests are still being checked; try again")
 	}
 }
 
-func (t contextLock) release() { <-t }
+func (l contextLock) release() { <-l }
 
 // drafter prepares a put, delete or rollback without storing it.
 type drafter func(manifeststore.Request) (*manifeststore.Draft, error)

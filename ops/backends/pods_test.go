@@ -80,8 +80,8 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	}
 	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
 	withPod := func(qualifier, name string) *snapshot.Snapshot {
-		terms := reach.BackendSettings{Upstream: upstream.ID, Cluster: qualifier}
-		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: terms, Endpoints: []reach.Endpoint{{Address: pod}}})
+		settings := reach.BackendSettings{Upstream: upstream.ID, Cluster: qualifier}
+		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: settings, Endpoints: []reach.Endpoint{{Address: pod}}})
 		return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 			Service:   snapshot.Key{Namespace: "shop", Name: "web"},
 			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},

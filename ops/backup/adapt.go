@@ -60,7 +60,7 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ad
 }
 
 // adapt returns the configuration for this host. If nothing must change, that is the original text.
-func (d *adapter) adapt(text []byte) ([]byte, error) {
+func (adapter *adapter) adapt(text []byte) ([]byte, error) {
 	decoded, err := textfile.Decode(text)
 	var document yaml.Node
 	if err == nil {
@@ -77,20 +77,20 @@ func (d *adapter) adapt(text []byte) ([]byte, error) {
 		}
 	})
 	// The member name differs from the host name, so it must be written into gossip.host.
-	if d.config.Gossip.Host == "" && d.member != d.hostname {
+	if adapter.config.Gossip.Host == "" && adapter.member != adapter.hostname {
 		gossipSection := mappingValue(root, "gossip", yaml.MappingNode)
 		name := mappingValue(gossipSection, "host", yaml.ScalarNode)
 		name.SetString("") // the walk below fills it in
 	}
 	walkScalars(root, "", func(key string, node *yaml.Node) {
-		if value := d.valueFor(key, node.Value); value != node.Value {
-			d.changes = append(d.changes, fmt.Sprintf("%s: %q is now %q", key, node.Value, value))
+		if value := adapter.valueFor(key, node.Value); value != node.Value {
+			adapter.changes = append(adapter.changes, fmt.Sprintf("%s: %q is now %q", key, node.Value, value))
 			node.SetString(value)
 		}
 	})
-	d.reviewGroup()
-	if len(d.errs) > 0 || len(d.changes) == 0 {
-		return text, errors.Join(d.errs...)
+	adapter.reviewGroup()
+	if len(adapter.errs) > 0 || len(adapter.changes) == 0 {
+		return text, errors.Join(adapter.errs...)
 	}
 	var adapted bytes.Buffer
 	encoder := yaml.NewEncoder(&adapted)
@@ -132,24 +132,24 @@ func mappingValue(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
 var localAddressKey = regexp.MustCompile(`[lL]isten$|^listeners\.https?$|^bgp\.routerID$|^bgp\.peers\.source$`)
 
 // valueFor returns the value that a key must have on this host.
-func (d *adapter) valueFor(key, value string) string {
+func (adapter *adapter) valueFor(key, value string) string {
 	switch {
 	case key == "gossip.host":
-		return d.member
+		return adapter.member
 	case strings.HasSuffix(key, ".interface"):
-		return d.interfaceFor(key, value)
+		return adapter.interfaceFor(key, value)
 	case localAddressKey.MatchString(key):
-		adapted := d.addressFor(key, value)
-		if key == "bgp.routerID" && d.fromPartner && adapted == value {
+		adapted := adapter.addressFor(key, value)
+		if key == "bgp.routerID" && adapter.fromPartner && adapted == value {
 			return "" // two members must not share an ID, and an empty one is derived from the host's address
 		}
 		return adapted
 	case key == "gossip.members" || key == "gossip.peers":
 		return value // These keys list all hosts; see reviewGroup.
-	case d.mentionsOldAddress(value):
-		d.addTodo("check %s in the configuration: it has an address of %s", key, d.archive.Member)
-	case d.fromPartner && slices.Contains(keysToReview(), key):
-		d.addTodo("check %s in the configuration: it still has the value of %s", key, d.archive.Member)
+	case adapter.mentionsOldAddress(value):
+		adapter.addTodo("check %s in the configuration: it has an address of %s", key, adapter.archive.Member)
+	case adapter.fromPartner && slices.Contains(keysToReview(), key):
+		adapter.addTodo("check %s in the configuration: it still has the value of %s", key, adapter.archive.Member)
 	}
 	return value
 }
@@ -159,20 +159,20 @@ func keysToReview() []string {
 	return []string{"vip.priority", "vip.groups.priority", "dashboard.url", "dashboard.service", "metrics.remote.certificateFile"}
 }
 
-func (d *adapter) addTodo(format string, args ...any) {
-	if line := fmt.Sprintf(format, args...); !slices.Contains(d.todo, line) {
-		d.todo = append(d.todo, line)
+func (adapter *adapter) addTodo(format string, args ...any) {
+	if line := fmt.Sprintf(format, args...); !slices.Contains(adapter.todo, line) {
+		adapter.todo = append(adapter.todo, line)
 	}
 }
 
-func (d *adapter) isOwnAddress(address netip.Addr) bool {
-	return slices.Contains(addressesOf(d.interfaces), address)
+func (adapter *adapter) isOwnAddress(address netip.Addr) bool {
+	return slices.Contains(addressesOf(adapter.interfaces), address)
 }
 
 // mentionsOldAddress reports whether a text has an address that the host of the backup had and this host lacks.
-func (d *adapter) mentionsOldAddress(text string) bool {
-	return slices.ContainsFunc(addressesOf(d.archive.Interfaces), func(old netip.Addr) bool {
-		if d.isOwnAddress(old) || !strings.Contains(text, old.String()) {
+func (adapter *adapter) mentionsOldAddress(text string) bool {
+	return slices.ContainsFunc(addressesOf(adapter.archive.Interfaces), func(old netip.Addr) bool {
+		if adapter.isOwnAddress(old) || !strings.Contains(text, old.String()) {
 			return false
 		}
 		return regexp.MustCompile(`\b` + regexp.QuoteMeta(old.String()) + `\b`).MatchString(text)
@@ -180,26 +180,26 @@ func (d *adapter) mentionsOldAddress(text string) bool {
 }
 
 // addressFor replaces an address of the old host with this host's address in the same subnet. VIPs and wildcard addresses stay.
-func (d *adapter) addressFor(key, value string) string {
+func (adapter *adapter) addressFor(key, value string) string {
 	old, port := splitAddress(value)
-	oldPrefixes := prefixesOf(d.archive.Interfaces)
+	oldPrefixes := prefixesOf(adapter.archive.Interfaces)
 	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
-	if at < 0 || d.isOwnAddress(old) {
+	if at < 0 || adapter.isOwnAddress(old) {
 		return value
 	}
 	subnet := oldPrefixes[at].Masked()
 	// Prefer an --address in the old subnet, then an --address of the same family, then an address of this host in the old subnet.
-	candidates := filter(d.options.Addresses, subnet.Contains)
+	candidates := filter(adapter.options.Addresses, subnet.Contains)
 	if len(candidates) == 0 {
-		candidates = filter(d.options.Addresses, func(a netip.Addr) bool { return a.Is4() == old.Is4() })
+		candidates = filter(adapter.options.Addresses, func(a netip.Addr) bool { return a.Is4() == old.Is4() })
 	}
 	if len(candidates) == 0 {
-		candidates = filter(addressesOf(d.interfaces), subnet.Contains)
+		candidates = filter(addressesOf(adapter.interfaces), subnet.Contains)
 	}
 	switch {
 	case len(candidates) != 1:
-		d.errs = append(d.errs, fmt.Errorf("%s has the address %s of %s, and this host has %d addresses that could replace it: "+
-			"give the right one with --address", key, old, d.archive.Member, len(candidates)))
+		adapter.errs = append(adapter.errs, fmt.Errorf("%s has the address %s of %s, and this host has %d addresses that could replace it: "+
+			"give the right one with --address", key, old, adapter.archive.Member, len(candidates)))
 		return value
 	case port == 0:
 		return candidates[0].String()
@@ -221,51 +221,51 @@ func filter[T any](all []T, keep func(T) bool) []T {
 }
 
 // interfaceFor maps an interface name of the old host to this host's interface in the same subnet, or to the value of --interface.
-func (d *adapter) interfaceFor(key, old string) string {
+func (adapter *adapter) interfaceFor(key, old string) string {
 	hasOldName := func(i setup.Interface) bool { return i.Name == old }
-	oldInterfaces := filter(d.archive.Interfaces, hasOldName)
-	inSameSubnet := filter(d.interfaces, func(i setup.Interface) bool {
+	oldInterfaces := filter(adapter.archive.Interfaces, hasOldName)
+	inSameSubnet := filter(adapter.interfaces, func(i setup.Interface) bool {
 		return slices.ContainsFunc(prefixesOf(oldInterfaces), func(p netip.Prefix) bool {
 			return slices.ContainsFunc(i.Addresses, p.Overlaps)
 		})
 	})
 	switch {
-	case d.options.Interface != "" && old == d.config.VIP.Interface:
-		return d.options.Interface
+	case adapter.options.Interface != "" && old == adapter.config.VIP.Interface:
+		return adapter.options.Interface
 	case len(inSameSubnet) == 1:
 		return inSameSubnet[0].Name
 	// The backup knows nothing about the interface, or this host has one of that name.
-	case len(oldInterfaces) == 0 || slices.ContainsFunc(d.interfaces, hasOldName):
+	case len(oldInterfaces) == 0 || slices.ContainsFunc(adapter.interfaces, hasOldName):
 		return old
-	case d.options.Interface != "":
-		return d.options.Interface
+	case adapter.options.Interface != "":
+		return adapter.options.Interface
 	}
-	d.errs = append(d.errs, fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, old))
+	adapter.errs = append(adapter.errs, fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, old))
 	return old
 }
 
 // reviewGroup adds a to-do for each list of hosts that lacks this host. A restore does not edit these lists, because they must change
 // on all members.
-func (d *adapter) reviewGroup() {
+func (adapter *adapter) reviewGroup() {
 	mayBeThisHost := func(member string) bool {
 		address, _ := splitAddress(member)
 		// An entry that is not an IP address is a DNS name, which may resolve to this host.
-		return !address.IsValid() || d.isOwnAddress(address) || slices.Contains(d.options.Addresses, address)
+		return !address.IsValid() || adapter.isOwnAddress(address) || slices.Contains(adapter.options.Addresses, address)
 	}
-	if members := d.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
-		d.addTodo("gossip.members has no address of this host: add it on every host, and restart headgate-vip on one after the other")
+	if members := adapter.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
+		adapter.addTodo("gossip.members has no address of this host: add it on every host, and restart headgate-vip on one after the other")
 	}
-	if d.member == d.archive.Member {
+	if adapter.member == adapter.archive.Member {
 		return
 	}
 	var hostLists [][]string
-	for _, peer := range d.config.BGP.Peers {
+	for _, peer := range adapter.config.BGP.Peers {
 		hostLists = append(hostLists, peer.Hosts)
 	}
-	for _, advertisement := range d.config.BGP.Advertisements {
+	for _, advertisement := range adapter.config.BGP.Advertisements {
 		hostLists = append(hostLists, advertisement.Hosts)
 	}
-	if named := slices.Concat(hostLists...); len(named) > 0 && !slices.Contains(named, d.member) {
-		d.addTodo("no list of hosts in bgp has %s: add it where this host should peer or announce", d.member)
+	if named := slices.Concat(hostLists...); len(named) > 0 && !slices.Contains(named, adapter.member) {
+		adapter.addTodo("no list of hosts in bgp has %s: add it where this host should peer or announce", adapter.member)
 	}
 }

@@ -35,7 +35,7 @@ type Subject struct {
 // exists but cannot be read is an error, because the backup would be incomplete.
 func (h Host) Collect(s Subject) (*Archive, error) {
 	c := newCollector(h, s.Config)
-	c.add(s.ConfigFile)
+	c.addIfExists(s.ConfigFile)
 	if !c.hasEntry(s.ConfigFile) {
 		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
 	}
@@ -43,12 +43,12 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 	if s.ConfigFile == config.DefaultFile {
 		c.addPackagedFolders()
 	}
-	c.add(s.Config.StateDir)
+	c.addIfExists(s.Config.StateDir)
 	for _, named := range s.Config.Paths() {
 		c.addConfiguredPaths(named)
 	}
 	for _, path := range s.Include {
-		exists := c.add(path)
+		exists := c.addIfExists(path)
 		if !exists {
 			c.errs = append(c.errs, fmt.Errorf("--include %s: there is no such file or folder", path))
 		}
@@ -115,9 +115,9 @@ func (c *collector) setKind(path string, kind Kind) {
 
 // addPackagedFolders adds all of /etc/headgate, where hooks may keep their own credentials, and the overrides of `systemctl edit`.
 func (c *collector) addPackagedFolders() {
-	c.add(filepath.Dir(config.DefaultFile))
+	c.addIfExists(filepath.Dir(config.DefaultFile))
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-stream", "headgate-vip"} {
-		c.add("/etc/systemd/system/" + unit + ".service.d")
+		c.addIfExists("/etc/systemd/system/" + unit + ".service.d")
 	}
 }
 
@@ -132,9 +132,9 @@ func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 		switch named.Kind {
 		case config.InputPath:
 			if named.Default { // A default path need not exist, so give no warning.
-				c.add(path)
+				c.addIfExists(path)
 			} else {
-				c.addInput(fromWorkingDirectory(path), named.Key)
+				c.addOrWarn(fromWorkingDirectory(path), named.Key)
 			}
 		case config.LogPath:
 			c.addLog(path, named.Key)
@@ -152,16 +152,16 @@ func fromWorkingDirectory(path string) string {
 	return absolute(path, cmp.Or(folder, "/"))
 }
 
-// addInput adds a file or folder that should exist.
-func (c *collector) addInput(path, neededBy string) {
-	exists := c.add(filepath.Clean(path))
+// addOrWarn adds a file or folder that should exist.
+func (c *collector) addOrWarn(path, neededBy string) {
+	exists := c.addIfExists(filepath.Clean(path))
 	if !exists {
 		c.warn("%s names %s, which does not exist and is not in the backup", neededBy, path)
 	}
 }
 
-// add adds a file, or a folder with everything in it. It reports whether the path exists.
-func (c *collector) add(path string) bool { return c.addAtDepth(path, 0) }
+// addIfExists adds a file, or a folder with everything in it. It reports whether the path exists.
+func (c *collector) addIfExists(path string) bool { return c.addAtDepth(path, 0) }
 
 func (c *collector) addAtDepth(path string, depth int) bool {
 	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent

@@ -216,7 +216,7 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 	found := newCollector(h, p.Config)
 	for _, folder := range append([]string{p.Config.StateDir, p.Config.PluginDir, p.Config.Proxy.IncludeDir}, p.Config.Manifests...) {
 		if folder != "" {
-			found.add(fromWorkingDirectory(folder))
+			found.addIfExists(fromWorkingDirectory(folder))
 		}
 	}
 	for _, e := range found.sorted() {

@@ -38,7 +38,7 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 			continue
 		}
 		if info, err := os.Stat(c.pathOnDisk(arg)); err == nil && info.Mode().IsRegular() {
-			c.add(filepath.Clean(arg))
+			c.addIfExists(filepath.Clean(arg))
 		}
 	}
 }
@@ -51,7 +51,7 @@ func (c *collector) addProgram(path, neededBy string) {
 		return
 	}
 	path = filepath.Clean(path)
-	c.addInput(path, neededBy)
+	c.addOrWarn(path, neededBy)
 	e := c.entries[path]
 	firstLine, _, _ := bytes.Cut(e.Content, []byte("\n"))
 	shebang, isScript := bytes.CutPrefix(firstLine, []byte("#!"))
@@ -115,7 +115,7 @@ func (c *collector) addKubeconfigFiles(path string) {
 	}
 	for _, file := range files {
 		if file != "" {
-			c.addInput(absolute(file, filepath.Dir(path)), path)
+			c.addOrWarn(absolute(file, filepath.Dir(path)), path)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func (c *collector) addAcmeShFiles(settings config.AcmeSh) {
 	fileSystemRoot := string(c.tree)
 	for _, v := range variables {
 		if file := v.File(fileSystemRoot); file != "" {
-			c.add(file)
+			c.addIfExists(file)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 	case isLog:
 		c.addLog(path, neededBy)
 	case inputDirective.MatchString(d.Name):
-		c.addInput(path, neededBy)
+		c.addOrWarn(path, neededBy)
 	case d.Name == "load_module":
 		c.require(path, neededBy)
 	case d.Name == "root" || d.Name == "alias":

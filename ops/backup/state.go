@@ -27,7 +27,7 @@ func stateFolderOf(c config.Config) stateFolder {
 	// The daemon rebuilds these files from the cluster and the other hosts. Old versions would do harm, because a pod's address may
 	// belong to another pod by now.
 	rebuilt := []string{
-		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
+		paths.StateLog, paths.Applied, paths.Streams, paths.LossGuardCounts, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
 		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"), paths.Served, inStateDir("clusters/endpoints"), paths.HomeCopy,
 		paths.Quarantine,
 	}

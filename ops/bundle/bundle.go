@@ -94,18 +94,18 @@ func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
 	return manifest, nil
 }
 
-func (g *collector) collectPart(ctx context.Context, p part) ([]byte, error) {
+func (c *collector) collectPart(ctx context.Context, p part) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	text, err := p.collect(ctx, g)
-	return p.scrub(g.scrubber, text), err
+	text, err := p.collect(ctx, c)
+	return p.scrub(c.scrubber, text), err
 }
 
 // folder is the top-level folder in the archive.
 const folder = "headgate-support/"
 
-func (g *collector) addFile(archive *tar.Writer, name string, text []byte) error {
-	head := &tar.Header{Name: folder + name, Mode: 0o600, Size: int64(len(text)), ModTime: g.Now, Format: tar.FormatPAX}
+func (c *collector) addFile(archive *tar.Writer, name string, text []byte) error {
+	head := &tar.Header{Name: folder + name, Mode: 0o600, Size: int64(len(text)), ModTime: c.Now, Format: tar.FormatPAX}
 	if err := archive.WriteHeader(head); err != nil {
 		return fmt.Errorf("write the bundle: %w", err)
 	}

@@ -32,29 +32,29 @@ import (
 // formats the value, or passes on the error.
 func parts() []part {
 	return []part{
-		{"version.json", func(_ context.Context, g *collector) ([]byte, error) { return indentedJSON(g.Version, nil) }, (*scrubber).scrubText},
+		{"version.json", func(_ context.Context, bundler *collector) ([]byte, error) { return indentedJSON(bundler.Version, nil) }, (*scrubber).scrubText},
 		{"host.txt", collectHostInfo, (*scrubber).scrubText},
-		{"config.txt", func(_ context.Context, g *collector) ([]byte, error) {
-			return describeConfig(g.scrubber, g.Config, g.File)
+		{"config.txt", func(_ context.Context, bundler *collector) ([]byte, error) {
+			return describeConfig(bundler.scrubber, bundler.Config, bundler.File)
 		}, (*scrubber).scrubText},
 		{"kubeconfig.txt", collectKubeconfigs, (*scrubber).scrubText},
-		{"doctor.json", func(ctx context.Context, g *collector) ([]byte, error) { return g.Doctor(ctx) }, (*scrubber).scrubText},
+		{"doctor.json", func(ctx context.Context, bundler *collector) ([]byte, error) { return bundler.Doctor(ctx) }, (*scrubber).scrubText},
 		{"status.json", collectStatus, (*scrubber).scrubText},
 		{"problems.json", collectProblems, (*scrubber).scrubText},
 		{"reload.json", collectFromAPI("/reload"), (*scrubber).scrubText},
 		{"applied.json", collectApplied, (*scrubber).scrubText},
 		{"state.json", collectState, (*scrubber).scrubText},
-		{"peers.json", func(ctx context.Context, g *collector) ([]byte, error) {
-			return indentedJSON(backends.FetchList(ctx, g.Config.RuntimeDir))
+		{"peers.json", func(ctx context.Context, bundler *collector) ([]byte, error) {
+			return indentedJSON(backends.FetchList(ctx, bundler.Config.RuntimeDir))
 		}, (*scrubber).scrubText},
 		{"reach.json", collectFromAPI("/reach"), (*scrubber).scrubText},
 		{"clusters.json", collectClusters, (*scrubber).scrubText},
 		{"gateways.json", collectGateways, (*scrubber).scrubText},
-		{"goroutines.txt", func(ctx context.Context, g *collector) ([]byte, error) {
-			return admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
+		{"goroutines.txt", func(ctx context.Context, bundler *collector) ([]byte, error) {
+			return admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
 		}, (*scrubber).scrubText},
-		{"metrics.txt", func(ctx context.Context, g *collector) ([]byte, error) {
-			return fetchMetrics(ctx, g.Config.Metrics.Listen)
+		{"metrics.txt", func(ctx context.Context, bundler *collector) ([]byte, error) {
+			return fetchMetrics(ctx, bundler.Config.Metrics.Listen)
 		}, (*scrubber).scrubText},
 		{"vip.json", collectVIPStatus, (*scrubber).scrubText},
 		{"gossip.json", collectGossipStatus, (*scrubber).scrubText},
@@ -63,89 +63,89 @@ func parts() []part {
 		{"files.txt", listFiles, (*scrubber).scrubText},
 		{"network.txt", collectNetwork, (*scrubber).scrubText},
 		{"journal.log", collectJournal, (*scrubber).scrubLog},
-		{"error.log", func(_ context.Context, g *collector) ([]byte, error) {
-			p := assemble.PathsOf(g.Config)
+		{"error.log", func(_ context.Context, bundler *collector) ([]byte, error) {
+			p := assemble.PathsOf(bundler.Config)
 			if !filepath.IsAbs(p.ErrorLog) {
 				return nil, errNotApplicable // The log goes to the journal.
 			}
-			return g.readAsDaemonUser(func() ([]byte, error) { return readLogTail(p.ErrorLog) })
+			return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(p.ErrorLog) })
 		}, (*scrubber).scrubLog},
-		{"nginx.out", func(_ context.Context, g *collector) ([]byte, error) {
-			if g.Config.Proxy.Mode == config.External {
+		{"nginx.out", func(_ context.Context, bundler *collector) ([]byte, error) {
+			if bundler.Config.Proxy.Mode == config.External {
 				return nil, errNotApplicable // The output goes to the journal.
 			}
-			return g.readAsDaemonUser(func() ([]byte, error) { return readLogTail(assemble.PathsOf(g.Config).Output) })
+			return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(assemble.PathsOf(bundler.Config).Output) })
 		}, (*scrubber).scrubLog},
 	}
 }
 
 // collectFromAPI returns a function that fetches a path of the daemon's admin API.
 func collectFromAPI(path string) func(context.Context, *collector) ([]byte, error) {
-	return func(ctx context.Context, g *collector) ([]byte, error) {
+	return func(ctx context.Context, bundler *collector) ([]byte, error) {
 		var response json.RawMessage
-		err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Path: path}, &response)
+		err := admin.Call(ctx, bundler.Config.RuntimeDir, admin.Request{Path: path}, &response)
 		return indentedJSON(response, err)
 	}
 }
 
-func collectStatus(ctx context.Context, g *collector) ([]byte, error) {
-	return indentedJSON(admin.FetchStatus(ctx, g.Config.RuntimeDir))
+func collectStatus(ctx context.Context, bundler *collector) ([]byte, error) {
+	return indentedJSON(admin.FetchStatus(ctx, bundler.Config.RuntimeDir))
 }
 
-func collectProblems(ctx context.Context, g *collector) ([]byte, error) {
-	s, err := admin.FetchStatus(ctx, g.Config.RuntimeDir)
+func collectProblems(ctx context.Context, bundler *collector) ([]byte, error) {
+	s, err := admin.FetchStatus(ctx, bundler.Config.RuntimeDir)
 	return indentedJSON(s.Problems, err)
 }
 
 // collectKubeconfigs summarizes the kubeconfig of each cluster. If one cannot be read, the others are still returned.
-func collectKubeconfigs(_ context.Context, g *collector) ([]byte, error) {
-	paths := g.Config.Kubeconfigs()
+func collectKubeconfigs(_ context.Context, bundler *collector) ([]byte, error) {
+	paths := bundler.Config.Kubeconfigs()
 	if len(paths) == 0 {
 		return nil, errNotApplicable
 	}
 	summaries := make([][]byte, len(paths))
 	errs := make([]error, len(paths))
 	for i, path := range paths {
-		summaries[i], errs[i] = kubeconfigSummary(g.scrubber, path)
+		summaries[i], errs[i] = kubeconfigSummary(bundler.scrubber, path)
 	}
 	return bytes.Join(summaries, []byte("\n")), errors.Join(errs...)
 }
 
-func collectClusters(ctx context.Context, g *collector) ([]byte, error) {
-	if len(g.Config.Clusters) == 0 {
+func collectClusters(ctx context.Context, bundler *collector) ([]byte, error) {
+	if len(bundler.Config.Clusters) == 0 {
 		return nil, errNotApplicable
 	}
-	return collectFromAPI("/clusters")(ctx, g)
+	return collectFromAPI("/clusters")(ctx, bundler)
 }
 
-func collectGateways(ctx context.Context, g *collector) ([]byte, error) {
+func collectGateways(ctx context.Context, bundler *collector) ([]byte, error) {
 	var list gateways.List
-	err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Method: http.MethodGet, Path: "/gateways"}, &list)
+	err := admin.Call(ctx, bundler.Config.RuntimeDir, admin.Request{Method: http.MethodGet, Path: "/gateways"}, &list)
 	if err == nil && len(list.Gateways) == 0 {
 		return nil, errNotApplicable
 	}
 	return indentedJSON(list, err)
 }
 
-func collectVIPStatus(ctx context.Context, g *collector) ([]byte, error) {
-	if !g.Config.SharesAddresses() { // The host has no virtual IPs.
+func collectVIPStatus(ctx context.Context, bundler *collector) ([]byte, error) {
+	if !bundler.Config.SharesAddresses() { // The host has no virtual IPs.
 		return nil, errNotApplicable
 	}
-	return indentedJSON(vipclient.FetchStatus(ctx, vipclient.PathsOf(g.Config)))
+	return indentedJSON(vipclient.FetchStatus(ctx, vipclient.PathsOf(bundler.Config)))
 }
 
-func collectGossipStatus(ctx context.Context, g *collector) ([]byte, error) {
-	if !g.Config.SharesAddresses() || len(g.Config.Gossip.Peers) == 0 {
+func collectGossipStatus(ctx context.Context, bundler *collector) ([]byte, error) {
+	if !bundler.Config.SharesAddresses() || len(bundler.Config.Gossip.Peers) == 0 {
 		return nil, errNotApplicable
 	}
-	return indentedJSON(gossip.FetchStatus(ctx, vipclient.PathsOf(g.Config).Socket))
+	return indentedJSON(gossip.FetchStatus(ctx, vipclient.PathsOf(bundler.Config).Socket))
 }
 
-func collectVIPMetrics(ctx context.Context, g *collector) ([]byte, error) {
-	if !g.Config.SharesAddresses() {
+func collectVIPMetrics(ctx context.Context, bundler *collector) ([]byte, error) {
+	if !bundler.Config.SharesAddresses() {
 		return nil, errNotApplicable
 	}
-	return fetchMetrics(ctx, g.Config.VIP.MetricsListen)
+	return fetchMetrics(ctx, bundler.Config.VIP.MetricsListen)
 }
 
 // maxFileBytes limits how much is read from a file or a metrics endpoint.
@@ -171,11 +171,11 @@ func fetchMetrics(ctx context.Context, listen string) ([]byte, error) {
 
 // readAsDaemonUser calls read with the permissions of the user who owns headgate's folders. That user can write there, and could
 // otherwise make root read any file through a symbolic link.
-func (g *collector) readAsDaemonUser(read func() ([]byte, error)) (text []byte, err error) {
+func (c *collector) readAsDaemonUser(read func() ([]byte, error)) (text []byte, err error) {
 	err = account.AsOwner(func() error {
 		text, err = read()
 		return err
-	}, g.Config.RuntimeDir, g.Config.StateDir)
+	}, c.Config.RuntimeDir, c.Config.StateDir)
 	return text, err
 }
 
@@ -255,10 +255,10 @@ func collectHostInfo(context.Context, *collector) ([]byte, error) {
 }
 
 // listFiles lists headgate's folders with modes, owners and sizes. It omits the contents, which include private keys.
-func listFiles(_ context.Context, g *collector) ([]byte, error) {
+func listFiles(_ context.Context, bundler *collector) ([]byte, error) {
 	var b bytes.Buffer
 	var missing []error
-	for _, dir := range []string{filepath.Dir(g.File), g.Config.StateDir, g.Config.RuntimeDir} {
+	for _, dir := range []string{filepath.Dir(bundler.File), bundler.Config.StateDir, bundler.Config.RuntimeDir} {
 		if dir == "." { // There is no configuration file.
 			continue
 		}

@@ -40,21 +40,21 @@ func chainFrom(leaf *x509.Certificate, candidates []*x509.Certificate) []byte {
 
 // completeChain returns the chain to import. A file that starts with the leaf and has its issuer is taken as it is. Otherwise the chain
 // is put in order, with the intermediates from the file itself or from a bundle.
-func (s *search) completeChain(chain Found) []byte {
-	if issuerOf(chain.leaf, chain.certificates) != nil {
-		if chain.certificates[0] == chain.leaf {
-			return chain.Chain
+func (s *search) completeChain(file Found) []byte {
+	if issuerOf(file.leaf, file.certificates) != nil {
+		if file.certificates[0] == file.leaf {
+			return file.Chain
 		}
-		return chainFrom(chain.leaf, chain.certificates)
+		return chainFrom(file.leaf, file.certificates)
 	}
 	var intermediates []*x509.Certificate
 	for _, b := range s.bundles {
 		intermediates = append(intermediates, b.certificates...)
 	}
-	if issuerOf(chain.leaf, intermediates) == nil {
-		return chain.Chain // The daemon decides later whether the incomplete chain is acceptable.
+	if issuerOf(file.leaf, intermediates) == nil {
+		return file.Chain // The daemon decides later whether the incomplete chain is acceptable.
 	}
-	return chainFrom(chain.leaf, intermediates)
+	return chainFrom(file.leaf, intermediates)
 }
 
 // reportUselessBundles reports an error for each explicitly named CA bundle, if no host certificate was found at all.

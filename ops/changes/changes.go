@@ -88,8 +88,8 @@ func (l *recordList) takeLast(wanted func(*record) bool) *record {
 
 // History implements reconcile.Recorder. It is safe for concurrent use.
 type History struct {
-	defaultBody func() int64 // returns the default size limit of request bodies
-	announce    func(Entry)
+	defaultBodyLimit func() int64 // returns the default size limit of request bodies
+	announce         func(Entry)
 
 	mu sync.Mutex // guards all below
 	// Pods change often, so changes of upstreams have their own list and cannot evict the rarer changes.
@@ -104,7 +104,7 @@ type History struct {
 // New returns an empty history. defaultBody returns the default size limit of request bodies. announce is called with each new entry,
 // and again when a push is merged into a reload's entry; it must not block.
 func New(defaultBody func() int64, announce func(Entry)) *History {
-	return &History{defaultBody: defaultBody, announce: announce}
+	return &History{defaultBodyLimit: defaultBody, announce: announce}
 }
 
 // Reloaded implements reconcile.Recorder. A reload that fails again in the same way replaces its last entry.
@@ -181,10 +181,10 @@ func (r *record) addEdit(e reconcile.Edit) {
 
 // glossaryOf returns the glossary for a push. All pushes between two reloads share one.
 func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
-	if body := h.defaultBody(); h.glossary == nil || h.generation != p.Config.Generation || h.glossary.DefaultBody != body {
+	if bodyLimit := h.defaultBodyLimit(); h.glossary == nil || h.generation != p.Config.Generation || h.glossary.DefaultBody != bodyLimit {
 		h.generation = p.Config.Generation
 		h.glossary = &diff.Glossary{
-			Default: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultBody: body,
+			Default: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultBody: bodyLimit,
 			Identities: diff.Identities(p.Config.Identities),
 		}
 	}

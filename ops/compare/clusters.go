@@ -32,7 +32,7 @@ func untestedObjects(requests []request, verdicts []*verdict) []string {
 			continue
 		}
 		foundDifference := len(v.findings) > 0
-		responseDependedOnCluster := v.status != 0 && !v.unselected
+		responseDependedOnCluster := v.status != 0 && !v.clusterHadNoEffect
 		tested[object] = tested[object] || foundDifference || responseDependedOnCluster
 	}
 	objects := slices.Sorted(maps.Keys(tested))

@@ -116,7 +116,7 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 				v := r.compareOne(ctx, requests[i])
 				// When two clusters are compared, a response proves nothing if the choice of the cluster had no effect on it.
 				if r.NewCluster != "" && v.status != 0 {
-					v.unselected = !r.selectsCluster(ctx, requests[i], v.status)
+					v.clusterHadNoEffect = !r.selectsCluster(ctx, requests[i], v.status)
 				}
 				if ctx.Err() != nil {
 					continue

@@ -330,8 +330,8 @@ func TestDifferentAndClosedPorts(t *testing.T) {
 // failingTransport counts requests and fails them without using the network, so that synctest's fake clock can advance.
 type failingTransport struct{ requests atomic.Int64 }
 
-func (r *failingTransport) RoundTrip(*http.Request) (*http.Response, error) {
-	r.requests.Add(1)
+func (f *failingTransport) RoundTrip(*http.Request) (*http.Response, error) {
+	f.requests.Add(1)
 	return nil, io.EOF
 }
 

@@ -140,7 +140,7 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 			report.Different++
 		case v.status == 0:
 			report.Unanswered++
-		case v.unselected:
+		case v.clusterHadNoEffect:
 			report.Unselected++
 		default:
 			report.Alike++

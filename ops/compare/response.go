@@ -79,11 +79,11 @@ func summarizeResponse(r request, sent secrets, response *http.Response, gateway
 		response.Header.Del("Strict-Transport-Security") // clients ignore it without a valid certificate (RFC 6797 section 8.1)
 	}
 	c.addHeaders(response.Header)
-	a := responseSummary{status: response.StatusCode, facts: c.facts}
+	summary := responseSummary{status: response.StatusCode, facts: c.facts}
 	if response.TLS != nil {
-		a.certificate = certificateFact(response.TLS.PeerCertificates, r.host)
+		summary.certificate = certificateFact(response.TLS.PeerCertificates, r.host)
 	}
-	return a
+	return summary
 }
 
 func (in *factCollector) set(cause Cause, subject, value, shown string) {

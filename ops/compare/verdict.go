@@ -10,8 +10,8 @@ import (
 // verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the
 // status, the certificate, the body, each header, and so on.
 type verdict struct {
-	// unselected is true if clusters are compared, and the response did not depend on the cluster.
-	unselected bool
+	// clusterHadNoEffect is true if clusters are compared, and the response did not depend on the cluster.
+	clusterHadNoEffect bool
 
 	status   int       // the new gateway's status code, or 0 if it did not respond
 	findings []finding // the aspects that differ
@@ -108,13 +108,13 @@ func (a aspect) compare(b aspect) int {
 	return cmp.Or(cmp.Compare(slices.Index(Causes(), a.cause), slices.Index(Causes(), b.cause)), cmp.Compare(a.subject, b.subject))
 }
 
-func (a responseSummary) hasBuiltInPage() bool { return a.facts[aspect{Body, ""}].value == builtIn }
+func (s responseSummary) hasBuiltInPage() bool { return s.facts[aspect{Body, ""}].value == builtIn }
 
-func (a responseSummary) outcome() string { return cmp.Or(a.failure, strconv.Itoa(a.status)) }
+func (s responseSummary) outcome() string { return cmp.Or(s.failure, strconv.Itoa(s.status)) }
 
-func (a responseSummary) summary() string {
-	if to := a.facts[aspect{Redirect, ""}].shown; to != "" {
-		return a.outcome() + " to " + to
+func (s responseSummary) summary() string {
+	if to := s.facts[aspect{Redirect, ""}].shown; to != "" {
+		return s.outcome() + " to " + to
 	}
-	return a.outcome()
+	return s.outcome()
 }

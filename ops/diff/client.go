@@ -47,6 +47,6 @@ type daemonClient struct {
 }
 
 // Object implements Daemon.
-func (r daemonClient) Object(ctx context.Context, pointer string) ([]byte, error) {
-	return admin.FetchApplied(ctx, r.runtimeDir, pointer)
+func (c daemonClient) Object(ctx context.Context, pointer string) ([]byte, error) {
+	return admin.FetchApplied(ctx, c.runtimeDir, pointer)
 }

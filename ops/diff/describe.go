@@ -175,8 +175,8 @@ type settingChange struct {
 }
 
 // hidden reports whether the change cannot be displayed, because the value is secret or only a redacted piece of it differs.
-func (p settingChange) hidden() bool {
-	return p.after.Secret || redact.WithoutDigests(p.before.Value) == redact.WithoutDigests(p.after.Value)
+func (c settingChange) hidden() bool {
+	return c.after.Secret || redact.WithoutDigests(c.before.Value) == redact.WithoutDigests(c.after.Value)
 }
 
 // changedSettings returns the settings that differ, in the order of after, followed by the removed settings. It skips a setting that
@@ -187,9 +187,9 @@ func changedSettings(before, after filter.Settings) []settingChange {
 		unmatched[s.Name] = s
 	}
 	var all []settingChange
-	add := func(p settingChange) {
-		if p.before.Value != p.after.Value {
-			all = append(all, p)
+	add := func(change settingChange) {
+		if change.before.Value != change.after.Value {
+			all = append(all, change)
 		}
 	}
 	for _, s := range after {
@@ -210,16 +210,16 @@ func changedSettings(before, after filter.Settings) []settingChange {
 // formatSettingLines returns a separate "+", "-" or "~" line for each setting that differs.
 func formatSettingLines(before, after filter.Settings) []string {
 	var lines []string
-	for _, p := range changedSettings(before, after) {
+	for _, change := range changedSettings(before, after) {
 		switch {
-		case p.hidden():
-			lines = append(lines, "~ "+p.name+": changed")
-		case p.before.Value == "":
-			lines = append(lines, "+ "+p.name+": "+p.after.Value)
-		case p.after.Value == "":
-			lines = append(lines, "- "+p.name+": "+p.before.Value)
+		case change.hidden():
+			lines = append(lines, "~ "+change.name+": changed")
+		case change.before.Value == "":
+			lines = append(lines, "+ "+change.name+": "+change.after.Value)
+		case change.after.Value == "":
+			lines = append(lines, "- "+change.name+": "+change.before.Value)
 		default:
-			lines = append(lines, "~ "+p.name+": "+p.before.Value+" -> "+p.after.Value)
+			lines = append(lines, "~ "+change.name+": "+change.before.Value+" -> "+change.after.Value)
 		}
 	}
 	return lines
@@ -229,12 +229,12 @@ func formatSettingLines(before, after filter.Settings) []string {
 // the line of one part.
 func formatInlineChanges(before, after filter.Settings) []string {
 	var changes []string
-	for _, p := range changedSettings(before, after) {
-		if p.hidden() {
-			changes = append(changes, p.name+" changed")
+	for _, change := range changedSettings(before, after) {
+		if change.hidden() {
+			changes = append(changes, change.name+" changed")
 			continue
 		}
-		changes = append(changes, p.name+" "+cmp.Or(p.before.Value, "(none)")+" -> "+cmp.Or(p.after.Value, "(none)"))
+		changes = append(changes, change.name+" "+cmp.Or(change.before.Value, "(none)")+" -> "+cmp.Or(change.after.Value, "(none)"))
 	}
 	return changes
 }

@@ -125,8 +125,8 @@ func (c *comparison) addNote(format string, args ...any) {
 
 // build computes the routing model for the objects with the daemon's options. It adds a note to the report for each input that it
 // cannot reproduce.
-func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
-	configMapProblems := c.useConfigMap(ctx, s)
+func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now time.Time) *compose.Result {
+	configMapProblems := c.useConfigMap(ctx, objects)
 	options := c.current.Options.Options
 	options.ProfileName = nginxconf.ProfileName
 	options.Addresses.ByStatus = false // show new IP addresses as served without waiting for the Kubernetes status
@@ -141,13 +141,13 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
 	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they have now.
-	if len(s.HTTPRoutes)+len(s.GRPCRoutes)+len(s.TLSRoutes)+len(s.TCPRoutes)+len(s.UDPRoutes) > 0 {
+	if len(objects.HTTPRoutes)+len(objects.GRPCRoutes)+len(objects.TLSRoutes)+len(objects.TCPRoutes)+len(objects.UDPRoutes) > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
 	builder.Restore(lastGood)
 	builder.RefusePorts(c.current.RefusedPorts)
 	builder.ReportTakenUDP(c.current.TakenUDP)
-	result := builder.Build(s, now)
+	result := builder.Build(objects, now)
 	// Only nginx can validate regular expressions. Send it the unchecked patterns, then build again with the results.
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
 		regexErrors, err := c.daemon.CheckRegexes(ctx, unknown)
@@ -159,10 +159,10 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 			}
 		}
 		builder.LearnRegexes(regexErrors)
-		result = builder.Build(s, now)
+		result = builder.Build(objects, now)
 	}
 	isResolved := func(name string) bool {
-		return slices.ContainsFunc(s.Resolutions, func(r *snapshot.Resolution) bool { return r.Name == name })
+		return slices.ContainsFunc(objects.Resolutions, func(r *snapshot.Resolution) bool { return r.Name == name })
 	}
 	for _, name := range result.ExternalNames {
 		if !isResolved(name) {
@@ -233,7 +233,7 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 // pieces of a host's rules), because they are described with their host.
 func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired luastate.State, references luastate.References) {
 	bodies := bodiesByPointer(desired)
-	for _, p := range delta.Set {
+	for _, p := range delta.SetPointers {
 		if luastate.IsPage(p.Name) {
 			continue
 		}
@@ -253,7 +253,7 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 		}
 		c.report.Pushes = append(c.report.Pushes, change)
 	}
-	for _, pointer := range delta.Delete {
+	for _, pointer := range delta.DeletePointers {
 		if luastate.IsPage(pointer) {
 			continue
 		}

@@ -92,20 +92,20 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	}
 	conf.Text = nil
 	state := luastate.NewEncoder().Encode(result.Model)
-	a := Applied{
+	applied := Applied{
 		Version: "v1", Revision: 7, Known: true, Config: conf, LuaBuild: "abc", Schema: luastate.Schema, StateBytes: 32 << 20,
 		Pointers: map[string]string{}, Bodies: map[string]int{}, Options: Options{Options: options}, Layout: layout,
 		StateDir: c.StateDir, LastGood: filepath.Join(c.StateDir, "last-good.json"),
 	}
 	// A pointer is the name of a pushed object, such as "host/shop.test". Record the hash and the size of each object.
 	for _, o := range state.Objects() {
-		a.Pointers[o.Pointer] = o.Hash
-		a.Bodies[o.Hash] = len(o.Body)
+		applied.Pointers[o.Pointer] = o.Hash
+		applied.Bodies[o.Hash] = len(o.Body)
 	}
 	for _, p := range result.Problems {
-		a.Problems = append(a.Problems, assemble.Problem(p))
+		applied.Problems = append(applied.Problems, assemble.Problem(p))
 	}
-	return &fakeDaemon{t: t, state: DaemonState{Answer: a, State: state}}
+	return &fakeDaemon{t: t, state: DaemonState{Answer: applied, State: state}}
 }
 
 // shopManifests are the manifests that the daemon starts with. The path /gone points to a missing Service, so that there is one

@@ -30,7 +30,7 @@ type EffectiveSettings struct {
 type PreviewSettings func(context.Context, *snapshot.Snapshot) (EffectiveSettings, error)
 
 // ServeHTTP serves POST /v1/applied. The request carries the ConfigMaps, and the response is the EffectiveSettings.
-func (f PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const maxBodyBytes = 16 << 20
 	var request struct {
 		ConfigMaps []snapshot.ConfigMap `json:"ConfigMaps"`
@@ -44,7 +44,7 @@ func (f PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for i := range request.ConfigMaps {
 		inputs.ConfigMaps = append(inputs.ConfigMaps, &request.ConfigMaps[i])
 	}
-	settings, err := f(r.Context(), inputs)
+	settings, err := s(r.Context(), inputs)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

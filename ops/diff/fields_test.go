@@ -245,14 +245,14 @@ type fieldMutator struct {
 }
 
 // visit calls mutateIfTarget for every leaf value and every non-empty slice in v.
-func (e *fieldMutator) visit(v reflect.Value, path string) {
+func (m *fieldMutator) visit(v reflect.Value, path string) {
 	switch v.Interface().(type) {
 	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
-		e.mutateIfTarget(v, path)
+		m.mutateIfTarget(v, path)
 		return
 	case sorted.List[*model.Upstream]:
 		upstreams := v.Interface().(sorted.List[*model.Upstream]).Slice()
-		e.visit(reflect.ValueOf(&upstreams).Elem(), path)
+		m.visit(reflect.ValueOf(&upstreams).Elem(), path)
 		v.Set(reflect.ValueOf(sorted.Of(upstreams...)))
 		return
 	}
@@ -260,50 +260,50 @@ func (e *fieldMutator) visit(v reflect.Value, path string) {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if f := v.Type().Field(i); f.Tag.Get("json") != "-" { // fields that are excluded from JSON are never pushed
-				e.visit(v.Field(i), strings.TrimPrefix(path+"."+f.Name, "."))
+				m.visit(v.Field(i), strings.TrimPrefix(path+"."+f.Name, "."))
 			}
 		}
 	case reflect.Array:
 		for i := range v.Len() {
-			e.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
+			m.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
 		}
 	case reflect.Slice:
 		for i := range v.Len() {
-			e.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
+			m.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
 		}
 		if v.Len() > 0 {
-			e.mutateIfTarget(v, path)
+			m.mutateIfTarget(v, path)
 		}
 	case reflect.Map:
 		for _, key := range v.MapKeys() {
 			settableCopy := reflect.New(v.Type().Elem()).Elem()
 			settableCopy.Set(v.MapIndex(key))
-			e.visit(settableCopy, path)
+			m.visit(settableCopy, path)
 			v.SetMapIndex(key, settableCopy)
 		}
 	case reflect.Pointer:
 		if !v.IsNil() {
-			e.visit(v.Elem(), path)
+			m.visit(v.Elem(), path)
 		}
 	case reflect.Interface:
 		settableCopy := reflect.New(v.Elem().Type()).Elem()
 		settableCopy.Set(v.Elem())
-		e.visit(settableCopy, path)
+		m.visit(settableCopy, path)
 		v.Set(settableCopy)
 	default:
-		e.mutateIfTarget(v, path)
+		m.mutateIfTarget(v, path)
 	}
 }
 
 // mutateIfTarget counts v as visited. If v is the target, it gets a small change: for example, a number grows by 1, and a slice loses
 // its last element.
-func (e *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
-	index := e.visited
-	e.visited++
-	if index != e.targetIndex {
+func (m *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
+	index := m.visited
+	m.visited++
+	if index != m.targetIndex {
 		return
 	}
-	e.path = path
+	m.path = path
 	switch old := v.Interface().(type) {
 	case netip.Addr:
 		v.Set(reflect.ValueOf(old.Next()))

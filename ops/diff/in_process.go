@@ -13,10 +13,10 @@ import (
 
 // Compare reports what would change if the daemon served the given objects, and also returns the result of building them. Unlike the
 // package-level Compare, it runs inside the daemon and reads the current state from memory.
-func (m DaemonState) Compare(
+func (s DaemonState) Compare(
 	ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client,
 ) (diffreport.Report, *compose.Result, error) {
-	return compareObjects(ctx, m.Answer, objects, inProcessDaemon{proxy, m.State}, time.Now())
+	return compareObjects(ctx, s.Answer, objects, inProcessDaemon{proxy, s.State}, time.Now())
 }
 
 // inProcessDaemon implements Daemon inside the daemon's own process. It looks objects up in state, and uses the embedded client to

@@ -42,10 +42,10 @@ func (r *checker) checkGossip(ctx context.Context) {
 		r.ok("this host shares no VIP with others")
 		return
 	}
-	secret, err := r.currentSecret()
-	if err != nil {
+	secret, secretErr := r.currentSecret()
+	if secretErr != nil {
 		r.fail("headgate gossip genkey --out "+shell.Quote(g.KeyFile)+
-			" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file", "%v", err)
+			" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file", "%v", secretErr)
 	} else {
 		r.ok("the secret of the hosts can be read: key %s", secret.ID())
 		r.checkSecretFile(g.KeyFile, "the secret of the hosts")
@@ -57,7 +57,7 @@ func (r *checker) checkGossip(ctx context.Context) {
 	}
 	r.ok("no VIP process runs on this host: the other hosts are asked from here")
 	r.checkGossipPorts()
-	if err != nil {
+	if secretErr != nil {
 		return
 	}
 	peers, unresolved := r.resolvePeers(ctx)

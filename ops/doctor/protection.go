@@ -95,7 +95,7 @@ func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults c
 }
 
 // buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
-func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+func (r *checker) buildFrom(ctx context.Context, objects *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	var lastGoodObjects compose.PersistentState
 	var lastGoodSettings configmap.Kept
@@ -105,34 +105,34 @@ func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compo
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
 		lastGoodSettings, _ = configmap.Load(c)
 		if len(c.Manifests) > 0 {
-			s, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now())
+			objects, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now())
 			if err != nil { // Try again without the state folder.
-				s, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
+				objects, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
 			}
 		}
 		if err == nil {
-			s = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, s)
+			objects = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, objects)
 		}
 		applied, openErr := manifeststore.Open(c.StateDir) // the manifests of `headgate apply`
 		if err == nil && openErr == nil {
-			s = applied.Over(s)
+			objects = applied.Over(objects)
 		}
 		return err
 	}, c.StateDir)
 	if err != nil {
 		return nil, defaults, err
 	}
-	r.objects = s
-	c = configmap.Apply(c, s, lastGoodSettings, nil).Config
+	r.objects = objects
+	c = configmap.Apply(c, objects, lastGoodSettings, nil).Config
 	builder := compose.New(assemble.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
-	result := builder.Build(s, r.Host.Now())
+	result := builder.Build(objects, r.Host.Now())
 	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. An invalid one brings back
 	// an object's last good version, whose expressions need a second round.
 	for range 2 {
 		if len(result.UnknownRegexes) > 0 {
 			builder.LearnRegexes(admission.GuessRegexes(result.UnknownRegexes))
-			result = builder.Build(s, r.Host.Now())
+			result = builder.Build(objects, r.Host.Now())
 		}
 	}
 	return result, c.IngressDefaults, nil

@@ -160,8 +160,8 @@ type vipCheck struct {
 }
 
 // owner returns the host that owns the named VIP group according to the VIP process, or "" if the group has no owner.
-func (l vipCheck) owner(name string) string {
-	for _, v := range l.status.VIPs {
+func (c vipCheck) owner(name string) string {
+	for _, v := range c.status.VIPs {
 		if v.Name == name {
 			return string(v.Owner)
 		}
@@ -171,20 +171,20 @@ func (l vipCheck) owner(name string) string {
 
 // checkFloatingIP checks a VIP that a hosting provider routes to one host, at the request of the program in vip.hook. Such an address
 // need not be in a local subnet, and ARP does not reveal its owner, so the check relies on the status of the VIP process.
-func (l vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
-	if l.status == nil {
-		l.ok("%s is a floating IP: vip.hook assigns it once the VIP process runs", ip)
+func (c vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
+	if c.status == nil {
+		c.ok("%s is a floating IP: vip.hook assigns it once the VIP process runs", ip)
 		return
 	}
-	if l.status.Hook == nil {
-		l.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
+	if c.status.Hook == nil {
+		c.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
 		return
 	}
-	assignment, _ := l.status.Assignment(group.Name)
+	assignment, _ := c.status.Assignment(group.Name)
 	if assignment.State == floating.Assigned {
-		l.ok("%s is a floating IP: %s", ip, assignment)
+		c.ok("%s is a floating IP: %s", ip, assignment)
 	} else if assignment.State != "" && assignment.State != floating.Failing { // reportVIPConditions covers the other states
-		l.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
+		c.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
 	}
 }
 
@@ -192,7 +192,7 @@ const loopback = "lo"
 
 // checkBGPGroup checks a group of VIPs that are announced by BGP. They belong on the loopback interface, outside the host's subnets.
 // If something prevents this host from announcing them, reportVIPConditions has already said so.
-func (l vipCheck) checkBGPGroup(group config.VIPGroup) {
+func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 	addresses, _ := net.InterfaceAddrs() // checkVIPs has already reported this error
 	networks := slices.DeleteFunc(toPrefixes(addresses), netip.Prefix.IsSingleIP)
 	for _, text := range group.Addresses {
@@ -200,40 +200,40 @@ func (l vipCheck) checkBGPGroup(group config.VIPGroup) {
 		if err != nil {
 			continue // cannot happen: the configuration was validated when it was loaded
 		}
-		if iface, isLocal := l.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
-			l.fail(fmt.Sprintf("ip address del %s dev %s", vipPrefix, iface),
+		if iface, isLocal := c.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
+			c.fail(fmt.Sprintf("ip address del %s dev %s", vipPrefix, iface),
 				"%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface)
 		} else if i := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(vipPrefix.Addr()) }); i >= 0 {
-			l.warn("write an address outside the networks of the edge hosts, or take it out of bgp.advertisements",
+			c.warn("write an address outside the networks of the edge hosts, or take it out of bgp.advertisements",
 				"%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer",
 				vipPrefix.Addr(), networks[i].Masked())
 		}
 	}
-	if l.status == nil {
-		l.ok("%s is announced by BGP once the VIP process runs", group.Name)
+	if c.status == nil {
+		c.ok("%s is announced by BGP once the VIP process runs", group.Name)
 		return
 	}
-	for _, v := range l.status.VIPs {
+	for _, v := range c.status.VIPs {
 		if v.Name != group.Name {
 			continue
 		}
 		hosts := v.ServingHosts()
 		switch {
 		case !v.Mode.BGP():
-			l.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
+			c.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
 		case len(hosts) > 0 && !v.Unrouted: // Unrouted means that a BGP session is missing.
-			l.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
+			c.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
 		}
 	}
 }
 
 // keptForOpenConnections reports whether the VIP has moved to another host, but stays on the local loopback interface so that existing
 // connections can finish (the setting vip.keepFlows). It also returns the time at which that ends.
-func (l vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept bool) {
-	if l.status == nil || l.interfaceByAddress[ip] != loopback {
+func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept bool) {
+	if c.status == nil || c.interfaceByAddress[ip] != loopback {
 		return until, false
 	}
-	for _, f := range l.status.Flows {
+	for _, f := range c.status.Flows {
 		if f.VIP == ip.String() && f.Role == drain.Keeping.String() {
 			return f.Until, true
 		}
@@ -243,81 +243,81 @@ func (l vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 
 // checkHolder finds out which machine holds the VIP, and reports whether it should. Unless the VIP is active on this host, the check
 // sends an ARP or NDP probe.
-func (l vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
+func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
 	ip := vipPrefix.Addr()
-	if until, kept := l.keptForOpenConnections(ip); kept {
-		l.ok("%s stays on %s until %s, for the connections that were open when it moved", ip, loopback, until.Format(time.TimeOnly))
-	} else if iface, isLocal := l.interfaceByAddress[ip]; isLocal {
+	if until, kept := c.keptForOpenConnections(ip); kept {
+		c.ok("%s stays on %s until %s, for the connections that were open when it moved", ip, loopback, until.Format(time.TimeOnly))
+	} else if iface, isLocal := c.interfaceByAddress[ip]; isLocal {
 		switch {
-		case l.status == nil:
-			l.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface),
+		case c.status == nil:
+			c.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface),
 				"%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface)
-		case l.owner(group.Name) != string(l.status.Host):
-			l.warn("headgate vip status", "%s is on %s of this host, which does not own it", ip, iface)
+		case c.owner(group.Name) != string(c.status.Host):
+			c.warn("headgate vip status", "%s is on %s of this host, which does not own it", ip, iface)
 		default:
-			l.ok("%s is here: this host owns it", ip)
+			c.ok("%s is here: this host owns it", ip)
 		}
 		return
 	}
-	mac, answered, err := l.Host.Probe(ctx, link.Name, ip)
+	mac, answered, err := c.Host.Probe(ctx, link.Name, ip)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		l.warn("run headgate doctor as root", "who has %s is not known: this user may not ask on %s", ip, link.Name)
+		c.warn("run headgate doctor as root", "who has %s is not known: this user may not ask on %s", ip, link.Name)
 	case err != nil:
-		l.warn("headgate doctor, again", "who has %s is not known: %v", ip, err)
+		c.warn("headgate doctor, again", "who has %s is not known: %v", ip, err)
 	case answered:
-		l.identifyResponder(ctx, group, ip, link, mac)
-	case l.status != nil && l.owner(group.Name) != "" && l.owner(group.Name) != string(l.status.Host):
+		c.identifyResponder(ctx, group, ip, link, mac)
+	case c.status != nil && c.owner(group.Name) != "" && c.owner(group.Name) != string(c.status.Host):
 		// Nobody has answered, although the VIP process believes that another host owns the VIP.
-		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s",
-			ip, l.owner(group.Name), link.Name)
+		c.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s",
+			ip, c.owner(group.Name), link.Name)
 	default:
-		l.ok("nobody has %s", ip)
+		c.ok("nobody has %s", ip)
 	}
 }
 
 // identifyResponder reports on the machine that responded to the probe for a VIP. An edge host is fine. Any other machine is an
 // address conflict.
-func (l vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
-	if l.status != nil {
-		if owner := l.owner(group.Name); owner != "" {
-			l.ok("%s is at %s (hardware address %s)", ip, owner, mac)
+func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
+	if c.status != nil {
+		if owner := c.owner(group.Name); owner != "" {
+			c.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
 		// The responder is known to be an edge host, but it has not joined the group.
-		if host := l.status.EdgeHostAt(mac.String()); host != "" && l.status.MissesHosts() {
-			l.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
+		if host := c.status.EdgeHostAt(mac.String()); host != "" && c.status.MissesHosts() {
+			c.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
 			return
 		}
 	}
-	if name := l.findPeerByMAC(ctx, link, mac); name != "" {
-		l.ok("%s is at %s (hardware address %s)", ip, name, mac)
+	if name := c.findPeerByMAC(ctx, link, mac); name != "" {
+		c.ok("%s is at %s (hardware address %s)", ip, name, mac)
 		return
 	}
 	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac)
 	// A peer whose configured address is on another network cannot be recognized by its MAC address on this link. If such a peer exists,
 	// it may be the responder, so the finding is only a warning.
 	addresses, _ := link.Addrs()    // after an error, every peer counts as being on another network
-	peers, _ := l.resolvePeers(ctx) // checkGossip has already reported this error
+	peers, _ := c.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
 		if !slices.ContainsFunc(toPrefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.address.Addr()) }) {
-			l.warn("look for "+mac.String()+" in 'ip link' on the other edge hosts; only if none has it, "+fix,
+			c.warn("look for "+mac.String()+" in 'ip link' on the other edge hosts; only if none has it, "+fix,
 				"the machine with the hardware address %s on %s answers for %s, and may be %s, whose gossip uses another network",
 				mac, link.Name, ip, p)
 			return
 		}
 	}
-	l.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.members",
+	c.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.members",
 		ip, mac, link.Name)
 }
 
 // findPeerByMAC returns the name of the other edge host that has the MAC address in the kernel's neighbour table, or "" if none has.
-func (l vipCheck) findPeerByMAC(ctx context.Context, link *net.Interface, mac net.HardwareAddr) string {
+func (c vipCheck) findPeerByMAC(ctx context.Context, link *net.Interface, mac net.HardwareAddr) string {
 	neighbours, err := netlink.NeighList(link.Index, netlink.FAMILY_ALL)
 	if err != nil {
 		return ""
 	}
-	peers, _ := l.resolvePeers(ctx) // checkGossip has already reported this error
+	peers, _ := c.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
 		isPeerWithMAC := func(n netlink.Neigh) bool {
 			ip, ok := netip.AddrFromSlice(n.IP)

@@ -80,7 +80,7 @@ func (e *explainer) selectCluster(name string) {
 	}
 }
 
-func (p *parsedQuestion) clusterHeader() (value string, given bool) {
+func (p *parsedQuery) clusterHeader() (value string, given bool) {
 	for _, line := range p.header {
 		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, model.ClusterHeader) {
 			return strings.TrimSpace(value), true

@@ -222,7 +222,7 @@ type DaemonState struct {
 	Observe func(context.Context, *model.Model) services.Observer
 }
 
-// Explain sends the proxy a probe for the request q and describes the result. If q is not a valid request, the error wraps ErrQuestion
+// Explain sends the proxy a probe for the request q and describes the result. If q is not a valid request, the error wraps ErrInvalidQuery
 // or luapush.ErrInvalidProbe. If the proxy does not respond, the error wraps luapush.ErrUnreachable.
 func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Explanation, error) {
 	request, err := q.parse()
@@ -279,7 +279,7 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 type explainer struct {
 	Explanation
 	DaemonState
-	input       parsedQuestion      // the request as the user described it
+	input       parsedQuery         // the request as the user described it
 	probeResult luapush.ProbeResult // how the proxy handled the probe
 }
 

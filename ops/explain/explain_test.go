@@ -148,7 +148,7 @@ func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 		Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.ProviderUnavailable, Warning: true,
 	}}
 	c := goldenCases()[0] // a request that reaches its backend
-	got, err := Explain(t.Context(), c.question, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
+	got, err := Explain(t.Context(), c.query, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 // goldenCase is a request together with the proxy's result for it. The expected explanation is in testdata/<name>.json.
 type goldenCase struct {
 	name        string
-	question    Query
+	query       Query
 	probeResult luapush.ProbeResult
 	peers       string
 	noObjects   bool // the daemon has not read any Kubernetes objects yet
@@ -192,7 +192,7 @@ func goldenCases() []goldenCase {
 	sent := &luapush.BackendRequest{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
 	return []goldenCase{
 		{
-			name: "backend", question: url("https://shop.test/cart?a=b"), wantOutcome: Backend,
+			name: "backend", query: url("https://shop.test/cart?a=b"), wantOutcome: Backend,
 			probeResult: luapush.ProbeResult{
 				Status: 200, Router: routerResult("shop.test", cartRoute(), upstreamWith(2)), Sent: sent,
 				Certificate: leafCertificate(noon().Add(time.Hour), "shop.test"),
@@ -200,74 +200,74 @@ func goldenCases() []goldenCase {
 			peers: `{"peers":[{"address":"10.0.0.1:80","weight":1},{"address":"10.0.0.2:80","weight":3,"draining":true}]}`,
 		},
 		{
-			name: "weighted", question: url("http://shop.test/cart"), wantOutcome: Backend, peers: `{"peers":{}}`,
+			name: "weighted", query: url("http://shop.test/cart"), wantOutcome: Backend, peers: `{"peers":{}}`,
 			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("shop.test", weighted, upstreamWith(1)), Sent: sent},
 		},
 		{
-			name: "rewritten", question: url("http://shop.test/cart"), wantOutcome: Backend, peers: twelveEndpointsJSON(), noObjects: true,
+			name: "rewritten", query: url("http://shop.test/cart"), wantOutcome: Backend, peers: twelveEndpointsJSON(), noObjects: true,
 			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("", rewrites, upstreamWith(12)), Sent: sent},
 		},
 		{
-			name: "redirect", question: url("http://shop.test/cart"), wantOutcome: Redirect,
+			name: "redirect", query: url("http://shop.test/cart"), wantOutcome: Redirect,
 			probeResult: luapush.ProbeResult{Status: 308, Location: "https://shop.test/cart", Router: routerResult("shop.test", cartRoute(), nil)},
 		},
 		{
-			name: "certificate", question: url("https://other.test/cart"), wantOutcome: Failure,
+			name: "certificate", query: url("https://other.test/cart"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{
 				Status: 404, Router: &luapush.RouterView{Name: "other.test"}, Certificate: leafCertificate(noon().Add(-time.Hour), "shop.test"),
 			},
 		},
-		{name: "no-listener", question: url("http://shop.test:81/"), wantOutcome: Failure},
-		{name: "refused", question: url("http://shop.test/%zz"), probeResult: luapush.ProbeResult{Status: 400}, wantOutcome: Failure},
+		{name: "no-listener", query: url("http://shop.test:81/"), wantOutcome: Failure},
+		{name: "refused", query: url("http://shop.test/%zz"), probeResult: luapush.ProbeResult{Status: 400}, wantOutcome: Failure},
 		{
-			name: "method", question: Query{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405},
+			name: "method", query: Query{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405},
 			wantOutcome: Failure,
 		},
 		{
-			name: "no-host", question: url("http://foreign.test/"), wantOutcome: Failure,
+			name: "no-host", query: url("http://foreign.test/"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "foreign.test"}},
 		},
 		{
-			name: "deep-wildcard", question: url("http://a.b.wild.test/"), wantOutcome: Failure,
+			name: "deep-wildcard", query: url("http://a.b.wild.test/"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "a.b.wild.test"}},
 		},
 		{
-			name: "host-unusable", question: url("http://shop.test/"), wantOutcome: Failure,
+			name: "host-unusable", query: url("http://shop.test/"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Broken: true}},
 		},
 		{
-			name: "no-path", question: url("http://shop.test/cart"), wantOutcome: Failure,
+			name: "no-path", query: url("http://shop.test/cart"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: routerResult("shop.test", nil, nil)},
 		},
 		{
-			name: "no-path-any-host", question: url("http://shop.test/cart"), wantOutcome: Failure,
+			name: "no-path-any-host", query: url("http://shop.test/cart"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "shop.test", Host: &catchAllHost, Path: "/cart"}},
 		},
 		{
-			name: "regex", question: url("http://shop.test/cart"), wantOutcome: Failure,
+			name: "regex", query: url("http://shop.test/cart"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{
 				Status: 503, Router: &luapush.RouterView{Name: "shop.test", Host: &catchAllHost, Path: "/", Error: "pcre_exec() failed: -8"},
 			},
 		},
 		{
-			name: "broken", question: url("http://shop.test/broken"), wantOutcome: Failure,
+			name: "broken", query: url("http://shop.test/broken"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &broken, nil)},
 		},
 		{
-			name: "too-large", question: Query{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}},
+			name: "too-large", query: Query{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}},
 			wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 413, Router: routerResult("shop.test", cartRoute(), nil)},
 		},
 		{
-			name: "no-endpoints", question: url("http://shop.test/empty"), wantOutcome: Failure,
+			name: "no-endpoints", query: url("http://shop.test/empty"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &empty, upstreamWith(0))},
 		},
 		{
-			name: "unexplained", question: url("http://shop.test/cart"), wantOutcome: Failure, peers: `{"peers":{}}`,
+			name: "unexplained", query: url("http://shop.test/cart"), wantOutcome: Failure, peers: `{"peers":{}}`,
 			probeResult: luapush.ProbeResult{Status: 502, Router: routerResult("shop.test", cartRoute(), upstreamWith(1))},
 		},
 		{
-			name: "control-bytes", question: url("http://shop.test/\x1b[31m"), wantOutcome: Failure,
+			name: "control-bytes", query: url("http://shop.test/\x1b[31m"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "shop.test\n"}},
 		},
 	}
@@ -289,7 +289,7 @@ func TestExplanationsMatchGoldenFiles(t *testing.T) {
 			if c.noObjects {
 				state = DaemonState{Listeners: testListeners(), Now: noon()}
 			}
-			e, err := Explain(t.Context(), c.question, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
+			e, err := Explain(t.Context(), c.query, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -323,7 +323,7 @@ func TestExplanationsMatchGoldenFiles(t *testing.T) {
 // The daemon sends an explanation to the command as JSON. Nothing may get lost, and empty lists must be [] instead of null.
 func TestExplanationSurvivesJSON(t *testing.T) {
 	for _, c := range goldenCases() {
-		e, err := Explain(t.Context(), c.question, &fakeProxy{result: c.probeResult, peers: c.peers}, testDaemonState())
+		e, err := Explain(t.Context(), c.query, &fakeProxy{result: c.probeResult, peers: c.peers}, testDaemonState())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -413,7 +413,7 @@ func TestInvalidQuestionsAreRejected(t *testing.T) {
 		{Query{URL: "http://shop.test/", Client: "fe80::1%eth0"}, "IP address"},
 	} {
 		err := c.q.Check()
-		if !errors.Is(err, ErrQuestion) || !strings.Contains(err.Error(), c.want) {
+		if !errors.Is(err, ErrInvalidQuery) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v, want %q", c.q, err, c.want)
 		}
 	}
@@ -439,7 +439,7 @@ func FuzzQuestion(f *testing.F) {
 		q := Query{URL: url, Method: method, Header: []string{header}}
 		p, err := q.parse()
 		if err != nil {
-			if !errors.Is(err, ErrQuestion) {
+			if !errors.Is(err, ErrInvalidQuery) {
 				t.Errorf("%q: %v", url, err)
 			}
 			return

@@ -26,11 +26,11 @@ func (e *explainer) addFailures() {
 	if e.History == nil || e.Source == nil || e.Host == nil {
 		return
 	}
-	for _, s := range e.History.Failures() {
-		sameObject := s.Kind == e.Source.Kind && s.Object == e.Source.Namespace+"/"+e.Source.Name
-		sameBackend := s.Service == e.Source.Service && s.Port == e.Source.Port
-		if sameObject && sameBackend && s.Host == e.Host.Name {
-			e.Failures = append(e.Failures, s)
+	for _, summary := range e.History.Failures() {
+		sameObject := summary.Kind == e.Source.Kind && summary.Object == e.Source.Namespace+"/"+e.Source.Name
+		sameBackend := summary.Service == e.Source.Service && summary.Port == e.Source.Port
+		if sameObject && sameBackend && summary.Host == e.Host.Name {
+			e.Failures = append(e.Failures, summary)
 		}
 	}
 }

@@ -18,10 +18,10 @@ import (
 const NotForwarded Reason = "NotForwarded"
 
 // parsePortURL parses the argument of a command such as `headgate explain tcp://192.0.2.20:53`. hostPort is the text after "://".
-func (q Query) parsePortURL(transport model.Transport, hostPort string) (parsedQuestion, error) {
-	p := parsedQuestion{transport: transport}
+func (q Query) parsePortURL(transport model.Transport, hostPort string) (parsedQuery, error) {
+	p := parsedQuery{transport: transport}
 	if err := p.parseAuthority(strings.TrimSuffix(hostPort, "/")); err != nil || p.port == 0 {
-		return p, invalidQuestion("%q: write an address and a port, such as %s://192.0.2.20:53", q.URL, transport)
+		return p, invalidQuery("%q: write an address and a port, such as %s://192.0.2.20:53", q.URL, transport)
 	}
 	return p, p.parseAddresses(q.Client, q.Address)
 }

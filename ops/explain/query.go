@@ -32,10 +32,10 @@ type Query struct {
 }
 
 // ErrInvalidQuery is wrapped by every error about an invalid Query.
-var ErrQuestion = errors.New("the request cannot be explained")
+var ErrInvalidQuery = errors.New("the request cannot be explained")
 
-func invalidQuestion(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrQuestion, fmt.Sprintf(format, args...))
+func invalidQuery(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrInvalidQuery, fmt.Sprintf(format, args...))
 }
 
 // placeholderIP returns an address that is reserved for documentation (RFC 5737, RFC 3849). It is IPv6 if sameFamilyAs is, and
@@ -54,7 +54,7 @@ func (q Query) Check() error {
 }
 
 // parsedQuery is a validated Query with its defaults applied.
-type parsedQuestion struct {
+type parsedQuery struct {
 	scheme        model.Scheme
 	urlHost       string // the URL's host without its port and brackets
 	hostHeader    string // the Host header that follows from the URL
@@ -70,15 +70,15 @@ type parsedQuestion struct {
 	transport model.Transport // "" for HTTP
 }
 
-func (q Query) parse() (parsedQuestion, error) {
+func (q Query) parse() (parsedQuery, error) {
 	scheme, rest, found := strings.Cut(q.URL, "://")
 	if t := model.Transport(strings.ToLower(scheme)); t == model.TCP || t == model.UDP {
 		return q.parsePortURL(t, rest)
 	}
-	p := parsedQuestion{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
+	p := parsedQuery{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
 	isHTTP := p.scheme == model.HTTP || p.scheme == model.HTTPS
 	if !found || !isHTTP {
-		return p, invalidQuestion("%q: write a URL such as https://shop.example.com/cart", q.URL)
+		return p, invalidQuery("%q: write a URL such as https://shop.example.com/cart", q.URL)
 	}
 	end := strings.IndexAny(rest, "/?#")
 	if end < 0 {
@@ -104,9 +104,9 @@ func (q Query) parse() (parsedQuestion, error) {
 }
 
 // parseAuthority parses the "host" or "host:port" part of a URL.
-func (p *parsedQuestion) parseAuthority(text string) error {
+func (p *parsedQuery) parseAuthority(text string) error {
 	if strings.Contains(text, "@") {
-		return invalidQuestion("%q holds credentials: leave them out", text)
+		return invalidQuery("%q holds credentials: leave them out", text)
 	}
 	p.hostHeader = text
 	p.urlHost = text
@@ -114,7 +114,7 @@ func (p *parsedQuestion) parseAuthority(text string) error {
 	if at := strings.LastIndexByte(text, ':'); at >= 0 && !strings.HasSuffix(text, "]") {
 		port, err := strconv.ParseUint(text[at+1:], 10, 16)
 		if err != nil || port == 0 {
-			return invalidQuestion("%q: write a port from 1 to 65535", text)
+			return invalidQuery("%q: write a port from 1 to 65535", text)
 		}
 		p.urlHost = text[:at]
 		p.port = uint16(port)
@@ -123,7 +123,7 @@ func (p *parsedQuestion) parseAuthority(text string) error {
 		}
 	}
 	if p.urlHost == "" {
-		return invalidQuestion("the URL has no host")
+		return invalidQuery("the URL has no host")
 	}
 	p.urlHost = strings.TrimSuffix(strings.TrimPrefix(p.urlHost, "["), "]")
 	_, err := netip.ParseAddr(p.urlHost)
@@ -139,12 +139,12 @@ func defaultPort(s model.Scheme) uint16 {
 }
 
 // parseHeaders stores the header lines and adds a Host header if there is none. It rejects line breaks in the method, target and headers.
-func (p *parsedQuestion) parseHeaders(lines []string) error {
+func (p *parsedQuery) parseHeaders(lines []string) error {
 	hasHost := false
 	for _, line := range lines {
 		name, _, found := strings.Cut(line, ":")
 		if !found {
-			return invalidQuestion("header %q: write 'Name: value'", line)
+			return invalidQuery("header %q: write 'Name: value'", line)
 		}
 		hasHost = hasHost || strings.EqualFold(name, "Host")
 		p.header = append(p.header, line)
@@ -154,14 +154,14 @@ func (p *parsedQuestion) parseHeaders(lines []string) error {
 	}
 	for _, text := range append([]string{p.method, p.target}, p.header...) {
 		if strings.ContainsAny(text, "\r\n") {
-			return invalidQuestion("%q holds a line end", text)
+			return invalidQuery("%q holds a line end", text)
 		}
 	}
 	return nil
 }
 
 // serverName is the SNI that a client sends for the URL.
-func (p parsedQuestion) serverName() string {
+func (p parsedQuery) serverName() string {
 	if p.hostIsIP {
 		return ""
 	}
@@ -169,13 +169,13 @@ func (p parsedQuestion) serverName() string {
 }
 
 // hostName returns the lower-case name in the Host header, or else the name in the URL. It returns "" for an IP address.
-func (p parsedQuestion) hostName() string {
+func (p parsedQuery) hostName() string {
 	for _, line := range p.header {
 		name, value, _ := strings.Cut(line, ":")
 		if !strings.EqualFold(name, "Host") {
 			continue
 		}
-		var fromHeader parsedQuestion
+		var fromHeader parsedQuery
 		if err := fromHeader.parseAuthority(strings.TrimSpace(value)); err == nil {
 			return fromHeader.serverName()
 		}
@@ -184,23 +184,23 @@ func (p parsedQuestion) hostName() string {
 }
 
 // parseAddresses sets the client IP and the destination IP. Both arguments may be empty.
-func (p *parsedQuestion) parseAddresses(client, address string) error {
+func (p *parsedQuery) parseAddresses(client, address string) error {
 	to, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
 	isPlainIP := err == nil && to.Zone() == ""
 	if address != "" && !isPlainIP {
-		return invalidQuestion("address %q: write an IP address, and the port in the URL", address)
+		return invalidQuery("address %q: write an IP address, and the port in the URL", address)
 	}
 	p.destination = to.Unmap()
 	if err := p.parseClientIP(client); err != nil {
 		return err
 	}
 	if address != "" && !p.clientOmitted && p.destination.Is4() != p.client.Is4() {
-		return invalidQuestion("client %s cannot connect to %s: write addresses of one family", p.client, p.destination)
+		return invalidQuery("client %s cannot connect to %s: write addresses of one family", p.client, p.destination)
 	}
 	return nil
 }
 
-func (p *parsedQuestion) parseClientIP(client string) error {
+func (p *parsedQuery) parseClientIP(client string) error {
 	if client == "" {
 		p.client = placeholderIP(netip.Addr{})
 		p.clientOmitted = true
@@ -208,7 +208,7 @@ func (p *parsedQuestion) parseClientIP(client string) error {
 	}
 	a, err := netip.ParseAddr(client)
 	if err != nil || a.Zone() != "" {
-		return invalidQuestion("client %q: write an IP address", client)
+		return invalidQuery("client %q: write an IP address", client)
 	}
 	p.client = a.Unmap()
 	return nil
@@ -216,7 +216,7 @@ func (p *parsedQuestion) parseClientIP(client string) error {
 
 // chooseListener picks the listener that receives the request. If several fit, it prefers the scheme's default port, and then the
 // client's IP family. ok is false if no listener has the URL's scheme and port.
-func (p parsedQuestion) chooseListener(all []model.Listener) (l model.Listener, ok bool) {
+func (p parsedQuery) chooseListener(all []model.Listener) (l model.Listener, ok bool) {
 	var found []model.Listener
 	for _, l := range all {
 		portFits := p.port == 0 || l.Address.Port() == p.port
@@ -241,7 +241,7 @@ func (p parsedQuestion) chooseListener(all []model.Listener) (l model.Listener, 
 }
 
 // buildProbe returns the dry-run request that the proxy routes as if it had arrived at the listener l.
-func (p parsedQuestion) buildProbe(l model.Listener) luapush.Probe {
+func (p parsedQuery) buildProbe(l model.Listener) luapush.Probe {
 	const clientPort = 50000 // arbitrary, because routing does not depend on it
 	probe := luapush.Probe{
 		TLS: p.scheme == model.HTTPS, Client: netip.AddrPortFrom(p.client, clientPort), Listener: l.Address,

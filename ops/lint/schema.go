@@ -26,9 +26,9 @@ type schemaCheck struct {
 
 // checkSchemas returns a problem for each value of an Ingress, Gateway or route that the API server would refuse.
 func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
-	for _, name := range admission.Kinds() {
-		kind, _ := snapshot.KindNamed(name)
-		rules := rulesFor(name)
+	for _, kindName := range admission.Kinds() {
+		kind, _ := snapshot.KindNamed(kindName)
+		rules := rulesFor(kindName)
 		for o := range kind.All(s) {
 			// Convert the spec to generic JSON values. This cannot fail, because the object was decoded from JSON.
 			text, err := json.Marshal(o)
@@ -39,8 +39,8 @@ func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
 			if err := json.Unmarshal(text, &parsed); err != nil {
 				continue
 			}
-			c := schemaCheck{rules: rules, object: problem.ObjectOf(name, o.Metadata())}
-			c.walk("spec", name, "spec", parsed.Spec)
+			c := schemaCheck{rules: rules, object: problem.ObjectOf(kindName, o.Metadata())}
+			c.walk("spec", kindName, "spec", parsed.Spec)
 			problems = append(problems, c.problems...)
 		}
 	}

@@ -82,33 +82,33 @@ func (f Facts) conditions() health.List {
 	return append(otherConditions, failingRoutes...)
 }
 
-func (a *attentionList) addExpiringCertificates(s admin.Status) {
+func (a *attentionList) addExpiringCertificates(status admin.Status) {
 	var expiring []admin.Certificate
-	for _, c := range s.Certificates {
+	for _, cert := range status.Certificates {
 		// The ID of a Secret is "namespace/name". This skips the generated default certificate, whose ID has no slash.
-		if c.ExpiresSoon(s.Time) && !c.NotAfter.IsZero() && strings.Contains(c.ID, "/") {
-			expiring = append(expiring, c)
+		if cert.ExpiresSoon(status.Time) && !cert.NotAfter.IsZero() && strings.Contains(cert.ID, "/") {
+			expiring = append(expiring, cert)
 		}
 	}
 	slices.SortStableFunc(expiring, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
-	for _, c := range expiring {
+	for _, cert := range expiring {
 		severity := Warning
 		verb := "expires"
-		if c.NotAfter.Before(s.Time) {
+		if cert.NotAfter.Before(status.Time) {
 			severity = Critical
 			verb = "expired"
 		}
 		a.add(severity, "certificate", func() (string, string, string) {
-			namespace, name, _ := strings.Cut(c.ID, "/")
+			namespace, name, _ := strings.Cut(cert.ID, "/")
 			// The default remedy is for a Secret in a manifest file. It prints the two lines to paste into the file.
 			remedy := `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
 			if namespace == claim.IssuedNamespace {
 				remedy = "headgate certificates" // headgate obtains this certificate itself; the command shows why it was not renewed
-			} else if s.Source.Kind == "cluster" {
+			} else if status.Source.Kind == "cluster" {
 				remedy = fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
 					shell.Quote(namespace), shell.Quote(name))
 			}
-			return c.ID, fmt.Sprintf("the certificate %s %s on %s", c.ID, verb, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC")), remedy
+			return cert.ID, fmt.Sprintf("the certificate %s %s on %s", cert.ID, verb, cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC")), remedy
 		})
 	}
 }

@@ -64,9 +64,9 @@ func newCaseRunner(c *testCase, plugin *snapshot.Plugin, namespace string) *case
 	}
 }
 
-func (t *caseRunner) close() {
-	t.backend.Close()
-	t.service.Close()
+func (c *caseRunner) close() {
+	c.backend.Close()
+	c.service.Close()
 }
 
 // stubServer sends the same response to every request, and records the last request.
@@ -94,68 +94,68 @@ func startStubServer(reply response) *stubServer {
 }
 
 // run executes the test case. It returns the unmet expectations, and the lines that the plugin wrote to nginx's error log.
-func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []string) {
+func (c *caseRunner) run(ctx context.Context, g gateway) (differences, logged []string) {
 	// No request is sent if the plugin's configuration was rejected, or if the case expects it to be rejected.
-	configErrors := t.configErrors(g.problems)
-	if t.Expect.Problem != "" {
-		if slices.ContainsFunc(configErrors, containing(t.Expect.Problem)) {
+	configErrors := c.configErrors(g.problems)
+	if c.Expect.Problem != "" {
+		if slices.ContainsFunc(configErrors, containing(c.Expect.Problem)) {
 			return nil, nil
 		}
-		return append(configErrors, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
+		return append(configErrors, fmt.Sprintf("expected a problem with %q", c.Expect.Problem)), nil
 	}
 	if len(configErrors) > 0 {
 		return configErrors, nil
 	}
-	if err := t.awaitTask(ctx, g); err != nil {
-		return []string{err.Error()}, t.readPluginLog(g.errorLog)
+	if err := c.awaitTask(ctx, g); err != nil {
+		return []string{err.Error()}, c.readPluginLog(g.errorLog)
 	}
 	var lastResponse *message
-	for range max(1, t.Repeat) {
-		t.backend.lastRequest.Store(nil)
+	for range max(1, c.Repeat) {
+		c.backend.lastRequest.Store(nil)
 		var err error
-		lastResponse, err = t.send(ctx, g, t.namespace+".test")
+		lastResponse, err = c.send(ctx, g, c.namespace+".test")
 		if err != nil {
 			differences = []string{err.Error()}
 		}
 	}
 	// The plugin's log hook runs after the response was sent. nginx has only one worker here, so the hook has finished once the worker
 	// has responded to another request.
-	_, _ = t.send(ctx, g, "unknown.test")
+	_, _ = c.send(ctx, g, "unknown.test")
 	if lastResponse != nil {
-		differences = append(differences, t.Expect.differences("response", lastResponse)...)
+		differences = append(differences, c.Expect.differences("response", lastResponse)...)
 	}
 	// The plugin may call the external service in the background, so wait for that request.
-	if t.Expect.Service != nil {
+	if c.Expect.Service != nil {
 		select {
-		case <-t.service.received:
+		case <-c.service.received:
 		case <-time.After(requestTimeout):
 		}
 	}
-	differences = slices.Concat(differences, t.Expect.Backend.differences("backend", t.backend.lastRequest.Load()),
-		t.Expect.Service.differences("service", t.service.lastRequest.Load()))
+	differences = slices.Concat(differences, c.Expect.Backend.differences("backend", c.backend.lastRequest.Load()),
+		c.Expect.Service.differences("service", c.service.lastRequest.Load()))
 	// If a failed case does not check the status, show the status anyway, because it often explains the failure.
-	if len(differences) > 0 && lastResponse != nil && t.Expect.Status == 0 {
+	if len(differences) > 0 && lastResponse != nil && c.Expect.Status == 0 {
 		differences = append(differences, fmt.Sprintf("(the response has the status %d)", lastResponse.status))
 	}
 	// Check the log. An error in the plugin fails the case, unless the case expects a particular log line.
-	logged = slices.DeleteFunc(t.readPluginLog(g.errorLog), func(line string) bool { return line == taskSucceeded })
-	if t.Expect.Log != "" && !slices.ContainsFunc(logged, containing(t.Expect.Log)) {
-		differences = append(differences, fmt.Sprintf("expected a line with %q in the log", t.Expect.Log))
-	} else if t.Expect.Log == "" && slices.ContainsFunc(logged, func(line string) bool { return strings.HasPrefix(line, "has failed: ") }) {
+	logged = slices.DeleteFunc(c.readPluginLog(g.errorLog), func(line string) bool { return line == taskSucceeded })
+	if c.Expect.Log != "" && !slices.ContainsFunc(logged, containing(c.Expect.Log)) {
+		differences = append(differences, fmt.Sprintf("expected a line with %q in the log", c.Expect.Log))
+	} else if c.Expect.Log == "" && slices.ContainsFunc(logged, func(line string) bool { return strings.HasPrefix(line, "has failed: ") }) {
 		differences = append(differences, "the plugin has failed")
 	}
 	return differences, logged
 }
 
 // awaitTask waits until the plugin's task, if it has one, has run once.
-func (t *caseRunner) awaitTask(ctx context.Context, g gateway) error {
-	if !slices.Contains(t.plugin.Hooks, "task") {
+func (c *caseRunner) awaitTask(ctx context.Context, g gateway) error {
+	if !slices.Contains(c.plugin.Hooks, "task") {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
 	hasRun := func(line string) bool { return line == taskSucceeded || strings.HasPrefix(line, taskFailed) }
-	for !slices.ContainsFunc(t.readPluginLog(g.errorLog), hasRun) {
+	for !slices.ContainsFunc(c.readPluginLog(g.errorLog), hasRun) {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the task has not finished: %w", ctx.Err())
@@ -170,32 +170,32 @@ func containing(part string) func(string) bool {
 }
 
 // configErrors returns the errors in this case's objects other than the Ingress, such as an invalid plugin configuration.
-func (t *caseRunner) configErrors(problems []problem.Problem) (lines []string) {
+func (c *caseRunner) configErrors(problems []problem.Problem) (lines []string) {
 	for _, p := range problems {
-		if p.Object.Namespace == t.namespace && p.Object.Kind != "Ingress" && !p.Warning {
+		if p.Object.Namespace == c.namespace && p.Object.Kind != "Ingress" && !p.Warning {
 			lines = append(lines, problem.Text(strings.TrimPrefix(p.Field, "spec.plugins[0]."), p.Message))
 		}
 	}
 	return lines
 }
 
-func (t *caseRunner) send(ctx context.Context, g gateway, host string) (*message, error) {
+func (c *caseRunner) send(ctx context.Context, g gateway, host string) (*message, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, t.Request.Method, "http://"+g.address.String()+t.Request.Path, strings.NewReader(t.Request.Body))
+	r, err := http.NewRequestWithContext(ctx, c.Request.Method, "http://"+g.address.String()+c.Request.Path, strings.NewReader(c.Request.Body))
 	if err != nil {
 		return nil, fmt.Errorf("request: %w", err)
 	}
 	r.Host = host
-	for name, value := range t.Request.Headers {
+	for name, value := range c.Request.Headers {
 		r.Header.Set(name, value)
 	}
-	if t.Claims != nil {
-		r.Header.Set(tokenHeader, t.signToken())
+	if c.Claims != nil {
+		r.Header.Set(tokenHeader, c.signToken())
 	}
 	var dialer net.Dialer
-	if t.Request.Client.IsValid() {
-		r.Header.Set(clientHeader, t.Request.Client.String())
+	if c.Request.Client.IsValid() {
+		r.Header.Set(clientHeader, c.Request.Client.String())
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(proxyAddress)}
 	}
 	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, DisableCompression: true}
@@ -212,11 +212,11 @@ func (t *caseRunner) send(ctx context.Context, g gateway, host string) (*message
 }
 
 // readPluginLog returns the messages that this case's plugin wrote to the error log, without the context that nginx adds to each line.
-func (t *caseRunner) readPluginLog(errorLog string) (lines []string) {
+func (c *caseRunner) readPluginLog(errorLog string) (lines []string) {
 	text, _ := os.ReadFile(errorLog) // nginx may not have written one
 	// The proxy prefixes each message with the plugin and its EdgePolicy, which is named "<namespace>/test". The group captures the
 	// message, without suffixes such as " while sending to client" and ", client: 127.0.0.1".
-	pluginLine := regexp.MustCompile(`(?m) of policy ` + t.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
+	pluginLine := regexp.MustCompile(`(?m) of policy ` + c.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
 	for _, found := range pluginLine.FindAllSubmatch(text, -1) {
 		lines = append(lines, string(found[1]))
 	}

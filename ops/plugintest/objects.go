@@ -27,31 +27,31 @@ func meta(namespace, name string) object { return object{"namespace": namespace,
 // buildManifest returns the Kubernetes objects for one plugin test case as YAML. Each case has its own namespace, with an Ingress for
 // the host <namespace>.test, an EdgePolicy that runs the plugin, and the case's Secrets. If the case has claims, buildManifest also
 // generates the JWT signing key.
-func (t *caseRunner) buildManifest() []byte {
-	pluginEntry := object{"name": t.plugin.Name, "optional": t.Optional}
-	if t.Config != nil {
-		pluginEntry["config"] = t.Config
+func (c *caseRunner) buildManifest() []byte {
+	pluginEntry := object{"name": c.plugin.Name, "optional": c.Optional}
+	if c.Config != nil {
+		pluginEntry["config"] = c.Config
 	}
 	spec := object{"plugins": []any{pluginEntry}}
-	secrets := maps.Clone(t.Secrets)
-	if t.Claims != nil {
-		t.jwtKey = rand.Text() + rand.Text()
-		secrets = map[string]map[string]string{issuer: {"key.hmac": t.jwtKey}}
-		maps.Copy(secrets, t.Secrets)
+	secrets := maps.Clone(c.Secrets)
+	if c.Claims != nil {
+		c.jwtKey = rand.Text() + rand.Text()
+		secrets = map[string]map[string]string{issuer: {"key.hmac": c.jwtKey}}
+		maps.Copy(secrets, c.Secrets)
 		spec["authenticate"] = []any{
 			object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}},
 		}
 	}
-	objects := append(routingObjects(t.namespace, t.backend.address),
-		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(t.namespace, "test"), "spec": spec})
+	objects := append(routingObjects(c.namespace, c.backend.address),
+		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(c.namespace, "test"), "spec": spec})
 	for name, data := range secrets {
-		objects = append(objects, object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(t.namespace, name), "stringData": data})
+		objects = append(objects, object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(c.namespace, name), "stringData": data})
 	}
 	var documents []string
 	for _, o := range objects {
 		text, _ := json.Marshal(o) // cannot fail, because the case's values were decoded from YAML
 		// A test case writes "$service" for the URL of the stub server that the plugin can call.
-		documents = append(documents, strings.ReplaceAll(string(text), "$service", "http://"+t.service.address.String()))
+		documents = append(documents, strings.ReplaceAll(string(text), "$service", "http://"+c.service.address.String()))
 	}
 	return []byte(strings.Join(documents, "\n---\n"))
 }
@@ -78,14 +78,14 @@ func routingObjects(namespace string, backend netip.AddrPort) []object {
 }
 
 // signToken returns a JWT (RFC 7519) with the claims of the test case.
-func (t *caseRunner) signToken() string {
+func (c *caseRunner) signToken() string {
 	claims := object{"sub": "test"}
-	maps.Copy(claims, t.Claims)
+	maps.Copy(claims, c.Claims)
 	claims["iss"], claims["aud"], claims["exp"] = issuer, issuer, time.Now().Add(time.Hour).Unix()
 	payload, _ := json.Marshal(claims) // cannot fail, because the claims were decoded from YAML
 	encode := base64.RawURLEncoding.EncodeToString
 	signed := encode([]byte(`{"alg":"HS256"}`)) + "." + encode(payload)
-	mac := hmac.New(sha256.New, []byte(t.jwtKey))
+	mac := hmac.New(sha256.New, []byte(c.jwtKey))
 	mac.Write([]byte(signed))
 	return signed + "." + encode(mac.Sum(nil))
 }

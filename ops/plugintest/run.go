@@ -32,33 +32,33 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var runners []*caseRunner
 	defer func() {
-		for _, t := range runners {
-			t.close()
+		for _, runner := range runners {
+			runner.close()
 		}
 	}()
 	// Write the plugins, and one manifest per test case, into the folder that the gateway reads.
-	for _, s := range suites {
-		if slices.ContainsFunc(runners, func(t *caseRunner) bool { return t.plugin.Name == s.plugin.Name }) {
-			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", s.plugin.Name)
+	for _, suite := range suites {
+		if slices.ContainsFunc(runners, func(runner *caseRunner) bool { return runner.plugin.Name == suite.plugin.Name }) {
+			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", suite.plugin.Name)
 		}
-		if err := os.WriteFile(filepath.Join(dir, s.plugin.Name+pluginfile.Extension), []byte(s.plugin.Source), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, suite.plugin.Name+pluginfile.Extension), []byte(suite.plugin.Source), 0o600); err != nil {
 			return "", 0, err
 		}
-		for _, c := range s.cases {
-			t := newCaseRunner(c, s.plugin, fmt.Sprintf("case-%d", len(runners)+1))
-			runners = append(runners, t)
-			if err := os.WriteFile(filepath.Join(dir, t.namespace+".yaml"), t.buildManifest(), 0o600); err != nil {
+		for _, testCase := range suite.cases {
+			runner := newCaseRunner(testCase, suite.plugin, fmt.Sprintf("case-%d", len(runners)+1))
+			runners = append(runners, runner)
+			if err := os.WriteFile(filepath.Join(dir, runner.namespace+".yaml"), runner.buildManifest(), 0o600); err != nil {
 				return "", 0, err
 			}
 		}
 	}
-	c, address, err := gatewayConfig(ctx, proxy, dir)
+	cfg, address, err := gatewayConfig(ctx, proxy, dir)
 	if err != nil {
 		return "", 0, err
 	}
 	var report strings.Builder
 	var loadErr error
-	err = start(ctx, c, func(problems []problem.Problem, errorLog string) {
+	err = start(ctx, cfg, func(problems []problem.Problem, errorLog string) {
 		loadErr = pluginLoadError(problems, dir)
 		if loadErr == nil {
 			target := gateway{address: address, errorLog: errorLog, problems: problems}
@@ -101,14 +101,14 @@ func pluginLoadError(problems []problem.Problem, dir string) error {
 }
 
 func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strings.Builder) (failures int) {
-	for _, t := range runners {
-		differences, logged := t.run(ctx, g)
+	for _, runner := range runners {
+		differences, logged := runner.run(ctx, g)
 		verdict := "ok  "
 		if len(differences) > 0 {
 			verdict = "FAIL"
 			failures++
 		}
-		fmt.Fprintf(report, "%s %s: %s\n", verdict, t.plugin.Name, t.Name)
+		fmt.Fprintf(report, "%s %s: %s\n", verdict, runner.plugin.Name, runner.Name)
 		for _, line := range differences {
 			fmt.Fprintf(report, "       %s\n", line)
 		}

@@ -77,13 +77,13 @@ func setSessionNiceness(ctx context.Context, pid int) error {
 }
 
 // launch starts nginx with a raised scheduling priority. If the kernel does not allow that, nginx runs with the normal priority.
-func (u *Proxy) launch(ctx context.Context) error {
-	logFailure := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
-	startNginx := func() error { return u.nginx.Launch(ctx) }
+func (p *Proxy) launch(ctx context.Context) error {
+	logFailure := func(err error) { p.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
+	startNginx := func() error { return p.nginx.Launch(ctx) }
 	if err := startWithTimeSlice(proxyTimeSlice, startNginx, logFailure); err != nil {
 		return err
 	}
-	if err := setSessionNiceness(ctx, u.nginx.Condition().MasterPID); err != nil {
+	if err := setSessionNiceness(ctx, p.nginx.Condition().MasterPID); err != nil {
 		logFailure(err)
 	}
 	return nil

@@ -61,134 +61,134 @@ func Open(ctx context.Context, c config.Config, configErr error, log *slog.Logge
 }
 
 // Close closes the connection to nginx's control socket. nginx keeps running.
-func (u *Proxy) Close() { u.control.Close() }
+func (p *Proxy) Close() { p.control.Close() }
 
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
-func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
+func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
 	// Unlike the unit's other commands, Bootstrap runs as the daemon's user. Setting ProxyDir keeps `nginx -t` out of the folder that
 	// nginx's user can write, so that it follows no symlinks planted there.
-	u.processConfig.ProxyDir = u.paths.ProxyDir
-	u.nginx = nginxproc.New(u.processConfig)
-	acceptedconfig.LogRefused(u.log, u.configErr) // logs nothing if configErr is nil
-	machine, err := assemble.Prepare(u.config, u.paths, u.installation, time.Now())
+	p.processConfig.ProxyDir = p.paths.ProxyDir
+	p.nginx = nginxproc.New(p.processConfig)
+	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
+	machine, err := assemble.Prepare(p.config, p.paths, p.installation, time.Now())
 	if err != nil {
 		return err
 	}
-	if err := u.nginx.ClearSockets(ctx); err != nil {
+	if err := p.nginx.ClearSockets(ctx); err != nil {
 		return err
 	}
 	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
-	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.nginx, AppliedFile: u.paths.Applied})
-	if err := u.nginx.Check(ctx); err == nil && !portsLost {
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.Applied})
+	if err := p.nginx.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
-	cfg, everApplied, err := u.installLastApplied(ctx, u.config, machine)
+	renderInput, everApplied, err := p.installLastApplied(ctx, p.config, machine)
 	accepted, acceptedErr := loadAccepted()
-	if err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
+	if err != nil && acceptedErr == nil && len(accepted.Changes(p.config)) > 0 {
 		// The current file may have a mistake that only nginx finds, such as an unknown cipher. Retry with the accepted configuration.
 		installErr := err
-		cfg, everApplied, err = u.installLastApplied(ctx, accepted, machine)
+		renderInput, everApplied, err = p.installLastApplied(ctx, accepted, machine)
 		if err == nil {
-			acceptedconfig.LogRefused(u.log, installErr)
+			acceptedconfig.LogRefused(p.log, installErr)
 		}
 	}
 	switch {
 	case err == nil && everApplied:
-		u.log.Info("nginx.conf is the one that was applied last")
+		p.log.Info("nginx.conf is the one that was applied last")
 		return nil
 	case err == nil:
-		u.log.Info("nginx.conf has no listeners: nothing was ever applied, and the daemon writes them")
+		p.log.Info("nginx.conf has no listeners: nothing was ever applied, and the daemon writes them")
 		return nil
 	}
-	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
+	p.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
 	// As a last resort, start nginx without listeners and without included files.
-	cfg.AppliedFile = ""
-	cfg.Layout.Includes = nil
-	conf, _, err := reconcile.LastApplied(cfg)
+	renderInput.AppliedFile = ""
+	renderInput.Layout.Includes = nil
+	nginxConf, _, err := reconcile.LastApplied(renderInput)
 	if err != nil {
 		return err
 	}
-	return u.nginx.Install(ctx, conf)
+	return p.nginx.Install(ctx, nginxConf)
 }
 
 // installLastApplied writes the nginx.conf for the state that the daemon applied last, with the settings of c. everApplied is false if
 // the daemon has never applied any state.
-func (u *Proxy) installLastApplied(
+func (p *Proxy) installLastApplied(
 	ctx context.Context, c config.Config, machine assemble.Machine,
-) (cfg reconcile.Config, everApplied bool, err error) {
+) (renderInput reconcile.Config, everApplied bool, err error) {
 	// Apply the settings from the ingress-nginx ConfigMap, of which the daemon keeps a copy on disk.
 	savedConfigMap, configMapErr := configmap.Load(c)
 	c = configmap.Restore(c, savedConfigMap).Config
 	machine.OpenFiles = assemble.OpenFilesLimit(c)
-	cfg = reconcile.Config{
-		Layout: assemble.Layout(c, u.paths, machine), Settings: assemble.Settings(c),
-		Listeners: assemble.Listeners(c), Ports: u.nginx, AppliedFile: u.paths.Applied,
+	renderInput = reconcile.Config{
+		Layout: assemble.Layout(c, p.paths, machine), Settings: assemble.Settings(c),
+		Listeners: assemble.Listeners(c), Ports: p.nginx, AppliedFile: p.paths.Applied,
 	}
-	included, includesErr := includes.Load(u.paths.Includes)
-	cfg.Layout.Includes = included
-	conf, everApplied, err := reconcile.LastApplied(cfg)
+	included, includesErr := includes.Load(p.paths.Includes)
+	renderInput.Layout.Includes = included
+	nginxConf, everApplied, err := reconcile.LastApplied(renderInput)
 	// Fail closed if the saved ConfigMap or the included files cannot be read, because they may restrict access.
 	err = errors.Join(err, configMapErr, includesErr)
 	if err == nil {
-		err = u.nginx.Install(ctx, conf)
+		err = p.nginx.Install(ctx, nginxConf)
 	}
-	return cfg, everApplied, err
+	return renderInput, everApplied, err
 }
 
 // Start starts nginx in the background, and returns when nginx is serving.
-func (u *Proxy) Start(ctx context.Context) error {
+func (p *Proxy) Start(ctx context.Context) error {
 	// The daemon's `nginx -t` creates the temporary folders at each boot. Taking ownership of them is therefore routine, and is not logged.
-	if _, err := nginxproc.EnsureOwnedFolders(u.paths.Temp); err != nil {
+	if _, err := nginxproc.EnsureOwnedFolders(p.paths.Temp); err != nil {
 		return err
 	}
 	// The temporary folders are in memory. PlaceBodies replaces those for large bodies with symlinks to a folder on disk.
-	_, err := nginxproc.EnsureOwnedFolders(u.paths.Bodies)
+	_, err := nginxproc.EnsureOwnedFolders(p.paths.Bodies)
 	if err == nil {
-		err = assemble.PlaceBodies(u.paths, assemble.Account{}) // the empty Account means that nginx does not switch users
+		err = assemble.PlaceBodies(p.paths, assemble.Account{}) // the empty Account means that nginx does not switch users
 	}
 	if err != nil {
-		u.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder",
-			"folder", u.paths.Bodies, "err", err)
+		p.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder",
+			"folder", p.paths.Bodies, "err", err)
 	}
-	return u.launch(ctx)
+	return p.launch(ctx)
 }
 
 // Reload makes nginx load the nginx.conf on disk. If the daemon has requested an upgrade, Reload replaces the running nginx instead.
 // upgrade is non-nil whenever an upgrade was attempted, even if it failed.
-func (u *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err error) {
-	if err := u.RepairFolders(); err != nil {
+func (p *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err error) {
+	if err := p.RepairFolders(); err != nil {
 		return nil, err
 	}
 	// An nginx that an older release started may still keep its response cache in memory. Move the cache to disk.
-	if err := assemble.PlaceCache(u.paths); err != nil {
-		u.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", u.paths.Bodies, "err", err)
+	if err := assemble.PlaceCache(p.paths); err != nil {
+		p.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", p.paths.Bodies, "err", err)
 	}
-	if proxyupdate.TakeRequest(u.paths) {
-		result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.nginx, Control: u.control}.Run(ctx)
+	if proxyupdate.TakeRequest(p.paths) {
+		result, err := proxyupdate.Upgrade{Config: p.config, Proxy: p.nginx, Control: p.control}.Run(ctx)
 		return &result, err
 	}
-	return nil, u.nginx.CheckAndReload(ctx)
+	return nil, p.nginx.CheckAndReload(ctx)
 }
 
 // Upgrade replaces the running nginx with the binary on disk. With force, it does so even if the new nginx fails its test run.
-func (u *Proxy) Upgrade(ctx context.Context, force bool) (proxyupdate.Result, error) {
-	if err := u.RepairFolders(); err != nil {
+func (p *Proxy) Upgrade(ctx context.Context, force bool) (proxyupdate.Result, error) {
+	if err := p.RepairFolders(); err != nil {
 		return proxyupdate.Result{}, err
 	}
-	return proxyupdate.Upgrade{Config: u.config, Proxy: u.nginx, Control: u.control, Force: force}.Run(ctx)
+	return proxyupdate.Upgrade{Config: p.config, Proxy: p.nginx, Control: p.control, Force: force}.Run(ctx)
 }
 
 // RepairFolders makes nginx the owner of its temporary folders again, both in memory (paths.Temp) and on disk (paths.Bodies).
-func (u *Proxy) RepairFolders() error {
+func (p *Proxy) RepairFolders() error {
 	var errs []error
-	for _, dir := range []string{u.paths.Temp, u.paths.Bodies} {
+	for _, dir := range []string{p.paths.Temp, p.paths.Bodies} {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 			continue // nginx has not run yet
 		}
 		repaired, err := nginxproc.EnsureOwnedFolders(dir)
 		if len(repaired) > 0 {
-			u.log.Info("folders of temporary files belonged to another user, and belong to nginx again", "folder", dir, "names", repaired)
+			p.log.Info("folders of temporary files belonged to another user, and belong to nginx again", "folder", dir, "names", repaired)
 		}
 		errs = append(errs, err)
 	}
@@ -196,15 +196,15 @@ func (u *Proxy) RepairFolders() error {
 }
 
 // Stop ends nginx. If systemd is about to start the unit again, the workers keep serving until Start takes over their listeners.
-func (u *Proxy) Stop(ctx context.Context) error {
+func (p *Proxy) Stop(ctx context.Context) error {
 	// systemd also runs this command during a restart and after a crash. In both cases, isFinalStop is false.
 	isFinalStop, err := nginxproc.Stopping(ctx, assemble.ProxyUnit)
 	if err != nil {
-		u.log.Warn("cannot query systemd: assuming a stop", "err", err)
+		p.log.Warn("cannot query systemd: assuming a stop", "err", err)
 	}
 	if isFinalStop || err != nil {
-		return u.nginx.Quit(ctx)
+		return p.nginx.Quit(ctx)
 	}
 	// Kill only nginx's master process, so that its workers keep serving.
-	return u.nginx.KillMaster(ctx)
+	return p.nginx.KillMaster(ctx)
 }

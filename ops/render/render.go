@@ -42,9 +42,9 @@ type Output struct {
 }
 
 // Errors counts the problems that are not warnings.
-func (p Output) Errors() int {
+func (o Output) Errors() int {
 	n := 0
-	for _, problem := range p.Problems {
+	for _, problem := range o.Problems {
 		if !problem.Warning {
 			n++
 		}
@@ -53,21 +53,21 @@ func (p Output) Errors() int {
 }
 
 // Summary returns a line such as "2 hosts, 5 routes".
-func (p Output) Summary() string {
-	return fmt.Sprintf("%s, %s", pluralize(p.hosts, "host"), pluralize(p.routes, "route"))
+func (o Output) Summary() string {
+	return fmt.Sprintf("%s, %s", pluralize(o.hosts, "host"), pluralize(o.routes, "route"))
 }
 
 // Notes returns one line per problem, followed by lines about the values that could not be checked.
-func (p Output) Notes() []string {
+func (o Output) Notes() []string {
 	var lines []string
-	for _, problem := range p.Problems {
+	for _, problem := range o.Problems {
 		lines = append(lines, problem.Line())
 	}
-	if n := len(p.NotValidated); n > 0 {
-		lines = append(lines, fmt.Sprintf("%s not validated, for want of a proxy: %q", pluralize(n, "regular expression"), p.NotValidated))
+	if n := len(o.NotValidated); n > 0 {
+		lines = append(lines, fmt.Sprintf("%s not validated, for want of a proxy: %q", pluralize(n, "regular expression"), o.NotValidated))
 	}
-	if n := len(p.NotResolved); n > 0 {
-		lines = append(lines, fmt.Sprintf("%s not resolved: %q", pluralize(n, "external name"), p.NotResolved))
+	if n := len(o.NotResolved); n > 0 {
+		lines = append(lines, fmt.Sprintf("%s not resolved: %q", pluralize(n, "external name"), o.NotResolved))
 	}
 	return lines
 }

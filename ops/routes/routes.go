@@ -77,12 +77,12 @@ type Table struct {
 
 // Describe converts a search result into its API form.
 func (t Table) Describe(hit Hit) Route {
-	h := hit.host
-	r := hit.route
+	host := hit.host
+	route := hit.route
 	out := Route{
-		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value,
-		When: redactedConditions(r), Rule: r.RuleField(),
-		Class: h.Class, Kind: r.Source.Kind, Object: routecheck.SourceName(r), Traffic: t.trafficOf(hit),
+		Host: host.Name, Listener: host.Listener, TLS: host.TLS, Type: route.Match.Path.Type, Path: route.Match.Path.Value,
+		When: redactedConditions(route), Rule: route.RuleField(),
+		Class: host.Class, Kind: route.Source.Kind, Object: routecheck.SourceName(route), Traffic: t.trafficOf(hit),
 	}
 	if port := t.portOf(out.Listener); port != nil {
 		out.Port = port.Address.Port()
@@ -90,8 +90,8 @@ func (t Table) Describe(hit Hit) Route {
 	}
 	// Add the backends, filters, policies and problems. A rule that splits its traffic has one variant of the route per backend.
 	t.addVariants(&out, hit)
-	for _, c := range canaries(r) {
-		canaryTraffic := t.Traffic(h.Name, c.Source())
+	for _, c := range canaries(route) {
+		canaryTraffic := t.Traffic(host.Name, c.Source())
 		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: &canaryTraffic})
 	}
 	return out
@@ -101,16 +101,16 @@ var redactionSalt = rand.Text() //nolint:gochecknoglobals // must stay the same 
 
 // redactedConditions formats the route's match conditions, and hides values that may be tokens. Each hidden value becomes a salted
 // hash, so that rules that differ only in such a value can still be told apart.
-func redactedConditions(r *model.Route) string {
+func redactedConditions(route *model.Route) string {
 	hider := redact.Hider(func(secret string) string {
 		sum := sha256.Sum256([]byte(redactionSalt + secret))
 		return fmt.Sprintf("[redacted %x]", sum[:4])
 	})
-	return hider.Conditions(r.Match.When).String()
+	return hider.Conditions(route.Match.When).String()
 }
 
-func canaries(r *model.Route) []canary.Canary {
-	f, _ := model.FilterOf[canary.Filter](r.Filters)
+func canaries(route *model.Route) []canary.Canary {
+	f, _ := model.FilterOf[canary.Filter](route.Filters)
 	return f.List
 }
 
@@ -119,37 +119,37 @@ func (t Table) countEndpoints(id model.UpstreamID) int {
 }
 
 // unavailableReason returns why the route responds with an error, or "" if it works.
-func (t Table) unavailableReason(r *model.Route) string {
-	if r.Unavailable != "" {
-		return r.Unavailable
+func (t Table) unavailableReason(route *model.Route) string {
+	if route.Unavailable != "" {
+		return route.Unavailable
 	}
-	hasEndpoints := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
+	hasEndpoints := slices.ContainsFunc(route.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
 	// Missing endpoints do not matter if the gateway generates the response itself, as it does for a redirect.
-	if len(r.Backends) > 0 && !hasEndpoints && !r.RespondsItself() {
+	if len(route.Backends) > 0 && !hasEndpoints && !route.RespondsItself() {
 		return "its Service has no ready endpoints"
 	}
 	return ""
 }
 
-// Closed returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A path
+// ClosedReason returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A path
 // is closed if its route is unavailable, or if serving it would bypass the access check of another object.
-func (t Table) Closed(key traffic.RouteKey) string {
-	for _, h := range t.Model.Hosts {
-		if string(h.Name) != key.Host {
+func (t Table) ClosedReason(key traffic.RouteKey) string {
+	for _, host := range t.Model.Hosts {
+		if string(host.Name) != key.Host {
 			continue
 		}
-		for _, r := range h.Routes {
+		for _, route := range host.Routes {
 			// The proxy counts a route's requests under a text label. The traffic key is the parsed form of that label.
-			label := string(traffic.AppendLabel(nil, h.Name, r.Source))
+			label := string(traffic.AppendLabel(nil, host.Name, route.Source))
 			if traffic.ParseLabel(label) != key {
 				continue
 			}
-			if r.Unavailable != "" {
-				return r.Match.Path.Value + " is closed: " + r.Unavailable
+			if route.Unavailable != "" {
+				return route.Match.Path.Value + " is closed: " + route.Unavailable
 			}
-			if len(r.Closings) > 0 {
+			if len(route.Closings) > 0 {
 				// A closing describes requests that this route rejects because another object protects them.
-				closing := r.Closings[0]
+				closing := route.Closings[0]
 				protector := closing.For
 				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it",
 					closing.Match.Path.Value, protector.Kind, protector.Namespace, protector.Name)
@@ -160,14 +160,14 @@ func (t Table) Closed(key traffic.RouteKey) string {
 }
 
 // problems returns the problems of the route's object, Service, certificate and policies.
-func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
-	namespace, secret, _ := strings.Cut(string(h.Certificate), "/")
-	serviceNamespace, service := r.Source.ServiceName()
+func (t Table) problems(host *model.Host, route *model.Route) []admin.Problem {
+	secretNamespace, secret, _ := strings.Cut(string(host.Certificate), "/")
+	serviceNamespace, service := route.Source.ServiceName()
 	var found []admin.Problem
 	for _, o := range []problem.Object{
-		{Kind: r.Source.Kind, Namespace: r.Source.Namespace, Name: r.Source.Name},
+		{Kind: route.Source.Kind, Namespace: route.Source.Namespace, Name: route.Source.Name},
 		{Kind: "Service", Namespace: serviceNamespace, Name: service},
-		{Kind: "Secret", Namespace: namespace, Name: secret},
+		{Kind: "Secret", Namespace: secretNamespace, Name: secret},
 	} {
 		if o.Name != "" {
 			found = append(found, assemble.ProblemsOf(t.Problems, o.Kind, o.Namespace, o.Name)...)
@@ -176,12 +176,12 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	// Drop the problems that concern other paths of the same object. For a Gateway API route, these are the problems of other rules. For
 	// an Ingress path that has a backend, these are the problems about missing backends.
 	found = slices.DeleteFunc(found, func(p admin.Problem) bool {
-		if r.Rule > 0 { // only Gateway API routes have a rule number
-			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, r.RuleField())
+		if route.Rule > 0 { // only Gateway API routes have a rule number
+			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, route.RuleField())
 		}
-		return len(r.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
+		return len(route.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
 	})
-	for _, policy := range r.Policies {
+	for _, policy := range route.Policies {
 		namespace, name, _ := strings.Cut(policy, "/")
 		found = append(found, assemble.ProblemsOf(t.Problems, snapshot.KindEdgePolicy, namespace, name)...)
 	}
@@ -189,14 +189,14 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 }
 
 // appendFilterNames appends the names of the route's filters, and of the built-in features that are displayed as filters.
-func appendFilterNames(names []string, h *model.Host, r *model.Route) []string {
-	if h.Passthrough {
+func appendFilterNames(names []string, host *model.Host, route *model.Route) []string {
+	if host.Passthrough {
 		names = append(names, "tls_passthrough")
 	}
-	if r.Clients != "" { // the route has an IP allow-list
+	if route.Clients != "" { // the route has an IP allow-list
 		names = append(names, routecheck.SourceRange)
 	}
-	for _, f := range r.Inline { // simple actions that the router applies itself
+	for _, f := range route.Inline { // simple actions that the router applies itself
 		switch f.(type) {
 		case model.RedirectHTTPS:
 			names = append(names, "to_https")
@@ -204,7 +204,7 @@ func appendFilterNames(names []string, h *model.Host, r *model.Route) []string {
 			names = append(names, "rewrite")
 		}
 	}
-	for _, routeFilter := range r.Filters {
+	for _, routeFilter := range route.Filters {
 		names = append(names, routeFilter.Kind())
 	}
 	return names

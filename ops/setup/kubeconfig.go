@@ -27,8 +27,8 @@ type ClusterAccess struct {
 
 // Kubeconfig returns a kubeconfig that embeds the CA and refers to the token file.
 func (a ClusterAccess) Kubeconfig() ([]byte, error) {
-	u, err := url.Parse(a.Server)
-	if err != nil || !isValidAPIServerURL(u) {
+	serverURL, err := url.Parse(a.Server)
+	if err != nil || !isValidAPIServerURL(serverURL) {
 		return nil, fmt.Errorf("--api-server %q: write the URL of the API server, such as https://10.0.0.1:6443", redactPassword(a.Server))
 	}
 	ca, err := os.ReadFile(a.CA)
@@ -54,7 +54,7 @@ func (a ClusterAccess) Kubeconfig() ([]byte, error) {
 		return nil, fmt.Errorf("--token-file: %w", err)
 	}
 	return encodeKubeconfig(&api.Config{
-		Clusters:       map[string]*api.Cluster{kubeconfigEntryName: {Server: u.String(), CertificateAuthorityData: ca}},
+		Clusters:       map[string]*api.Cluster{kubeconfigEntryName: {Server: serverURL.String(), CertificateAuthorityData: ca}},
 		AuthInfos:      map[string]*api.AuthInfo{kubeconfigEntryName: {TokenFile: path}},
 		Contexts:       map[string]*api.Context{kubeconfigEntryName: {Cluster: kubeconfigEntryName, AuthInfo: kubeconfigEntryName}},
 		CurrentContext: kubeconfigEntryName,

@@ -31,7 +31,7 @@ type Answers struct {
 	OwnAddress string
 	Peers      []string
 	// GroupName is the name of the group of headgate hosts. An empty name selects the default.
-	Cluster string
+	GroupName string
 	// KeyFile is the path of the secret that the hosts share. It is required if there are VIPs.
 	KeyFile string
 	// BGP lists the routers to which the VIPs are announced. If it lists none, the VIPs are announced by ARP and NDP.
@@ -42,30 +42,30 @@ type Answers struct {
 
 // BuildConfig builds and validates the configuration of the first host, for `headgate init`.
 func (a Answers) BuildConfig() (config.Config, error) {
-	c := config.Default()
-	c.Kubeconfig = a.Kubeconfig
-	c.Manifests = a.Manifests
-	c.Standalone = a.Standalone
+	cfg := config.Default()
+	cfg.Kubeconfig = a.Kubeconfig
+	cfg.Manifests = a.Manifests
+	cfg.Standalone = a.Standalone
 	// With direct return, pods respond to clients without passing through this host. The feature relies on the status of Services, so it
 	// is enabled only if there is a Kubernetes cluster.
-	c.LoadBalancer.DirectReturn = a.Kubeconfig != ""
-	if a.Cluster != "" {
-		c.Gossip.Cluster = a.Cluster
+	cfg.LoadBalancer.DirectReturn = a.Kubeconfig != ""
+	if a.GroupName != "" {
+		cfg.Gossip.Cluster = a.GroupName
 	}
-	c.VIP.Interface = a.Interface
-	c.VIP.Addresses = a.VIPs
-	c.VIP = WithControlPlane(c.VIP, a.ControlPlane)
-	c.BGP = a.BGP
+	cfg.VIP.Interface = a.Interface
+	cfg.VIP.Addresses = a.VIPs
+	cfg.VIP = WithControlPlane(cfg.VIP, a.ControlPlane)
+	cfg.BGP = a.BGP
 	// The hosts that share VIPs coordinate by gossip, which needs the shared secret and the list of all members.
-	if c.SharesAddresses() {
-		c.Gossip.KeyFile = a.KeyFile
+	if cfg.SharesAddresses() {
+		cfg.Gossip.KeyFile = a.KeyFile
 	}
-	if c.SharesAddresses() && a.OwnAddress != "" {
-		c.Gossip.Peers = withoutDuplicates(append([]string{a.OwnAddress}, a.Peers...))
+	if cfg.SharesAddresses() && a.OwnAddress != "" {
+		cfg.Gossip.Peers = withoutDuplicates(append([]string{a.OwnAddress}, a.Peers...))
 	} else {
-		c.Gossip.Peers = withoutDuplicates(a.Peers)
+		cfg.Gossip.Peers = withoutDuplicates(a.Peers)
 	}
-	return a.completeAndValidate(c)
+	return a.completeAndValidate(cfg)
 }
 
 // CheckHosts validates only the VIPs and the addresses or names of the other hosts. It uses placeholders for all other answers.
@@ -77,37 +77,37 @@ func CheckHosts(vips, peers []string) error {
 
 // BuildJoinConfig builds and validates the configuration of an additional host, for `headgate join`. The settings that all hosts share
 // come from join, the parsed token from an existing host. The remaining settings come from the answers.
-func (a Answers) BuildJoinConfig(j Join) (config.Config, error) {
-	c := config.Default()
-	c.Kubeconfig = a.Kubeconfig
-	c.Manifests = a.Manifests
-	c.Standalone = a.Standalone
-	c.VIP.Interface = a.Interface
-	c.Gossip.KeyFile = a.KeyFile
-	j.applyTo(&c)
+func (a Answers) BuildJoinConfig(join Join) (config.Config, error) {
+	cfg := config.Default()
+	cfg.Kubeconfig = a.Kubeconfig
+	cfg.Manifests = a.Manifests
+	cfg.Standalone = a.Standalone
+	cfg.VIP.Interface = a.Interface
+	cfg.Gossip.KeyFile = a.KeyFile
+	join.applyTo(&cfg)
 	if a.OwnAddress != "" {
-		c.Gossip.Peers = withoutDuplicates(append(slices.Clone(c.Gossip.Peers), a.OwnAddress))
+		cfg.Gossip.Peers = withoutDuplicates(append(slices.Clone(cfg.Gossip.Peers), a.OwnAddress))
 	}
-	return a.completeAndValidate(c)
+	return a.completeAndValidate(cfg)
 }
 
-func (a Answers) completeAndValidate(c config.Config) (config.Config, error) {
-	if !c.HasSource() && c.VIP.ControlPlane.Enabled() {
-		c.Standalone = true // the cluster does not exist yet
+func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
+	if !cfg.HasSource() && cfg.VIP.ControlPlane.Enabled() {
+		cfg.Standalone = true // the cluster does not exist yet
 	}
-	if !c.HasSource() {
-		return c, errors.New(
+	if !cfg.HasSource() {
+		return cfg, errors.New(
 			"no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
-	if len(c.VIP.All()) == 0 && len(a.Peers) > 0 {
-		return c, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
+	if len(cfg.VIP.All()) == 0 && len(a.Peers) > 0 {
+		return cfg, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
 	}
-	if len(c.VIP.All()) == 0 && len(c.BGP.Peers) > 0 {
-		return c, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
+	if len(cfg.VIP.All()) == 0 && len(cfg.BGP.Peers) > 0 {
+		return cfg, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
 	}
-	c.ACME.Email = a.ACMEEmail
-	c.Publish.Addresses = addressesToPublish(c.VIP.WithoutControlPlane())
-	return c, flattenErrors(c.Check())
+	cfg.ACME.Email = a.ACMEEmail
+	cfg.Publish.Addresses = addressesToPublish(cfg.VIP.WithoutControlPlane())
+	return cfg, flattenErrors(cfg.Check())
 }
 
 // addressesToPublish returns the VIPs without prefix lengths, as they appear in the status of Ingresses.
@@ -152,7 +152,7 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 
 // RenderConfig returns the content of headgate.yaml: the keys that differ from the defaults, with a comment on each section. The
 // result is deterministic.
-func RenderConfig(c config.Config) []byte {
+func RenderConfig(cfg config.Config) []byte {
 	defaults := config.Default()
 	var b bytes.Buffer
 	b.WriteString(`# headgate's configuration. Every key, its default and its range: 'headgate help keys', and
@@ -160,22 +160,22 @@ func RenderConfig(c config.Config) []byte {
 # 'headgate check' validates a change; 'headgate reload' applies it and says what needs a restart.
 
 `)
-	if c.Kubeconfig != "" {
-		fmt.Fprintf(&b, "# The cluster to read. A renewed file is used without a restart.\nkubeconfig: %s\n", config.Quote(c.Kubeconfig))
-	} else if c.Standalone {
+	if cfg.Kubeconfig != "" {
+		fmt.Fprintf(&b, "# The cluster to read. A renewed file is used without a restart.\nkubeconfig: %s\n", config.Quote(cfg.Kubeconfig))
+	} else if cfg.Standalone {
 		b.WriteString("# No cluster and no folder: 'headgate apply -f FILE' says what is served.\nstandalone: true\n")
 	} else {
-		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", config.QuoteList(c.Manifests))
+		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", config.QuoteList(cfg.Manifests))
 	}
 	b.WriteString(`
 # An Ingress is served if its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
 # takeOverIngressNginx: true
 `)
-	if c.ACME.Enabled() {
+	if cfg.ACME.Enabled() {
 		b.WriteString("\n# An Ingress or Gateway with the annotation headgate.io/acme: \"true\" gets its certificates from Let's Encrypt.\n")
-		fmt.Fprintf(&b, "acme:\n  email: %s\n", config.Quote(c.ACME.Email))
+		fmt.Fprintf(&b, "acme:\n  email: %s\n", config.Quote(cfg.ACME.Email))
 	}
-	if c.LoadBalancer.DirectReturn {
+	if cfg.LoadBalancer.DirectReturn {
 		b.WriteString(`
 # Services of type LoadBalancer need pools of addresses. With externalTrafficPolicy: Local, their pods see the client IP.
 loadBalancer:
@@ -183,27 +183,27 @@ loadBalancer:
   # pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]
 `)
 	}
-	if len(c.VIP.All()) == 0 {
+	if len(cfg.VIP.All()) == 0 {
 		b.WriteString(`
 # To share an address with other hosts: 'headgate init --force' with --vip, --interface and --member.
 `)
 		return b.Bytes()
 	}
 	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n",
-		config.QuoteList(c.Publish.Addresses))
+		config.QuoteList(cfg.Publish.Addresses))
 	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
 	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
-	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", config.Quote(c.Gossip.Cluster), config.QuoteList(c.Gossip.Peers))
+	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", config.Quote(cfg.Gossip.Cluster), config.QuoteList(cfg.Gossip.Peers))
 	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n",
-		config.Quote(c.Gossip.KeyFile))
-	if c.Gossip.Listen != defaults.Gossip.Listen {
-		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))
+		config.Quote(cfg.Gossip.KeyFile))
+	if cfg.Gossip.Listen != defaults.Gossip.Listen {
+		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(cfg.Gossip.Listen.String()))
 	}
-	if c.Gossip.MTU != defaults.Gossip.MTU {
-		fmt.Fprintf(&b, "  mtu: %d\n", c.Gossip.MTU)
+	if cfg.Gossip.MTU != defaults.Gossip.MTU {
+		fmt.Fprintf(&b, "  mtu: %d\n", cfg.Gossip.MTU)
 	}
-	writeVIP(&b, c.VIP, defaults.VIP)
-	writeBGP(&b, c.BGP)
+	writeVIP(&b, cfg.VIP, defaults.VIP)
+	writeBGP(&b, cfg.BGP)
 	return b.Bytes()
 }
 

@@ -43,7 +43,7 @@ func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
 		"manifests": {Manifests: []string{"/srv/a b", `/srv/"odd": {`}, KeyFile: "/etc/headgate/gossip.key"},
 		"two hosts": {
 			Kubeconfig: "/etc/headgate/kubeconfig", KeyFile: "/srv/gossip.key", Interface: "eth0", VIPs: []string{"192.0.2.10", "2001:db8::1/64"},
-			OwnAddress: "10.0.0.11", Peers: []string{"10.0.0.12", "edge3.example.com"}, Cluster: "edge",
+			OwnAddress: "10.0.0.11", Peers: []string{"10.0.0.12", "edge3.example.com"}, GroupName: "edge",
 		},
 	} {
 		c, err := answers.BuildConfig()
@@ -119,7 +119,7 @@ func TestInvalidAnswersAreRejected(t *testing.T) {
 		"members and no VIP":                         {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
 		"vip.interface: no interface for":            {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
 		`vip.addresses[0]: "edge" is not an address`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
-		`gossip.group: "two words"`:                  {Kubeconfig: "/k", KeyFile: "/g", Cluster: "two words"},
+		`gossip.group: "two words"`:                  {Kubeconfig: "/k", KeyFile: "/g", GroupName: "two words"},
 		`gossip.members[0]: "a b" is neither an addr`: {
 			Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"192.0.2.10"}, Peers: []string{"a b"},
 		},

@@ -122,10 +122,10 @@ func describeCause(summary failure.Summary, observations Observations, m *model.
 
 // countRefusingPods counts the endpoints whose latest error is "connection refused", and returns the port of the last such endpoint.
 func countRefusingPods(upstream *model.Upstream, observations Observations) (pods int, port uint16) {
-	for _, peer := range upstream.Peers {
-		if last := observations.LastError(peer.Address.String()); last != nil && last.Reason == failure.ConnectionRefused {
+	for _, endpoint := range upstream.Peers {
+		if last := observations.LastError(endpoint.Address.String()); last != nil && last.Reason == failure.ConnectionRefused {
 			pods++
-			port = peer.Address.Port()
+			port = endpoint.Address.Port()
 		}
 	}
 	return pods, port

@@ -41,8 +41,8 @@ const (
 type adoptionFixture struct {
 	*composetest.World
 	t *testing.T
-	// settings are further lines of the configuration.
-	settings string
+	// extraConfig are further lines of the configuration.
+	extraConfig string
 }
 
 func newAdoptionFixture(t *testing.T) *adoptionFixture {
@@ -68,7 +68,7 @@ func (a *adoptionFixture) restartWithPolicies(policies ...string) {
 	file := filepath.Join(a.t.TempDir(), "headgate.yaml")
 	text := "listeners: {http: ['192.0.2.1:80', '192.0.2.2:8080'], https: []}\n" +
 		"gateways: [{name: shop/public, addresses: [192.0.2.2], shadow: true}]\npolicies: [" + strings.Join(policies, ", ") + "]\n"
-	if err := os.WriteFile(file, []byte(text+a.settings), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(text+a.extraConfig), 0o600); err != nil {
 		a.t.Fatal(err)
 	}
 	c, err := config.Load(file, nil, config.SourceOptional)
@@ -359,7 +359,7 @@ func TestOnlyTheNamedGatewayIsServed(t *testing.T) {
 func TestAnAdoptedClass(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"edge/sso", officeOnly)
-	a.settings = "ingressClasses: [{name: us, shadow: true, policies: [" + a.replacementEntry("use: shop/second,", "Middleware/edge/sso") +
+	a.extraConfig = "ingressClasses: [{name: us, shadow: true, policies: [" + a.replacementEntry("use: shop/second,", "Middleware/edge/sso") +
 		"]}]\n"
 	a.applyIngress("public", "traefik.ingress.kubernetes.io/router.entrypoints: websecure")
 	// A custom Traefik entry point may be a private port, so it counts as access control and needs its own entry.

@@ -26,24 +26,24 @@ import (
 
 // Paths are the files of one daemon and its proxy (docs/reference/files.md).
 type Paths struct {
-	StateLog    string // the state that was pushed to nginx; contains private keys
-	Applied     string // which nginx.conf was applied last
-	Streams     string // the routing table of the stream process
-	Quarantine  string // backend endpoints that are not used, because their IP addresses may belong to other pods by now
-	Guard       string // object counts, from which the loss guard detects a mass deletion
-	LastGood    string // the last valid version of each object whose newest version is invalid
-	Providers   string // last good keys of identity providers
-	Gateways    string // folder with the most recently read Gateway API objects
-	Countries   string // the IP-to-country table built from geoipDatabase; must be next to StateLog
-	ACME        string // folder of accounts and certificates
-	ACMESocket  string // the proxy forwards TLS-ALPN-01 challenge connections to this socket
-	Includes    string // the last working version of the administrator's custom nginx directives
-	Served      string // which cluster the group of edge hosts serves, and a digest of the served state
-	Expected    string // names of the files that a new host still has to fetch from the other hosts
-	APIServers  string // the cluster's API servers, as they were last listed
-	Handover    string // addresses and keys carried over from the previous home cluster (the source of routes)
-	HomeCopy    string // copy of the home cluster's objects, if there are several clusters
-	WebhookKeys string // copy of the Secret of the admission webhook
+	StateLog             string // the state that was pushed to nginx; contains private keys
+	Applied              string // which nginx.conf was applied last
+	Streams              string // the routing table of the stream process
+	Quarantine           string // backend endpoints that are not used, because their IP addresses may belong to other pods by now
+	LossGuardCounts      string // object counts, from which the loss guard detects a mass deletion
+	LastGood             string // the last valid version of each object whose newest version is invalid
+	IdentityProviderKeys string // last good keys of identity providers
+	Gateways             string // folder with the most recently read Gateway API objects
+	Countries            string // the IP-to-country table built from geoipDatabase; must be next to StateLog
+	ACME                 string // folder of accounts and certificates
+	ACMESocket           string // the proxy forwards TLS-ALPN-01 challenge connections to this socket
+	Includes             string // the last working version of the administrator's custom nginx directives
+	Served               string // which cluster the group of edge hosts serves, and a digest of the served state
+	ExpectedFiles        string // names of the files that a new host still has to fetch from the other hosts
+	APIServers           string // the cluster's API servers, as they were last listed
+	Handover             string // addresses and keys carried over from the previous home cluster (the source of routes)
+	HomeCopy             string // copy of the home cluster's objects, if there are several clusters
+	WebhookKeys          string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
 	PID           string
@@ -67,25 +67,25 @@ func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "head
 func PathsOf(c config.Config) Paths {
 	runtimePath := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }
 	p := Paths{
-		StateLog:    filepath.Join(c.StateDir, "state.log"),
-		Applied:     filepath.Join(c.StateDir, "applied.json"),
-		LastGood:    filepath.Join(c.StateDir, "last-good.json"),
-		Providers:   filepath.Join(c.StateDir, "providers.json"),
-		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
-		APIServers:  filepath.Join(c.StateDir, "api-servers.json"),
-		Streams:     filepath.Join(c.StateDir, "streams.json"),
-		Quarantine:  filepath.Join(c.StateDir, "quarantine.json"),
-		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
-		ACME:        filepath.Join(c.StateDir, "acme"),
-		ACMESocket:  runtimePath(nginxconf.ACMESocket),
-		Includes:    filepath.Join(c.StateDir, "includes.json"),
-		Served:      filepath.Join(c.StateDir, "served.json"),
-		Expected:    filepath.Join(c.StateDir, "expected-files.json"),
-		Handover:    filepath.Join(c.StateDir, "clusters", "handover.json"),
-		HomeCopy:    filepath.Join(c.StateDir, "clusters", "home.json"),
-		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
-		Countries:   filepath.Join(c.StateDir, "countries"),
-		Bodies:      filepath.Join(c.StateDir, "bodies"),
+		StateLog:             filepath.Join(c.StateDir, "state.log"),
+		Applied:              filepath.Join(c.StateDir, "applied.json"),
+		LastGood:             filepath.Join(c.StateDir, "last-good.json"),
+		IdentityProviderKeys: filepath.Join(c.StateDir, "providers.json"),
+		Gateways:             filepath.Join(c.StateDir, "gateway-api"),
+		APIServers:           filepath.Join(c.StateDir, "api-servers.json"),
+		Streams:              filepath.Join(c.StateDir, "streams.json"),
+		Quarantine:           filepath.Join(c.StateDir, "quarantine.json"),
+		LossGuardCounts:      filepath.Join(c.StateDir, "lossguard.json"),
+		ACME:                 filepath.Join(c.StateDir, "acme"),
+		ACMESocket:           runtimePath(nginxconf.ACMESocket),
+		Includes:             filepath.Join(c.StateDir, "includes.json"),
+		Served:               filepath.Join(c.StateDir, "served.json"),
+		ExpectedFiles:        filepath.Join(c.StateDir, "expected-files.json"),
+		Handover:             filepath.Join(c.StateDir, "clusters", "handover.json"),
+		HomeCopy:             filepath.Join(c.StateDir, "clusters", "home.json"),
+		WebhookKeys:          filepath.Join(c.StateDir, "webhook.json"),
+		Countries:            filepath.Join(c.StateDir, "countries"),
+		Bodies:               filepath.Join(c.StateDir, "bodies"),
 
 		Conf:          runtimePath("nginx.conf"),
 		PID:           runtimePath("nginx.pid"),

@@ -12,13 +12,13 @@ import (
 // TestShareErrorQueue checks that the file for nginx's error messages gets mode 0666, whether or not it already exists.
 // The daemon and nginx's workers run as different users, and both write to it.
 func TestShareErrorQueue(t *testing.T) {
-	p := makeTestPaths(t)
+	paths := makeTestPaths(t)
 	for range 2 { // the first call creates the file, and the second finds it
-		if err := ShareErrorQueue(p.ErrorQueue); err != nil {
+		if err := ShareErrorQueue(paths.ErrorQueue); err != nil {
 			t.Fatal(err)
 		}
 	}
-	info, err := os.Stat(p.ErrorQueue)
+	info, err := os.Stat(paths.ErrorQueue)
 	if err != nil || info.Mode().Perm() != 0o666 {
 		t.Errorf("got %v, %v; want a file with mode 0666", info, err)
 	}
@@ -30,12 +30,12 @@ func TestShareErrorQueueDoesNotFollowSymlinks(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can change the owner of a file")
 	}
-	p := makeTestPaths(t)
+	paths := makeTestPaths(t)
 	target := filepath.Join(t.TempDir(), "kept")
-	if err := errors.Join(os.WriteFile(target, nil, 0o600), os.Symlink(target, p.ErrorQueue)); err != nil {
+	if err := errors.Join(os.WriteFile(target, nil, 0o600), os.Symlink(target, paths.ErrorQueue)); err != nil {
 		t.Fatal(err)
 	}
-	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
+	if err := ShareErrorQueue(paths.ErrorQueue); err != nil {
 		t.Fatal(err)
 	}
 	var stat unix.Stat_t

@@ -31,7 +31,7 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 		fixture.applyRoute("route", "{"+toWeb+"}")
 		fixture.applyIngress("ingress", "")
 		fixture.applyIngress("streamed", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`)
-		fixture.settings = settings
+		fixture.extraConfig = settings
 		fixture.restartWithPolicies()
 		served := map[model.HostName]flags{}
 		for _, host := range fixture.Build().Model.Hosts {

@@ -14,7 +14,7 @@ func ReachOptions(c config.Config) reach.Options {
 		Mode: r.Mode, Routes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
 		ProbeInterval: time.Duration(r.ProbeInterval), Drain: time.Duration(r.Drain), VIPs: vips(c.VIP),
 		// SNAT says whether forwarded connections use the virtual IP as their source. Health probes must use the same source.
-		SNAT: reach.SNAT{Always: c.VIP.SNAT == config.SNATVIP, Never: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
+		SNAT: reach.SNAT{AlwaysVIP: c.VIP.SNAT == config.SNATVIP, NeverVIP: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
 	}
 	// The planner needs the name servers, because no route to pods may cover them.
 	for _, server := range c.DNS.Servers {

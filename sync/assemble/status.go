@@ -27,9 +27,9 @@ type Reports struct {
 	// MasterEnded is true if the last known nginx master process has exited.
 	MasterEnded bool
 	// StoredState summarises the state log. It is used after a restart, while nginx serves that state because no new one is built yet.
-	Logged lastgood.State
-	Checks healthcheck.Stats   // the active health checks of endpoints
-	Guard  lossguard.Condition // the loss guard, which holds back sudden mass deletions
+	StoredState  lastgood.State
+	HealthChecks healthcheck.Stats   // the active health checks of endpoints
+	LossGuard    lossguard.Condition // the loss guard, which holds back sudden mass deletions
 }
 
 // Status adds the components' reports to base. The caller fills base with the constant fields and the health of the object source.
@@ -49,10 +49,10 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status.Revision = admin.Revision{Desired: loop.Desired, Applied: loop.Applied}
 	if loop.LastKnownGood { // nothing has been built yet, so the proxy serves the contents of the state log
 		status.Revision = admin.Revision{Desired: loop.Proxy.Revision, Applied: loop.Proxy.Revision}
-		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.Logged.Pushed}
+		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.StoredState.Pushed}
 		status.Counts = admin.Counts{
-			Hosts: reports.Logged.Hosts, Routes: reports.Logged.Routes, Upstreams: reports.Logged.Upstreams, Peers: reports.Logged.Peers,
-			Certificates: reports.Logged.Certificates,
+			Hosts: reports.StoredState.Hosts, Routes: reports.StoredState.Routes, Upstreams: reports.StoredState.Upstreams, Peers: reports.StoredState.Peers,
+			Certificates: reports.StoredState.Certificates,
 		}
 	}
 	status.Ready = loop.Ready
@@ -70,8 +70,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	}
 	status.LastReload = lastReload(loop.LastReload)
 	status.Proxy = proxyStatus(status.Proxy.Mode, reports)
-	status.Health = healthCheckStatus(reports.Checks)
-	status.LossGuard = lossGuardStatus(reports.Guard)
+	status.Health = healthCheckStatus(reports.HealthChecks)
+	status.LossGuard = lossGuardStatus(reports.LossGuard)
 	status.Problems = convertProblems(loop.Problems)
 	if loop.Result != nil {
 		status.Counts = countModel(loop.Result.Model)
@@ -84,17 +84,17 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 func healthCheckStatus(h healthcheck.Stats) admin.Health {
 	return admin.Health{
 		Up: h.Up, Down: h.Down, Unknown: h.Unknown, Running: h.Running, LateMs: h.Late.Milliseconds(),
-		Succeeded: h.Succeeded, Failed: h.Failed, Void: h.Void, WentDown: h.WentDown, CameUp: h.CameUp,
+		Succeeded: h.Succeeded, Failed: h.Failed, Void: h.Inconclusive, WentDown: h.WentDown, CameUp: h.CameUp,
 	}
 }
 
 // upstreamsAllDown returns the IDs of the upstreams in which every endpoint (peer) is down, not counting draining endpoints.
 func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 	var ids []string
-	for c := range list.All() {
+	for check := range list.All() {
 		candidates, down := 0, 0
-		for i := range c.Peers {
-			endpoint := &c.Peers[i]
+		for i := range check.Peers {
+			endpoint := &check.Peers[i]
 			if endpoint.Draining {
 				continue
 			}
@@ -104,7 +104,7 @@ func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 			}
 		}
 		if candidates > 0 && down == candidates {
-			ids = append(ids, string(c.Upstream))
+			ids = append(ids, string(check.Upstream))
 		}
 	}
 	return ids
@@ -144,13 +144,13 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 }
 
 func proxyStatus(mode string, reports Reports) admin.Proxy {
-	p := reports.Loop.Proxy
-	hasResponded := p.Boot != "" // Boot is an ID that the running proxy reports
+	reported := reports.Loop.Proxy
+	hasResponded := reported.Boot != "" // Boot is an ID that the running proxy reports
 	out := admin.Proxy{
 		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && hasResponded, Error: errorText(reports.Loop.ProxyErr),
 		Restarts:  reports.Process.Restarts,
-		MasterPID: p.MasterPID, NginxVersion: p.NginxVersion, LuaBuild: p.LuaBuild, Generation: p.Generation,
-		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free, WorkerCrashes: p.WorkerCrashes, LastCrashMs: p.LastCrashMs,
+		MasterPID: reported.MasterPID, NginxVersion: reported.NginxVersion, LuaBuild: reported.LuaBuild, Generation: reported.Generation,
+		DictCapacityBytes: reported.Dict.Capacity, DictFreeBytes: reported.Dict.Free, WorkerCrashes: reported.WorkerCrashes, LastCrashMs: reported.LastCrashMs,
 	}
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
@@ -158,7 +158,7 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 		// The workers have outlived their master process. The status appends this text to "nginx has lost its master process, …".
 		out.Error = "headgate is starting a new one"
 	}
-	for _, w := range p.Workers {
+	for _, w := range reported.Workers {
 		out.Workers = append(out.Workers, workerStatus(w))
 	}
 	return out

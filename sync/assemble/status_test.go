@@ -90,8 +90,8 @@ func TestStatus(t *testing.T) {
 func TestStatusOfTheLastKnownGood(t *testing.T) {
 	pushed := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	got := Status(admin.Status{}, Reports{
-		Loop:   reconcile.Status{LastKnownGood: true, Proxy: luapush.State{Boot: "b", Revision: 5}},
-		Logged: lastgood.State{Summary: luastate.Summary{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}, Pushed: pushed},
+		Loop:        reconcile.Status{LastKnownGood: true, Proxy: luapush.State{Boot: "b", Revision: 5}},
+		StoredState: lastgood.State{Summary: luastate.Summary{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}, Pushed: pushed},
 	})
 	if !got.LastKnownGood {
 		t.Error("the status does not say that the stored state is served")

@@ -24,31 +24,31 @@ type daemonConflict struct {
 }
 
 // notePush records that the other daemon has pushed, and starts or extends the backoff.
-func (r *daemonConflict) notePush(name string, now time.Time) {
-	if now.Sub(r.lastSeen) > conflictResetTime {
-		r.wait = 0
+func (c *daemonConflict) notePush(name string, now time.Time) {
+	if now.Sub(c.lastSeen) > conflictResetTime {
+		c.wait = 0
 	}
-	if now.Before(r.resumeAt) {
+	if now.Before(c.resumeAt) {
 		// It pushed again during our back-off. That is the same conflict, so the delay does not grow.
-		r.resumeAt = now.Add(r.wait)
+		c.resumeAt = now.Add(c.wait)
 	} else {
-		r.wait = retry.Backoff{Initial: initialConflictWait, Max: maxConflictWait}.Next(r.wait)
-		r.resumeAt = now.Add(r.wait)
+		c.wait = retry.Backoff{Initial: initialConflictWait, Max: maxConflictWait}.Next(c.wait)
+		c.resumeAt = now.Add(c.wait)
 	}
-	r.otherDaemon = name
-	r.lastSeen = now
+	c.otherDaemon = name
+	c.lastSeen = now
 }
 
 // noteLocked notes that the other daemon holds the push lock. The delay does not grow, because nothing was overwritten. The lock of a
 // dead daemon expires within ten seconds.
-func (r *daemonConflict) noteLocked(name string, now time.Time) {
-	r.otherDaemon = name
-	r.lastSeen = now
-	r.resumeAt = now.Add(initialConflictWait)
+func (c *daemonConflict) noteLocked(name string, now time.Time) {
+	c.otherDaemon = name
+	c.lastSeen = now
+	c.resumeAt = now.Add(initialConflictWait)
 }
 
 // until returns the end of the backoff. The time is in the past if no backoff is active.
-func (r *daemonConflict) until() time.Time { return r.resumeAt }
+func (c *daemonConflict) until() time.Time { return c.resumeAt }
 
 // markResolved ends the conflict after this daemon has applied its state successfully.
-func (r *daemonConflict) markResolved() { r.otherDaemon = "" }
+func (c *daemonConflict) markResolved() { c.otherDaemon = "" }

@@ -59,17 +59,17 @@ type retrySchedule struct {
 }
 
 // noteFailure schedules a retry with a longer delay, and returns that delay.
-func (b *retrySchedule) noteFailure(now time.Time) time.Duration {
-	b.wait = retry.Backoff{Initial: initialRetryDelay, Max: maxRetryDelay}.Next(b.wait)
-	b.at = now.Add(b.wait)
-	return b.wait
+func (s *retrySchedule) noteFailure(now time.Time) time.Duration {
+	s.wait = retry.Backoff{Initial: initialRetryDelay, Max: maxRetryDelay}.Next(s.wait)
+	s.at = now.Add(s.wait)
+	return s.wait
 }
 
 // scheduleAfter schedules a retry without increasing the backoff.
-func (b *retrySchedule) scheduleAfter(now time.Time, wait time.Duration) { b.at = now.Add(wait) }
+func (s *retrySchedule) scheduleAfter(now time.Time, wait time.Duration) { s.at = now.Add(wait) }
 
 // clear cancels the pending retry. reset forgets the failures.
-func (b *retrySchedule) clear() { b.at = time.Time{} }
-func (b *retrySchedule) reset() { b.wait = 0 }
+func (s *retrySchedule) clear() { s.at = time.Time{} }
+func (s *retrySchedule) reset() { s.wait = 0 }
 
-func (b *retrySchedule) due() time.Time { return b.at }
+func (s *retrySchedule) due() time.Time { return s.at }

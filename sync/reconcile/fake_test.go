@@ -88,7 +88,7 @@ func (n *fakeNginx) Changed() <-chan struct{} { return n.changed }
 
 func (n *fakeNginx) HandOver(context.Context) (bool, error) { return false, nil }
 
-func (n *fakeNginx) DrainingGenerations() (now, most int) {
+func (n *fakeNginx) DrainingGenerations() (current, limit int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.draining, 8
@@ -123,13 +123,13 @@ func (n *fakeNginx) recreateDict() {
 	if _, err := os.Stat(n.logPath); err != nil {
 		return
 	}
-	l, _ := statelog.Open(statelog.Config{Path: n.logPath}) // the daemon holds the lock, so this only reads
-	defer func() { _ = l.Close() }()
-	n.dict.revision = l.Revision()
-	pointers, bodies := l.Held()
+	stateLog, _ := statelog.Open(statelog.Config{Path: n.logPath}) // the daemon holds the lock, so this only reads
+	defer func() { _ = stateLog.Close() }()
+	n.dict.revision = stateLog.Revision()
+	pointers, bodies := stateLog.Held()
 	n.dict.pointers = pointers
 	for hash := range bodies {
-		b, err := l.Body(hash)
+		b, err := stateLog.Body(hash)
 		if err != nil {
 			panic(err)
 		}
@@ -232,49 +232,49 @@ type fakeControlClient struct {
 	name string
 }
 
-func (s fakeControlClient) Pusher() string { return s.name }
+func (c fakeControlClient) Pusher() string { return c.name }
 
-func (s fakeControlClient) checkReachable() error {
-	if !s.running || s.unreachable {
+func (c fakeControlClient) checkReachable() error {
+	if !c.running || c.unreachable {
 		return luapush.ErrUnreachable
 	}
 	return nil
 }
 
 // State reports nginx's state. The master has the PID 1, the current worker 2, and the worker from before the last reload 3.
-func (s fakeControlClient) State(context.Context) (luapush.State, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.staleResponses > 0 && s.beforeReload.Generation != "" {
-		s.staleResponses--
+func (c fakeControlClient) State(context.Context) (luapush.State, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.staleResponses > 0 && c.beforeReload.Generation != "" {
+		c.staleResponses--
 		return luapush.State{
-			Boot: fmt.Sprint("boot-", s.boots), Schema: luastate.Schema, LuaBuild: s.beforeReload.LuaBuild,
-			Generation: s.beforeReload.Generation, Revision: s.dict.revision, MasterPID: 1, Pusher: s.pusher,
-			Dict: luapush.Dict{Capacity: s.capacity},
-		}, s.checkReachable()
+			Boot: fmt.Sprint("boot-", c.boots), Schema: luastate.Schema, LuaBuild: c.beforeReload.LuaBuild,
+			Generation: c.beforeReload.Generation, Revision: c.dict.revision, MasterPID: 1, Pusher: c.pusher,
+			Dict: luapush.Dict{Capacity: c.capacity},
+		}, c.checkReachable()
 	}
-	workers := []luapush.Worker{{PID: 2, Generation: s.generation, Revision: s.dict.revision}}
-	if s.beforeReload.Generation != "" {
-		workers = append(workers, luapush.Worker{PID: 3, Generation: s.beforeReload.Generation, Leaving: s.oldWorkerReports == 0})
-		s.oldWorkerReports = max(0, s.oldWorkerReports-1)
+	workers := []luapush.Worker{{PID: 2, Generation: c.generation, Revision: c.dict.revision}}
+	if c.beforeReload.Generation != "" {
+		workers = append(workers, luapush.Worker{PID: 3, Generation: c.beforeReload.Generation, Leaving: c.oldWorkerReports == 0})
+		c.oldWorkerReports = max(0, c.oldWorkerReports-1)
 	}
 	return luapush.State{
-		Boot: fmt.Sprint("boot-", s.boots), Schema: luastate.Schema, LuaBuild: s.luaBuild, Generation: s.generation,
-		Revision: s.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: s.capacity}, Pusher: s.pusher, Workers: workers,
-		Checksum: new(s.dict.checksum()),
-	}, s.checkReachable()
+		Boot: fmt.Sprint("boot-", c.boots), Schema: luastate.Schema, LuaBuild: c.luaBuild, Generation: c.generation,
+		Revision: c.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: c.capacity}, Pusher: c.pusher, Workers: workers,
+		Checksum: new(c.dict.checksum()),
+	}, c.checkReachable()
 }
 
-func (s fakeControlClient) Keys(context.Context) (luapush.Keys, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.listings++
-	return luapush.Keys{Pointers: maps.Clone(s.dict.pointers), Bodies: slices.Collect(maps.Keys(s.dict.bodies))}, s.checkReachable()
+func (c fakeControlClient) Keys(context.Context) (luapush.Keys, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.listings++
+	return luapush.Keys{Pointers: maps.Clone(c.dict.pointers), Bodies: slices.Collect(maps.Keys(c.dict.bodies))}, c.checkReachable()
 }
 
-func (s fakeControlClient) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c fakeControlClient) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	verdicts := map[string]string{}
 	for _, p := range patterns {
 		if strings.Contains(p, "(") {
@@ -283,56 +283,56 @@ func (s fakeControlClient) CheckRegexes(_ context.Context, patterns []string) (m
 			verdicts[p] = ""
 		}
 	}
-	return verdicts, s.checkReachable()
+	return verdicts, c.checkReachable()
 }
 
-func (s fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := s.checkReachable(); err != nil {
+func (c fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err := c.checkReachable(); err != nil {
 		return 0, err
 	}
 	switch {
-	case s.lockHolder != "":
-		return 0, &luapush.ResponseError{Kind: luapush.ErrBusy, Status: 409, Pusher: s.lockHolder}
-	case p.Revision <= s.dict.revision:
+	case c.lockHolder != "":
+		return 0, &luapush.ResponseError{Kind: luapush.ErrBusy, Status: 409, Pusher: c.lockHolder}
+	case p.Revision <= c.dict.revision:
 		return 0, &luapush.ResponseError{Kind: luapush.ErrStale, Status: 409}
-	case !p.AnyBase && p.Base != s.dict.revision:
+	case !p.AnyBase && p.Base != c.dict.revision:
 		return 0, &luapush.ResponseError{Kind: luapush.ErrBaseMismatch, Status: 409}
-	case s.noMemory || s.sizeAfter(p.Records) > s.capacity:
+	case c.noMemory || c.sizeAfter(p.Records) > c.capacity:
 		return 0, &luapush.ResponseError{Kind: luapush.ErrMemory, Status: 507}
 	}
 	for _, r := range p.Records {
 		switch r.Op {
 		case luastate.OpBody:
-			s.dict.bodies[r.Key] = string(r.Value)
+			c.dict.bodies[r.Key] = string(r.Value)
 		case luastate.OpPointer:
-			if _, ok := s.dict.bodies[string(r.Value)]; !ok {
+			if _, ok := c.dict.bodies[string(r.Value)]; !ok {
 				return 0, fmt.Errorf("pointer %s to no body", r.Key)
 			}
-			s.dict.pointers[r.Key] = string(r.Value)
+			c.dict.pointers[r.Key] = string(r.Value)
 		case luastate.OpRevision:
-			s.dict.revision = p.Revision
-			s.pusher = s.name
+			c.dict.revision = p.Revision
+			c.pusher = c.name
 		case luastate.OpDeletePointer:
-			delete(s.dict.pointers, r.Key)
+			delete(c.dict.pointers, r.Key)
 		case luastate.OpDeleteBody:
-			delete(s.dict.bodies, r.Key)
+			delete(c.dict.bodies, r.Key)
 		}
 	}
-	s.events = append(s.events, "push")
-	s.pushes = append(s.pushes, time.Now())
-	if s.loseAcks > 0 {
-		s.loseAcks--
+	c.events = append(c.events, "push")
+	c.pushes = append(c.pushes, time.Now())
+	if c.loseAcks > 0 {
+		c.loseAcks--
 		return 0, luapush.ErrUnreachable
 	}
 	return p.Revision, nil
 }
 
 // sizeAfter roughly estimates the size of the dict after adding the records.
-func (s fakeControlClient) sizeAfter(records []luastate.Record) int64 {
+func (c fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 	var n int64
-	for _, b := range s.dict.bodies {
+	for _, b := range c.dict.bodies {
 		n += int64(len(b))
 	}
 	for _, r := range records {
@@ -347,17 +347,17 @@ func (s fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 //   - "regex" uses the name as a regular expression, which nginx must validate.
 //   - "cert-X" has a valid certificate. "keep-X" has the same certificate with an invalid Secret.
 type fakeBuilder struct {
-	hostTLS   model.HostTLS
-	settings  model.Settings
-	listeners []model.Listener
-	verdicts  map[string]string // regular expression → compile error
-	mu        *sync.Mutex       // guards rejected, upstreams and profiles; shared by copies of the builder
-	rejected  map[string]string // profile name → why nginx has rejected it
-	builds    int
-	names     []string                 // the DNS names of ExternalName Services
-	upstreams map[string]string        // host → name of its Service, which has one endpoint
-	profiles  map[string]model.Profile // host → profile; overrides the name's prefix
-	edit      func(*model.Host)        // changes each host at the end; may be nil
+	hostTLS       model.HostTLS
+	settings      model.Settings
+	listeners     []model.Listener
+	verdicts      map[string]string // regular expression → compile error
+	mu            *sync.Mutex       // guards rejected, upstreams and profiles; shared by copies of the builder
+	rejected      map[string]string // profile name → why nginx has rejected it
+	builds        int
+	externalNames []string                 // the DNS names of ExternalName Services
+	upstreams     map[string]string        // host → name of its Service, which has one endpoint
+	profiles      map[string]model.Profile // host → profile; overrides the name's prefix
+	edit          func(*model.Host)        // changes each host at the end; may be nil
 }
 
 func (b *fakeBuilder) LearnRegexes(v map[string]string)    { maps.Copy(b.verdicts, v) }
@@ -384,7 +384,7 @@ func newProfile(body model.BodyClass, buffering bool) model.Profile {
 
 func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	b.builds++
-	result := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.names}
+	result := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames}
 	for _, ingress := range s.Ingresses {
 		path := "/" + strings.Repeat("x", int(ingress.Generation)) // Generation is the N of "name*N"; see setIngresses
 		route := &model.Route{
@@ -526,92 +526,92 @@ func newLoopTestEnv(t testing.TB) *loopTestEnv {
 }
 
 // newDaemon prepares a new run of the daemon. It keeps the fake nginx and the files of the previous run.
-func (w *loopTestEnv) newDaemon(name string) {
-	w.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
-	w.builder.settings = model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 20}
-	w.builder.listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
-	w.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}
-	w.log, _ = statelog.Open(statelog.Config{Path: filepath.Join(w.dir, "state.log")})
-	w.cfg = Config{
-		Source: w.source, Builder: w.builder, Proxy: w.nginx, Control: fakeControlClient{w.nginx, name}, StateLog: w.log,
+func (e *loopTestEnv) newDaemon(name string) {
+	e.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
+	e.builder.settings = model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 20}
+	e.builder.listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
+	e.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}
+	e.log, _ = statelog.Open(statelog.Config{Path: filepath.Join(e.dir, "state.log")})
+	e.cfg = Config{
+		Source: e.source, Builder: e.builder, Proxy: e.nginx, Control: fakeControlClient{e.nginx, name}, StateLog: e.log,
 		Layout: nginxconf.Layout{
 			PIDFile: "/run/h/pid", TempDir: "/run/h/temp", ControlSocket: "/run/h/c.sock",
 			ErrorLog: "stderr", StateLog: "/var/h/state.log", LuaDir: "/run/h/lua/build1", LuaBuild: "build1", TLSDir: "/run/h/tls",
 		},
-		Settings: w.builder.settings, Listeners: w.builder.listeners, AppliedFile: filepath.Join(w.dir, "applied.json"),
-		Applied: func(p Pass) { w.passes = append(w.passes, p) },
-		Log:     slog.New(slog.NewTextHandler(w.t.Output(), nil)),
+		Settings: e.builder.settings, Listeners: e.builder.listeners, AppliedFile: filepath.Join(e.dir, "applied.json"),
+		Applied: func(p Pass) { e.passes = append(e.passes, p) },
+		Log:     slog.New(slog.NewTextHandler(e.t.Output(), nil)),
 	}
 }
 
-func (w *loopTestEnv) start() {
-	w.t.Helper()
-	w.loop = New(w.cfg)
-	ctx, cancel := context.WithCancel(w.t.Context())
+func (e *loopTestEnv) start() {
+	e.t.Helper()
+	e.loop = New(e.cfg)
+	ctx, cancel := context.WithCancel(e.t.Context())
 	done := make(chan error, 1)
-	go func() { done <- w.loop.Run(ctx) }()
-	w.stop = sync.OnceFunc(func() {
+	go func() { done <- e.loop.Run(ctx) }()
+	e.stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
-			w.t.Error(err)
+			e.t.Error(err)
 		}
-		if err := w.log.Close(); err != nil {
-			w.t.Error(err)
+		if err := e.log.Close(); err != nil {
+			e.t.Error(err)
 		}
 	})
 	synctest.Wait()
 }
 
 // startAndServe starts the loop with the space-separated Ingresses, and expects one reload and one push to serve them.
-func (w *loopTestEnv) startAndServe(names string) {
-	w.t.Helper()
-	w.start()
-	w.updateAndExpect(names, "reload", "push")
+func (e *loopTestEnv) startAndServe(names string) {
+	e.t.Helper()
+	e.start()
+	e.updateAndExpect(names, "reload", "push")
 }
 
 // updateAndExpect replaces the Ingresses with the space-separated names. It expects that nginx then serves them, and that exactly the
 // given events have occurred.
-func (w *loopTestEnv) updateAndExpect(names string, events ...string) {
-	w.t.Helper()
+func (e *loopTestEnv) updateAndExpect(names string, events ...string) {
+	e.t.Helper()
 	list := strings.Fields(names)
-	w.source.setIngresses(list...)
-	w.settle()
+	e.source.setIngresses(list...)
+	e.settle()
 	for i, name := range list {
 		list[i], _, _ = strings.Cut(name, "*")
 	}
 	slices.Sort(list)
-	w.expectHostsAndEvents(strings.Join(list, " "), events...)
+	e.expectHostsAndEvents(strings.Join(list, " "), events...)
 }
 
-func (w *loopTestEnv) expectHealthy() {
-	w.t.Helper()
-	if s := w.loop.Status(); s.Err != nil || !s.Ready {
-		w.t.Errorf("status %+v", s)
+func (e *loopTestEnv) expectHealthy() {
+	e.t.Helper()
+	if s := e.loop.Status(); s.Err != nil || !s.Ready {
+		e.t.Errorf("status %+v", s)
 	}
 }
 
 // settle advances the clock far enough for debouncing and one retry.
-func (w *loopTestEnv) settle() {
-	w.wait(150 * time.Millisecond)
+func (e *loopTestEnv) settle() {
+	e.wait(150 * time.Millisecond)
 }
 
-func (w *loopTestEnv) wait(d time.Duration) {
+func (e *loopTestEnv) wait(d time.Duration) {
 	time.Sleep(d) // simulated time
 	synctest.Wait()
 }
 
-func (w *loopTestEnv) changeNginx(f func(*fakeNginx)) {
-	w.nginx.mu.Lock()
-	defer w.nginx.mu.Unlock()
-	f(w.nginx)
+func (e *loopTestEnv) changeNginx(f func(*fakeNginx)) {
+	e.nginx.mu.Lock()
+	defer e.nginx.mu.Unlock()
+	f(e.nginx)
 }
 
 // servedHosts returns the names of the virtual hosts in nginx, sorted and separated by spaces.
-func (w *loopTestEnv) servedHosts() string {
-	w.nginx.mu.Lock()
-	defer w.nginx.mu.Unlock()
+func (e *loopTestEnv) servedHosts() string {
+	e.nginx.mu.Lock()
+	defer e.nginx.mu.Unlock()
 	var names []string
-	for p := range w.nginx.dict.pointers {
+	for p := range e.nginx.dict.pointers {
 		if h, ok := strings.CutPrefix(p, "host/"); ok {
 			names = append(names, h)
 		}
@@ -621,15 +621,15 @@ func (w *loopTestEnv) servedHosts() string {
 }
 
 // expectHostsAndEvents checks the served hosts, and the events since the last call.
-func (w *loopTestEnv) expectHostsAndEvents(hosts string, events ...string) {
-	w.t.Helper()
-	if got := w.servedHosts(); got != hosts {
-		w.t.Errorf("the proxy serves %q, want %q (status: %v)", got, hosts, w.loop.Status().Err)
+func (e *loopTestEnv) expectHostsAndEvents(hosts string, events ...string) {
+	e.t.Helper()
+	if got := e.servedHosts(); got != hosts {
+		e.t.Errorf("the proxy serves %q, want %q (status: %v)", got, hosts, e.loop.Status().Err)
 	}
-	w.nginx.mu.Lock()
-	defer w.nginx.mu.Unlock()
-	if !slices.Equal(w.nginx.events, events) {
-		w.t.Errorf("events %q, want %q", w.nginx.events, events)
+	e.nginx.mu.Lock()
+	defer e.nginx.mu.Unlock()
+	if !slices.Equal(e.nginx.events, events) {
+		e.t.Errorf("events %q, want %q", e.nginx.events, events)
 	}
-	w.nginx.events = nil
+	e.nginx.events = nil
 }

@@ -17,14 +17,14 @@ import (
 // expected events: "reload" of nginx, or "push" of routes into the running nginx.
 //
 // expectFiles checks the names and contents of the files that came with the last nginx.conf.
-func (w *loopTestEnv) expectFiles(want map[string]string) {
-	w.t.Helper()
+func (e *loopTestEnv) expectFiles(want map[string]string) {
+	e.t.Helper()
 	got := map[string]string{}
-	for _, f := range w.nginx.files {
+	for _, f := range e.nginx.files {
 		got[strings.TrimPrefix(f.Path, "/run/h/tls/")] = string(f.Content)
 	}
 	if d := cmp.Diff(want, got); d != "" {
-		w.t.Errorf("files of the configuration: -want +got\n%s", d)
+		e.t.Errorf("files of the configuration: -want +got\n%s", d)
 	}
 }
 

@@ -270,7 +270,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	l.adoptOrStartProxy(ctx)
 	l.debounce.noteChange(time.Now())
 
-	observe := tick.After(l.cfg.ObservePeriod)
+	nextObservation := tick.After(l.cfg.ObservePeriod)
 	rebuild := time.NewTicker(rebuildPeriod)
 	defer rebuild.Stop()
 	timer := time.NewTimer(0)
@@ -295,14 +295,14 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.debounce.noteChange(time.Now())
 		case <-l.streamsChanged():
 			l.debounce.noteChange(time.Now())
-		case f := <-l.searchDone():
-			l.finishSearch(f)
+		case result := <-l.searchDone():
+			l.finishSearch(result)
 		case <-rebuild.C:
 			l.debounce.noteChange(time.Now())
 		case <-l.cfg.Proxy.Changed():
 			l.observe(ctx)
-		case <-observe:
-			observe = tick.After(l.cfg.ObservePeriod)
+		case <-nextObservation:
+			nextObservation = tick.After(l.cfg.ObservePeriod)
 			l.observe(ctx)
 			l.retryPostponedChanges()
 			l.checkCertificateValidity(time.Now())

@@ -342,14 +342,14 @@ func TestReloadDoesNotComeUp(t *testing.T) {
 			env.source.setIngresses("a", "big-16m", fmt.Sprint("n", i))
 			env.wait(30 * time.Millisecond)
 		}
-		got := 0
+		failedReloads := 0
 		for _, e := range env.nginx.events {
 			if e == "failed reload" {
-				got++
+				failedReloads++
 			}
 		}
-		if got > 1 {
-			t.Errorf("%d tries within a second", got)
+		if failedReloads > 1 {
+			t.Errorf("%d tries within a second", failedReloads)
 		}
 		env.changeNginx(func(n *fakeNginx) {
 			n.events = nil
@@ -614,7 +614,7 @@ func TestTwoDaemons(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			d := plan.Delta{Delete: []string{"host/a"}}
+			d := plan.Delta{DeletePointers: []string{"host/a"}}
 			push := luapush.Push{Base: s.Revision, Revision: s.Revision + 1, Records: d.Records(s.Revision + 1)}
 			if _, err := other.Push(t.Context(), push); err != nil {
 				t.Fatal(err)
@@ -742,13 +742,13 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 			runScenario(t, func(t *testing.T, env *loopTestEnv) {
 				r := &fakeResolver{changed: make(chan struct{}, 1)}
 				env.cfg.Resolver = r
-				env.builder.names = []string{"db.example"}
+				env.builder.externalNames = []string{"db.example"}
 				env.start()
 				env.source.setIngresses("a")
 				env.wait(time.Second)
 				env.expectHostsAndEvents("")
 				r.mu.Lock()
-				if !slices.Equal(r.wanted, env.builder.names) {
+				if !slices.Equal(r.wanted, env.builder.externalNames) {
 					t.Errorf("wanted %v", r.wanted)
 				}
 				if dnsResponds {

@@ -74,7 +74,7 @@ func (l *logBuffer) String() string {
 
 func newRealProxyEnv(t *testing.T) *realProxyEnv {
 	t.Helper()
-	inst, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
+	installation, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	needs.OrSkip(t, err)
 	dir, err := os.MkdirTemp("", "hg") //nolint:usetesting // a socket's path has at most 107 bytes
 	if err != nil {
@@ -104,9 +104,9 @@ func newRealProxyEnv(t *testing.T) *realProxyEnv {
 	if err := os.Mkdir(filepath.Join(dir, "temp"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	return &realProxyEnv{t: t, dir: dir, address: address, binary: inst.Binary, layout: nginxconf.Layout{
-		HTTP2Directive: inst.Features.HTTP2Directive, HTTP3: inst.Features.HTTP3, NoThreads: inst.Features.NoThreads,
-		Modules: inst.Modules, LuaPath: inst.LuaPath, LuaCPath: inst.LuaCPath,
+	return &realProxyEnv{t: t, dir: dir, address: address, binary: installation.Binary, layout: nginxconf.Layout{
+		HTTP2Directive: installation.Features.HTTP2Directive, HTTP3: installation.Features.HTTP3, NoThreads: installation.Features.NoThreads,
+		Modules: installation.Modules, LuaPath: installation.LuaPath, LuaCPath: installation.LuaCPath,
 		PIDFile: filepath.Join(dir, "nginx.pid"), TempDir: filepath.Join(dir, "temp"),
 		ControlSocket: filepath.Join(dir, "control.sock"), ErrorLog: filepath.Join(dir, "error.log"),
 		StateLog: filepath.Join(dir, "state.log"), LuaDir: lua.Dir(filepath.Join(dir, "lua")), LuaBuild: lua.Build(),
@@ -115,50 +115,50 @@ func newRealProxyEnv(t *testing.T) *realProxyEnv {
 }
 
 // startDaemon starts the loop, the nginx supervisor and the state log. stopMode says whether nginx stops together with them.
-func (s *realProxyEnv) startDaemon(stopMode nginxproc.StopMode) {
-	s.t.Helper()
-	logger := slog.New(slog.NewTextHandler(io.MultiWriter(s.t.Output(), &s.log), nil))
-	s.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
-	s.builder.settings = model.Settings{WorkerProcesses: 2, WorkerConnections: 64, StateMemoryBytes: 1 << 20}
-	s.builder.listeners = []model.Listener{{Address: s.address, Scheme: model.HTTP}}
-	s.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}
-	s.control = luapush.New(luapush.Config{Socket: s.layout.ControlSocket})
-	log, _ := statelog.Open(statelog.Config{Path: s.layout.StateLog, Log: logger})
-	s.proxy = nginxproc.New(nginxproc.Config{
-		Mode: nginxproc.Managed, Stop: stopMode, Binary: s.binary, Prefix: s.dir, Conf: filepath.Join(s.dir, "nginx.conf"),
-		Sockets: s.layout.Sockets(), FilesDir: s.layout.TLSDir, ErrorLog: s.layout.ErrorLog, Output: filepath.Join(s.dir, "output.log"),
-		Observer: s.control, Log: logger,
+func (e *realProxyEnv) startDaemon(stopMode nginxproc.StopMode) {
+	e.t.Helper()
+	logger := slog.New(slog.NewTextHandler(io.MultiWriter(e.t.Output(), &e.log), nil))
+	e.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
+	e.builder.settings = model.Settings{WorkerProcesses: 2, WorkerConnections: 64, StateMemoryBytes: 1 << 20}
+	e.builder.listeners = []model.Listener{{Address: e.address, Scheme: model.HTTP}}
+	e.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}
+	e.control = luapush.New(luapush.Config{Socket: e.layout.ControlSocket})
+	log, _ := statelog.Open(statelog.Config{Path: e.layout.StateLog, Log: logger})
+	e.proxy = nginxproc.New(nginxproc.Config{
+		Mode: nginxproc.Managed, Stop: stopMode, Binary: e.binary, Prefix: e.dir, Conf: filepath.Join(e.dir, "nginx.conf"),
+		Sockets: e.layout.Sockets(), FilesDir: e.layout.TLSDir, ErrorLog: e.layout.ErrorLog, Output: filepath.Join(e.dir, "output.log"),
+		Observer: e.control, Log: logger,
 	})
-	s.loop = New(Config{
-		Source: s.source, Builder: s.builder, Proxy: s.proxy, Control: s.control, StateLog: log, Layout: s.layout,
-		Settings: s.builder.settings, Listeners: s.builder.listeners, AppliedFile: filepath.Join(s.dir, "applied.json"),
+	e.loop = New(Config{
+		Source: e.source, Builder: e.builder, Proxy: e.proxy, Control: e.control, StateLog: log, Layout: e.layout,
+		Settings: e.builder.settings, Listeners: e.builder.listeners, AppliedFile: filepath.Join(e.dir, "applied.json"),
 		Log: logger,
 	})
-	ctx, cancel := context.WithCancel(s.t.Context())
+	ctx, cancel := context.WithCancel(e.t.Context())
 	var running sync.WaitGroup
-	for _, run := range []func(context.Context) error{s.loop.Run, s.proxy.Run, log.Run} {
+	for _, run := range []func(context.Context) error{e.loop.Run, e.proxy.Run, log.Run} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {
-				s.t.Error(err)
+				e.t.Error(err)
 			}
 		})
 	}
-	s.stop = sync.OnceFunc(func() {
+	e.stop = sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
-		s.control.Close()
+		e.control.Close()
 		if err := log.Close(); err != nil {
-			s.t.Error(err)
+			e.t.Error(err)
 		}
 	})
-	s.t.Cleanup(s.stop)
+	e.t.Cleanup(e.stop)
 }
 
 // statusCode requests "/" with the given Host header. It returns 0 if the request fails.
-func (s *realProxyEnv) statusCode(host string) int {
-	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, "http://"+s.address.String()+"/", nil)
+func (e *realProxyEnv) statusCode(host string) int {
+	r, err := http.NewRequestWithContext(e.t.Context(), http.MethodGet, "http://"+e.address.String()+"/", nil)
 	if err != nil {
-		s.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	r.Host = host
 	c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
@@ -172,51 +172,51 @@ func (s *realProxyEnv) statusCode(host string) int {
 }
 
 // eventually polls until done returns true. what describes the awaited event in the failure message.
-func (s *realProxyEnv) eventually(what string, done func() bool) {
-	s.t.Helper()
+func (e *realProxyEnv) eventually(what string, done func() bool) {
+	e.t.Helper()
 	deadline := time.Now().Add(2 * time.Minute)
 	for !done() {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("%s: timed out; status %+v", what, s.loop.Status())
+			e.t.Fatalf("%s: timed out; status %+v", what, e.loop.Status())
 		}
 		time.Sleep(5 * time.Millisecond) // nginx is another process, so there is no signal to wait for
 	}
 }
 
 // applyIngresses replaces all Ingresses, and waits until the loop has applied them.
-func (s *realProxyEnv) applyIngresses(names ...string) {
-	s.t.Helper()
-	before := s.loop.Status().Passes
-	s.source.setIngresses(names...)
-	s.eventually(fmt.Sprint("pass with ", names), func() bool {
-		status := s.loop.Status()
+func (e *realProxyEnv) applyIngresses(names ...string) {
+	e.t.Helper()
+	before := e.loop.Status().Passes
+	e.source.setIngresses(names...)
+	e.eventually(fmt.Sprint("pass with ", names), func() bool {
+		status := e.loop.Status()
 		return status.Passes > before && status.Ready && len(status.Result.Model.Hosts) == len(names)
 	})
 }
 
 // expectStatusCodes checks each hostname four times, because an acknowledged push must be in effect in both workers.
-func (s *realProxyEnv) expectStatusCodes(want map[string]int) {
-	s.t.Helper()
+func (e *realProxyEnv) expectStatusCodes(want map[string]int) {
+	e.t.Helper()
 	for range 4 {
 		for host, code := range want {
-			if got := s.statusCode(host); got != code {
-				s.t.Errorf("%s answers %d, want %d", host, got, code)
+			if got := e.statusCode(host); got != code {
+				e.t.Errorf("%s answers %d, want %d", host, got, code)
 			}
 		}
 	}
 }
 
 // expectReloads checks the reasons of all reloads since the daemon started.
-func (s *realProxyEnv) expectReloads(want ...plan.Reason) {
-	s.t.Helper()
+func (e *realProxyEnv) expectReloads(want ...plan.Reason) {
+	e.t.Helper()
 	var got []plan.Reason
 	for _, r := range plan.Reasons() {
-		for range s.loop.Status().Reloads[r] {
+		for range e.loop.Status().Reloads[r] {
 			got = append(got, r)
 		}
 	}
 	if !slices.Equal(got, want) {
-		s.t.Errorf("reloads %v, want %v", got, want)
+		e.t.Errorf("reloads %v, want %v", got, want)
 	}
 }
 
@@ -343,7 +343,7 @@ func TestRealProxyTwoPushers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := plan.Delta{Delete: []string{"host/a.test"}}
+	d := plan.Delta{DeletePointers: []string{"host/a.test"}}
 	push := luapush.Push{Base: st.Revision, Revision: st.Revision + 1, Records: d.Records(st.Revision + 1)}
 	if _, err := other.Push(t.Context(), push); err != nil {
 		t.Fatal(err)

@@ -87,17 +87,17 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	maps.Copy(refused, result.RefusedPorts)
 	refusedBefore := len(refused)
 	l.checkForwarded(result.ForwardedPorts, refused)
-	m := *result.Model
-	m.Listeners = keepWildcards(m.Listeners, l.storedConfig.Opened)
+	adjusted := *result.Model
+	adjusted.Listeners = keepWildcards(adjusted.Listeners, l.storedConfig.Opened)
 	// storedConfig.Opened lists the Gateway listeners of the last applied nginx.conf. They are open only if nginx still runs that file.
 	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
-	added := subtractGatewayListeners(m.Listeners, l.storedConfig.Opened)
-	removed := subtractGatewayListeners(l.storedConfig.Opened, m.Listeners)
+	added := subtractGatewayListeners(adjusted.Listeners, l.storedConfig.Opened)
+	removed := subtractGatewayListeners(l.storedConfig.Opened, adjusted.Listeners)
 	if !storedPortsAreOpen {
-		added = subtractGatewayListeners(m.Listeners, nil)
+		added = subtractGatewayListeners(adjusted.Listeners, nil)
 	}
 	for _, listener := range added {
-		if reason := l.unavailableReason(listener, m.Listeners); reason != "" {
+		if reason := l.unavailableReason(listener, adjusted.Listeners); reason != "" {
 			refused[listener.Address] = reason
 		}
 	}
@@ -108,13 +108,13 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	}
 	if mustWait {
 		// Keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
-		m.Listeners = slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) })
-		m.Listeners = append(m.Listeners, removed...)
+		adjusted.Listeners = slices.DeleteFunc(adjusted.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) })
+		adjusted.Listeners = append(adjusted.Listeners, removed...)
 		for _, listener := range added {
 			coversListener := func(open model.Listener) bool {
 				return open.Covers(listener.Address) && open.Scheme == listener.Scheme && open.ProxyProtocol == listener.ProxyProtocol
 			}
-			if !slices.ContainsFunc(m.Listeners, coversListener) {
+			if !slices.ContainsFunc(adjusted.Listeners, coversListener) {
 				refused[listener.Address] = throttledPortMessage()
 			}
 		}
@@ -125,7 +125,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 		return nil
 	}
 	next := *result
-	next.Model = &m
+	next.Model = &adjusted
 	return &next
 }
 

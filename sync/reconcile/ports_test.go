@@ -49,10 +49,10 @@ func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Re
 	return result
 }
 
-func (w *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
-	p := &fakeGatewayPort{fakeBuilder: w.builder}
+func (e *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
+	p := &fakeGatewayPort{fakeBuilder: e.builder}
 	p.wanted.Store(number)
-	w.cfg.Builder, w.cfg.Ports = p, p
+	e.cfg.Builder, e.cfg.Ports = p, p
 	return p
 }
 

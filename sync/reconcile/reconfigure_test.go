@@ -12,9 +12,9 @@ import (
 )
 
 // withWorkerConnections returns a change for Reconfigure that sets worker_connections. That changes nginx.conf, so it needs a reload.
-func (w *loopTestEnv) withWorkerConnections(connections int) func(*Config) {
+func (e *loopTestEnv) withWorkerConnections(connections int) func(*Config) {
 	return func(c *Config) {
-		next := *w.builder
+		next := *e.builder
 		next.settings.WorkerConnections = connections
 		c.Builder = &next
 		c.Settings = next.settings

@@ -54,7 +54,7 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 	if l.cfg.Recorder == nil {
 		return func() {}
 	}
-	p := Push{Time: time.Now(), Objects: len(delta.Set) + len(delta.Delete), Config: l.applied.Config, Default: l.storedConfig.Default}
+	p := Push{Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers), Config: l.applied.Config, Default: l.storedConfig.Default}
 	addEdit := func(pointer, hash string) {
 		if len(p.Edits) == maxEdits {
 			return
@@ -68,12 +68,12 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 	}
 	// First list the objects that refer to others, such as virtual hosts. Upstreams and certificates follow.
 	for _, referring := range []bool{true, false} {
-		for _, pointer := range delta.Delete {
+		for _, pointer := range delta.DeletePointers {
 			if luastate.HasReferences(pointer) == referring {
 				addEdit(pointer, "")
 			}
 		}
-		for _, set := range delta.Set {
+		for _, set := range delta.SetPointers {
 			if luastate.HasReferences(set.Name) == referring {
 				addEdit(set.Name, set.Hash)
 			}

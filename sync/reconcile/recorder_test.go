@@ -15,18 +15,18 @@ type fakeRecorder struct {
 	lines []string
 }
 
-func (n *fakeRecorder) Reloaded(_ uint64, r Reload) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.lines = append(n.lines, fmt.Sprint(r.Reasons))
+func (f *fakeRecorder) Reloaded(_ uint64, r Reload) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.lines = append(f.lines, fmt.Sprint(r.Reasons))
 }
 
-func (n *fakeRecorder) Pushed(_ uint64, p Push) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (f *fakeRecorder) Pushed(_ uint64, p Push) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	for _, e := range p.Edits {
 		if name, isHost := strings.CutPrefix(e.Pointer, "host/"); isHost {
-			n.lines = append(n.lines, fmt.Sprintf("%d %.1s before %t after %t", p.Revision, name, e.Before != nil, e.After != nil))
+			f.lines = append(f.lines, fmt.Sprintf("%d %.1s before %t after %t", p.Revision, name, e.Before != nil, e.After != nil))
 		}
 	}
 }

@@ -35,25 +35,25 @@ const (
 	portConflictWait = 5 * time.Second
 )
 
-func (f *reloadBackoff) noteFailure(generation string, err error, now time.Time) {
-	if f.generation != generation {
-		*f = reloadBackoff{generation: generation}
+func (b *reloadBackoff) noteFailure(generation string, err error, now time.Time) {
+	if b.generation != generation {
+		*b = reloadBackoff{generation: generation}
 	}
-	f.err = err
-	f.wait = retry.Backoff{Initial: initialReloadWait, Max: maxReloadWait}.Next(f.wait)
+	b.err = err
+	b.wait = retry.Backoff{Initial: initialReloadWait, Max: maxReloadWait}.Next(b.wait)
 	var taken *portConflictError
 	if errors.As(err, &taken) {
-		f.wait = min(f.wait, portConflictWait)
+		b.wait = min(b.wait, portConflictWait)
 	}
-	f.until = now.Add(f.wait)
+	b.until = now.Add(b.wait)
 }
 
 // recentError returns the error of a configuration that must not be retried yet, or nil.
-func (f *reloadBackoff) recentError(generation string) error {
-	if f.generation != generation || !time.Now().Before(f.until) {
+func (b *reloadBackoff) recentError(generation string) error {
+	if b.generation != generation || !time.Now().Before(b.until) {
 		return nil
 	}
-	return f.err
+	return b.err
 }
 
 // render renders nginx.conf for m, with a shared dict of the given size and the additional profiles in keep.

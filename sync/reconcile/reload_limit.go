@@ -60,12 +60,12 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 }
 
 // withWaitingProblems adds a problem for each hostname whose new settings wait for a reload.
-func (p *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
-	if len(p.waiting) == 0 {
+func (l *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
+	if len(l.waiting) == 0 {
 		return r
 	}
 	var problems []problem.Problem
-	for _, w := range p.waiting {
+	for _, w := range l.waiting {
 		meanwhile := "the path keeps its previous settings"
 		if !w.Served { // there is no previous version that could be served
 			meanwhile = "the path returns 503"

@@ -39,10 +39,10 @@ const (
 // discardingControl acknowledges each update (push) for nginx without storing it, so that the benchmarks measure only the daemon.
 type discardingControl struct{ fakeControlClient }
 
-func (s discardingControl) Push(_ context.Context, p luapush.Push) (uint64, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.dict.revision, s.pusher = p.Revision, s.name
+func (c discardingControl) Push(_ context.Context, p luapush.Push) (uint64, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dict.revision, c.pusher = p.Revision, c.name
 	return p.Revision, nil
 }
 
@@ -125,8 +125,8 @@ func BenchmarkOneEndpoint(b *testing.B) {
 }
 
 // toggleEndpoint makes the first endpoint of a Service of bigSite unready, or ready again.
-func (w *loopTestEnv) toggleEndpoint(service int) {
-	next := *w.source.snap
+func (e *loopTestEnv) toggleEndpoint(service int) {
+	next := *e.source.snap
 	key := numberedKey("s", service)
 	key.Name += "-1"
 	changed := *next.EndpointSlices.Find(key.SortKey())
@@ -135,7 +135,7 @@ func (w *loopTestEnv) toggleEndpoint(service int) {
 	first.Ready = !first.Ready
 	first.Serving = first.Ready
 	next.EndpointSlices = next.EndpointSlices.With(&changed)
-	w.source.snap = &next
+	e.source.snap = &next
 }
 
 // withFeatures adds health checks, password Secrets and warnings, so that their lists also grow with the size of the cluster.

@@ -117,11 +117,11 @@ func (l *Loop) searchSynchronously(
 // rejectFaulty tells the builder to leave out the faulty profiles and servers. It returns errRebuild if there are any, and otherwise
 // the error of the search or the original confErr.
 func (l *Loop) rejectFaulty(result searchResult, confErr *nginxproc.ConfError) error {
-	for _, c := range result.faultyProfiles {
-		l.rejectProfile(nginxconf.ProfileName(c.profile), c.reason)
+	for _, faulty := range result.faultyProfiles {
+		l.rejectProfile(nginxconf.ProfileName(faulty.profile), faulty.reason)
 	}
-	for _, c := range result.faultyServers {
-		l.rejectProfile(c.id, c.reason)
+	for _, faulty := range result.faultyServers {
+		l.rejectProfile(faulty.id, faulty.reason)
 	}
 	switch {
 	case result.err != nil:
@@ -247,15 +247,15 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
-	handshakes := l.hostTLSDuringSearch(m.HostTLS)
+	hostTLS := l.hostTLSDuringSearch(m.HostTLS)
 	// If neither profiles nor TLS settings would change, only the other reasons justify a reload.
-	if len(layout.KeepProfiles) == len(running.ProfileList) && len(plan.ChangedHandshakes(running.HostTLS, handshakes)) == 0 {
+	if len(layout.KeepProfiles) == len(running.ProfileList) && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
 		p.Reload = withoutTenantReasons(p.Reload)
 	}
 	if len(p.Reload) == 0 {
 		return errSearching
 	}
-	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: handshakes}
+	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: hostTLS}
 	config, err := renderFor(withoutHosts, p.StateBytes, layout)
 	if err != nil {
 		return err

@@ -22,10 +22,10 @@ import (
 // "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
 //
 // objectJSON returns the fake nginx's version of an object such as "host/b", or "".
-func (w *loopTestEnv) objectJSON(name string) string {
-	w.nginx.mu.Lock()
-	defer w.nginx.mu.Unlock()
-	return w.nginx.dict.bodies[w.nginx.dict.pointers[name]]
+func (e *loopTestEnv) objectJSON(name string) string {
+	e.nginx.mu.Lock()
+	defer e.nginx.mu.Unlock()
+	return e.nginx.dict.bodies[e.nginx.dict.pointers[name]]
 }
 
 // prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. In that build, b has a faulty profile

@@ -55,9 +55,9 @@ type storedIdentity struct {
 	CA          []byte `json:"CA"`
 }
 
-func (m storedConfig) profileDependencies() profileDeps {
-	p := profileDeps{fastcgi: m.FastCGI}
-	for _, i := range m.Identities {
+func (c storedConfig) profileDependencies() profileDeps {
+	p := profileDeps{fastcgi: c.FastCGI}
+	for _, i := range c.Identities {
 		i.Identity.Certificate = i.Certificate
 		i.Identity.Key = i.Key
 		i.Identity.CA = i.CA
@@ -66,11 +66,11 @@ func (m storedConfig) profileDependencies() profileDeps {
 	return p
 }
 
-func (m storedConfig) config() nginxconf.Config {
+func (c storedConfig) config() nginxconf.Config {
 	return nginxconf.Config{
-		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS, Limited: m.Limited,
-		FastCGI: m.FastCGI, Identities: m.profileDependencies().identities, Listeners: m.Listeners, LogPhase: m.LogPhase,
-		Passthrough: m.Passthrough, Globals: m.Globals,
+		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, HostTLS: c.HostTLS, Limited: c.Limited,
+		FastCGI: c.FastCGI, Identities: c.profileDependencies().identities, Listeners: c.Listeners, LogPhase: c.LogPhase,
+		Passthrough: c.Passthrough, Globals: c.Globals,
 	}
 }
 
@@ -79,8 +79,8 @@ func readStoredConfig(path string) (storedConfig, error) {
 	return statefile.Read(path, statefile.JSON[storedConfig])
 }
 
-func (m storedConfig) write(path string) error {
-	if err := statefile.Save(path, m, 0o640); err != nil {
+func (c storedConfig) write(path string) error {
+	if err := statefile.Save(path, c, 0o640); err != nil {
 		return fmt.Errorf("remember the applied configuration: %w", err)
 	}
 	return nil

@@ -175,7 +175,7 @@ func (s *Set) Apply(desired []Address) error {
 	// Add the new addresses before removing the old ones.
 	var changed changeLog
 	errs = append(errs, s.addOrRefresh(wanted, existing, &changed))
-	s.waitUntilReachable(changed.fresh)
+	s.waitUntilReachable(changed.addedAddresses)
 	s.yield()
 	errs = append(errs, s.removeUnwanted(wanted, existing, &changed))
 	errs = append(errs, s.addSubnetRoutes(wanted, foreign))
@@ -257,7 +257,7 @@ func (s *Set) Add(addresses []Address) error {
 		}
 		errs = append(errs, err)
 	}
-	s.waitUntilReachable(changed.fresh)
+	s.waitUntilReachable(changed.addedAddresses)
 	changed.logTo(s.log)
 	return errors.Join(errs...)
 }
@@ -302,12 +302,12 @@ func (s *Set) releaseOwnership(e entry) error {
 // changeLog collects the addresses that one call of Apply or Add has added and removed.
 type changeLog struct {
 	added, removed []string
-	fresh          []resolvedAddress // the same addresses as in added
+	addedAddresses []resolvedAddress // the same addresses as in added
 }
 
 func (c *changeLog) add(target resolvedAddress) {
 	c.added = append(c.added, target.String())
-	c.fresh = append(c.fresh, target)
+	c.addedAddresses = append(c.addedAddresses, target)
 }
 
 func (c changeLog) logTo(log *slog.Logger) {
@@ -376,8 +376,8 @@ type resolvedAddress struct {
 	index int
 }
 
-func (p resolvedAddress) entry() entry {
-	return entry{Interface: p.Interface, Index: p.index, IP: p.IP, Bits: p.Bits}
+func (a resolvedAddress) entry() entry {
+	return entry{Interface: a.Interface, Index: a.index, IP: a.IP, Bits: a.Bits}
 }
 
 // addressKey identifies an IP on an interface. It has no prefix length, because the kernel allows an IPv6 address only once per interface.

@@ -647,7 +647,7 @@ func (h *host) watchAdditions() (count func() int) {
 
 func TestSysctls(t *testing.T) {
 	h := newHost(t)
-	read := func() map[string]addr.Sysctl {
+	ensureSysctls := func() map[string]addr.Sysctl {
 		t.Helper()
 		found := map[string]addr.Sysctl{}
 		err := h.Do(func() error {
@@ -664,7 +664,7 @@ func TestSysctls(t *testing.T) {
 	}
 	h.Sysctl(t, "net/ipv4/conf/all/promote_secondaries", "0")
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/promote_secondaries", "0")
-	for key, s := range read() {
+	for key, s := range ensureSysctls() {
 		if !s.Changed || s.Have != s.Want {
 			t.Errorf("%s: %+v, want it set", key, s)
 		}
@@ -680,18 +680,18 @@ func TestSysctls(t *testing.T) {
 			t.Errorf("%s is %s, want %s", path, got, want)
 		}
 	}
-	for key, s := range read() {
+	for key, s := range ensureSysctls() {
 		if s.Changed || s.Err != nil {
 			t.Errorf("%s: %+v, want it untouched the second time", key, s)
 		}
 	}
 	// An administrator's stricter value is kept. A wrong value for all interfaces is not changed, but causes a warning.
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/arp_ignore", "2")
-	if s := read()["net.ipv4.conf.eth0.arp_ignore"]; s.Changed || s.Err != nil {
+	if s := ensureSysctls()["net.ipv4.conf.eth0.arp_ignore"]; s.Changed || s.Err != nil {
 		t.Errorf("arp_ignore=2 was touched: %+v", s)
 	}
 	h.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "8")
-	if s := read()["net.ipv4.conf.all.arp_ignore"]; !strings.Contains(s.Warning(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
+	if s := ensureSysctls()["net.ipv4.conf.all.arp_ignore"]; !strings.Contains(s.Warning(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
 		t.Errorf("warning %q, want the command", s.Warning())
 	}
 }

@@ -185,6 +185,6 @@ func routeQuery(ip netip.Addr, index int) *nl.NetlinkRequest {
 }
 
 // isLocal reports whether the response to a routeQuery is a local route, which means that the kernel accepts packets for the IP.
-func (a response) isLocal() bool {
-	return a.err == nil && len(a.data) >= unix.SizeofRtMsg && nl.DeserializeRtMsg(a.data).Type == unix.RTN_LOCAL
+func (r response) isLocal() bool {
+	return r.err == nil && len(r.data) >= unix.SizeofRtMsg && nl.DeserializeRtMsg(r.data).Type == unix.RTN_LOCAL
 }

@@ -21,17 +21,17 @@ type kernelAddress struct {
 }
 
 // entry converts the address to an entry of the state file, which lists the addresses that this package has added.
-func (p kernelAddress) entry() entry {
-	return entry{Interface: p.iface, Index: p.index, IP: p.ip, Bits: p.bits}
+func (a kernelAddress) entry() entry {
+	return entry{Interface: a.iface, Index: a.index, IP: a.ip, Bits: a.bits}
 }
 
-func (p kernelAddress) ipNet() *net.IPNet {
-	return &net.IPNet{IP: p.ip.AsSlice(), Mask: net.CIDRMask(p.bits, p.ip.BitLen())}
+func (a kernelAddress) ipNet() *net.IPNet {
+	return &net.IPNet{IP: a.ip.AsSlice(), Mask: net.CIDRMask(a.bits, a.ip.BitLen())}
 }
 
 // String formats the address, for example as "192.0.2.10/32 on eth0".
-func (p kernelAddress) String() string {
-	return netip.PrefixFrom(p.ip, p.bits).String() + " on " + p.iface
+func (a kernelAddress) String() string {
+	return netip.PrefixFrom(a.ip, a.bits).String() + " on " + a.iface
 }
 
 // inventory is a snapshot of the addresses on all interfaces.

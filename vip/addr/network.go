@@ -30,18 +30,18 @@ func (s *Set) findForeign(existing inventory) foreignAddresses {
 	return foreign
 }
 
-func (o foreignAddresses) hasIPv4(index int) bool {
-	return slices.ContainsFunc(o[index], func(p netip.Prefix) bool { return p.Addr().Is4() })
+func (a foreignAddresses) hasIPv4(index int) bool {
+	return slices.ContainsFunc(a[index], func(p netip.Prefix) bool { return p.Addr().Is4() })
 }
 
 // hasRoutableIPv4 reports whether the interface has an IPv4 address that is not link-local.
-func (o foreignAddresses) hasRoutableIPv4(index int) bool {
-	return slices.ContainsFunc(o[index], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
+func (a foreignAddresses) hasRoutableIPv4(index int) bool {
+	return slices.ContainsFunc(a[index], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
 }
 
 // hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface.
-func (o foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
-	return slices.ContainsFunc(o[vip.index], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
+func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
+	return slices.ContainsFunc(a[vip.index], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
 }
 
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
@@ -196,10 +196,10 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 func (s *Set) Recheck() { s.notify() }
 
 // routeRequest builds the netlink request that adds a route to the subnet. source is a VIP in that subnet.
-func (n vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
+func (s vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
 	m := nl.NewRtMsg()
-	m.Dst_len = uint8(n.prefix.Bits())
+	m.Dst_len = uint8(s.prefix.Bits())
 	m.Scope = unix.RT_SCOPE_LINK
 	m.Family = unix.AF_INET
 	if source.Is6() {
@@ -207,8 +207,8 @@ func (n vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 		m.Family = unix.AF_INET6
 	}
 	r.AddData(m)
-	r.AddData(nl.NewRtAttr(unix.RTA_DST, n.prefix.Addr().AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(n.index)))) // an index fits in 32 bits
+	r.AddData(nl.NewRtAttr(unix.RTA_DST, s.prefix.Addr().AsSlice()))
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(s.index)))) // an index fits in 32 bits
 	r.AddData(nl.NewRtAttr(unix.RTA_PRIORITY, nl.Uint32Attr(subnetRouteMetric)))
 	if source.Is4() {
 		r.AddData(nl.NewRtAttr(unix.RTA_PREFSRC, source.AsSlice()))

@@ -45,10 +45,10 @@ func withoutNewAddresses() []bpf.RawInstruction {
 	// This is the offset of the message type in struct nlmsghdr. The field has host byte order, but BPF loads it in network byte order,
 	// so the value to compare is converted in the same way.
 	const typeOffset = 4
-	kind := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
+	newAddressType := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
 	program, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: typeOffset, Size: 2},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(kind), SkipTrue: 1},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(newAddressType), SkipTrue: 1},
 		bpf.RetConstant{Val: math.MaxUint32}, // accept the whole message
 		bpf.RetConstant{Val: 0},              // drop the message
 	})

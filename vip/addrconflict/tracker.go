@@ -47,114 +47,114 @@ func Open() *Tracker {
 }
 
 // Close stops the goroutine and waits for it. It does not close the Conflicts channel, and may be called more than once.
-func (b *Tracker) Close() {
-	b.closeOnce.Do(func() { close(b.closed) })
-	<-b.ended
+func (t *Tracker) Close() {
+	t.closeOnce.Do(func() { close(t.closed) })
+	<-t.ended
 }
 
 // Watch replaces the set of addresses for which conflicts are reported. Undelivered conflicts of other addresses are dropped.
-func (b *Tracker) Watch(ips []netip.Addr) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	clear(b.watched)
+func (t *Tracker) Watch(ips []netip.Addr) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.watched)
 	for _, ip := range ips {
-		b.watched[ip.Unmap()] = true
+		t.watched[ip.Unmap()] = true
 	}
-	maps.DeleteFunc(b.pending, func(ip netip.Addr, _ Conflict) bool { return !b.watched[ip] })
-	b.wakeDelivery()
+	maps.DeleteFunc(t.pending, func(ip netip.Addr, _ Conflict) bool { return !t.watched[ip] })
+	t.wakeDelivery()
 }
 
 // IsWatched reports whether the address is watched or probed, so that a reader can skip other packets.
-func (b *Tracker) IsWatched(ip netip.Addr) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.watched[ip] || len(b.probes[ip]) > 0
+func (t *Tracker) IsWatched(ip netip.Addr) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.watched[ip] || len(t.probes[ip]) > 0
 }
 
 // Claim notes that another machine has claimed the address.
-func (b *Tracker) Claim(ip netip.Addr, claimant net.HardwareAddr) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (t *Tracker) Claim(ip netip.Addr, claimant net.HardwareAddr) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	claimant = slices.Clone(claimant)
-	for _, response := range b.probes[ip] {
+	for _, response := range t.probes[ip] {
 		select {
 		case response <- claimant:
 		default: // a probe only needs the first response
 		}
 	}
-	if !b.watched[ip] {
+	if !t.watched[ip] {
 		return
 	}
-	if _, isPending := b.pending[ip]; !isPending {
-		b.order = append(b.order, ip)
+	if _, isPending := t.pending[ip]; !isPending {
+		t.order = append(t.order, ip)
 	}
-	b.pending[ip] = Conflict{IP: ip, HardwareAddr: claimant, At: time.Now()}
-	b.wakeDelivery()
+	t.pending[ip] = Conflict{IP: ip, HardwareAddr: claimant, At: time.Now()}
+	t.wakeDelivery()
 }
 
 // wakeDelivery makes deliverLoop read pending again, so that it does not keep trying to deliver an outdated conflict.
-func (b *Tracker) wakeDelivery() { wakeup.Send(b.wake) }
+func (t *Tracker) wakeDelivery() { wakeup.Send(t.wake) }
 
 // Probe returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet itself,
 // and calls stop when it no longer waits for a response.
-func (b *Tracker) Probe(ip netip.Addr) (response <-chan net.HardwareAddr, stop func()) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (t *Tracker) Probe(ip netip.Addr) (response <-chan net.HardwareAddr, stop func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	result := make(chan net.HardwareAddr, 1) // buffers the first response until the caller reads it
-	b.probes[ip] = append(b.probes[ip], result)
+	t.probes[ip] = append(t.probes[ip], result)
 	return result, func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.probes[ip] = slices.DeleteFunc(b.probes[ip], func(c chan net.HardwareAddr) bool { return c == result })
-		if len(b.probes[ip]) == 0 {
-			delete(b.probes, ip)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.probes[ip] = slices.DeleteFunc(t.probes[ip], func(c chan net.HardwareAddr) bool { return c == result })
+		if len(t.probes[ip]) == 0 {
+			delete(t.probes, ip)
 		}
 	}
 }
 
 // Conflicts returns a channel that delivers the newest claim of each watched address. Reading it is optional.
-func (b *Tracker) Conflicts() <-chan Conflict { return b.conflicts }
+func (t *Tracker) Conflicts() <-chan Conflict { return t.conflicts }
 
-func (b *Tracker) deliverLoop() {
-	defer close(b.ended)
+func (t *Tracker) deliverLoop() {
+	defer close(t.ended)
 	for {
-		next, ok := b.nextPending()
+		next, ok := t.nextPending()
 		if !ok {
 			select {
-			case <-b.wake:
-			case <-b.closed:
+			case <-t.wake:
+			case <-t.closed:
 				return
 			}
 			continue
 		}
 		select {
-		case b.conflicts <- next:
-			b.markDelivered(next)
-		case <-b.wake: // next may have been replaced by a newer claim, or may no longer be watched
-		case <-b.closed:
+		case t.conflicts <- next:
+			t.markDelivered(next)
+		case <-t.wake: // next may have been replaced by a newer claim, or may no longer be watched
+		case <-t.closed:
 			return
 		}
 	}
 }
 
 // nextPending returns the conflict that has waited longest, and drops addresses from order that are no longer pending.
-func (b *Tracker) nextPending() (Conflict, bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for len(b.order) > 0 {
-		if c, isPending := b.pending[b.order[0]]; isPending {
+func (t *Tracker) nextPending() (Conflict, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for len(t.order) > 0 {
+		if c, isPending := t.pending[t.order[0]]; isPending {
 			return c, true
 		}
-		b.order = b.order[1:]
+		t.order = t.order[1:]
 	}
 	return Conflict{}, false
 }
 
 // markDelivered removes the conflict from pending, unless a newer claim has replaced it in the meantime.
-func (b *Tracker) markDelivered(c Conflict) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.pending[c.IP].At.Equal(c.At) {
-		delete(b.pending, c.IP)
+func (t *Tracker) markDelivered(c Conflict) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.pending[c.IP].At.Equal(c.At) {
+		delete(t.pending, c.IP)
 	}
 }

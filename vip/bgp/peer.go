@@ -36,7 +36,7 @@ type peer struct {
 	pathDown       chan struct{} // capacity 1; tells the session that BFD has failed
 	stopBFD        func()
 	bfdEndpoints   [2]netip.Addr // the local and the router's address of the BFD session
-	refusedAt      time.Time     // when the last OPEN was refused
+	openRefusedAt  time.Time     // when the last OPEN was refused
 	refusalMessage string        // explains rejected connections until a session is established
 	openOptions    openOptions   // adjusted if the router rejects this host's OPEN
 	link           linkState     // router advertisements for unnumbered BGP
@@ -183,7 +183,7 @@ func (p *peer) markUp(s *session) {
 		p.state.Families = s.families
 		p.state.HoldSeconds = int(s.holdTime / time.Second)
 	})
-	p.refusedAt = time.Time{}
+	p.openRefusedAt = time.Time{}
 	p.refusalMessage = ""
 	p.log.Info("BGP session established", "address", p.status().Address, "asn", s.asn)
 	p.speaker.pathsChanged()
@@ -207,13 +207,13 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	// After a refused OPEN, keep that fault in the status while the router rejects connections as a penalty.
 	switch f.kind {
 	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
-		p.refusedAt = time.Now()
+		p.openRefusedAt = time.Now()
 	case bgpconfig.Rejected, bgpconfig.PortClosed:
-		if !p.refusedAt.IsZero() && time.Since(p.refusedAt) < routerPenaltyTime {
+		if !p.openRefusedAt.IsZero() && time.Since(p.openRefusedAt) < routerPenaltyTime {
 			return
 		}
 	default:
-		p.refusedAt = time.Time{}
+		p.openRefusedAt = time.Time{}
 	}
 	p.withLock(func() {
 		p.conn, p.usableFamilies, p.sent = nil, nil, nil
@@ -242,10 +242,10 @@ func (p *peer) status() bgpconfig.Session {
 	state := p.state
 	state.Announced = len(p.sent)
 	if p.bfd != nil {
-		path := p.bfd.Status()
-		state.BFD = path.State
-		state.BFDDetectionMillis = path.Detection.Milliseconds()
-		if path.Broken && state.Established {
+		bfdStatus := p.bfd.Status()
+		state.BFD = bfdStatus.State
+		state.BFDDetectionMillis = bfdStatus.Detection.Milliseconds()
+		if bfdStatus.Broken && state.Established {
 			state.UnsentReason = "BFD has failed, so this router gets only the routes that no other router or edge host can serve: " +
 				"check the link to the router, and that UDP port 3784 (multihop: 4784) is open in both directions"
 		}

@@ -116,8 +116,8 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, eventsRe
 
 // shouldReplicate reports whether this host is responsible for the flow's address, and another host could take the flow over.
 func (s *sender) shouldReplicate(f conntrack.Flow) bool {
-	_, carried := s.Edge.Owner(f.Service.Addr())
-	return carried && f.Movable()
+	_, isLocal := s.Edge.Owner(f.Service.Addr())
+	return isLocal && f.Movable()
 }
 
 // processEvents handles the waiting events, and sends the pending flows that are due by now+lookahead. It returns true if there were

@@ -55,36 +55,36 @@ type spreadEntry struct {
 
 // find returns the entry of a flow. It returns false if there is none, or if the entry has a different NAT source port and thus
 // belongs to another connection from the same client port.
-func (l *spreadRegistry) find(f conntrack.Flow) (spreadEntry, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	e, found := l.flows[f.Key]
+func (r *spreadRegistry) find(f conntrack.Flow) (spreadEntry, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e, found := r.flows[f.Key]
 	return e, found && e.sourcePort == f.Source.Port()
 }
 
-func (l *spreadRegistry) markOpen(f conntrack.Flow, now time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.flows == nil {
-		l.flows = map[conntrack.Key]spreadEntry{}
+func (r *spreadRegistry) markOpen(f conntrack.Flow, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.flows == nil {
+		r.flows = map[conntrack.Key]spreadEntry{}
 	}
-	l.flows[f.Key] = spreadEntry{sourcePort: f.Source.Port(), expires: now.Add(timeoutOf(f)), updated: now}
+	r.flows[f.Key] = spreadEntry{sourcePort: f.Source.Port(), expires: now.Add(timeoutOf(f)), updated: now}
 }
 
-func (l *spreadRegistry) markClosing(f conntrack.Flow, now time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if e, found := l.flows[f.Key]; found && e.sourcePort == f.Source.Port() {
-		l.flows[f.Key] = spreadEntry{sourcePort: e.sourcePort, closing: true, updated: now}
+func (r *spreadRegistry) markClosing(f conntrack.Flow, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e, found := r.flows[f.Key]; found && e.sourcePort == f.Source.Port() {
+		r.flows[f.Key] = spreadEntry{sourcePort: e.sourcePort, closing: true, updated: now}
 	}
 }
 
 // prune removes the flows that were missing from a listing of the conntrack table, except for very recent ones. It returns the removed
 // flows that were not known to be closing.
-func (l *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.Time) (open []conntrack.Key) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.DeleteFunc(l.flows, func(k conntrack.Key, e spreadEntry) bool {
+func (r *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.Time) (open []conntrack.Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.flows, func(k conntrack.Key, e spreadEntry) bool {
 		gone := !listed[k] && listingStart.Sub(e.updated) > timeoutTolerance
 		if gone && !e.closing {
 			open = append(open, k)

@@ -99,38 +99,38 @@ func New(c Config) (*Drainer, error) {
 }
 
 // Close closes the sockets.
-func (f *Drainer) Close() {
-	f.loopback.Close()
-	f.routes.Close()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.socket.close()
+func (d *Drainer) Close() {
+	d.loopback.Close()
+	d.routes.Close()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.socket.close()
 }
 
 // adoptKernelState reads the VIPs that a previous process has left on the loopback, and its forwarding targets.
-func (f *Drainer) adoptKernelState() error {
-	held, err := f.loopback.Held()
+func (d *Drainer) adoptKernelState() error {
+	held, err := d.loopback.Held()
 	if err != nil {
 		return err
 	}
 	now := time.Now()
 	for _, a := range held {
-		f.loopbackDeadlines[a.IP] = now.Add(a.Lifetime)
+		d.loopbackDeadlines[a.IP] = now.Add(a.Lifetime)
 	}
 	// Each IP family (IPv4 and IPv6) has its own nftables table.
 	for _, fam := range families() {
 		found, err := fam.readTargets(now)
 		if err != nil {
 			// Without nftables there is nothing to adopt; Available says why.
-			f.log.Debug("read no forwarded flows", "family", fam.name, "err", err)
+			d.log.Debug("read no forwarded flows", "family", fam.name, "err", err)
 		}
-		maps.Copy(f.forwarded, found)
-		if len(f.desiredKeptElements(fam)) == 0 {
+		maps.Copy(d.forwarded, found)
+		if len(d.desiredKeptElements(fam)) == 0 {
 			continue
 		}
 		// Rewrite the table, because an older release may have written it without the rules for packet copies (see Ring.Copies).
-		if err := f.rewriteTable(fam, f.activeTargets(fam)); err != nil {
-			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
+		if err := d.rewriteTable(fam, d.activeTargets(fam)); err != nil {
+			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
 	return nil
@@ -138,7 +138,7 @@ func (f *Drainer) adoptKernelState() error {
 
 // Available returns nil if the kernel can forward packets for the VIP's address family, and otherwise an error that names the missing
 // feature. It tests this with a temporary nftables table.
-func (f *Drainer) Available(vip netip.Addr) error {
+func (d *Drainer) Available(vip netip.Addr) error {
 	fam, err := familyOf(vip)
 	if err != nil {
 		return err
@@ -159,8 +159,8 @@ type Ring struct {
 }
 
 // Forward calls ForwardInRing with the zero Ring, so that packets follow the chain of previous owners.
-func (f *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Time) error {
-	return f.ForwardInRing(vips, oldOwner, Ring{}, until)
+func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Time) error {
+	return d.ForwardInRing(vips, oldOwner, Ring{}, until)
 }
 
 // ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxKeep] away.
@@ -171,7 +171,7 @@ func (f *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // router.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
-func (f *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
+func (d *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
 	if ring.Hosts > MaxHosts {
 		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", ring.Hosts, MaxHosts)
 	}
@@ -180,14 +180,14 @@ func (f *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Rin
 		return err
 	}
 	for _, vip := range vips {
-		if err := f.validateTarget(vip, oldOwner); err != nil {
+		if err := d.validateTarget(vip, oldOwner); err != nil {
 			return err
 		}
 	}
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	index, err := f.interfaceTo(oldOwner)
+	index, err := d.interfaceTo(oldOwner)
 	if err != nil {
 		return err
 	}
@@ -195,42 +195,42 @@ func (f *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Rin
 	for _, vip := range vips {
 		targets[vip.Unmap()] = target{host: oldOwner.WithZone("").Unmap(), linkIndex: index, ring: ring, until: until}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	updated := f.updateTargets(fam, targets)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	updated := d.updateTargets(fam, targets)
 	if updated {
 		return nil
 	}
-	next := f.activeTargets(fam)
+	next := d.activeTargets(fam)
 	maps.Copy(next, targets)
-	return f.rewriteTable(fam, next)
+	return d.rewriteTable(fam, next)
 }
 
 // updateTargets changes the targets of some VIPs in the existing table, without touching the other entries. If it returns false, the
 // caller must rewrite the whole table.
-func (f *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool {
+func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool {
 	// Unless this process has written the table or has adopted targets from it, there may be no table to update.
-	if !f.tableWritten[fam.name] && len(f.activeTargets(fam)) == 0 {
+	if !d.tableWritten[fam.name] && len(d.activeTargets(fam)) == 0 {
 		return false
 	}
 	// Only the unexpired entries must be deleted. The kernel has already removed the others.
 	old := map[netip.Addr]target{}
 	now := time.Now()
 	for vip := range targets {
-		if t := f.forwarded[vip]; t.until.After(now) {
+		if t := d.forwarded[vip]; t.until.After(now) {
 			old[vip] = t
 		}
 	}
-	if err := fam.replaceTargets(&f.socket, old, targets, now); err != nil {
-		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
+	if err := fam.replaceTargets(&d.socket, old, targets, now); err != nil {
+		d.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
-	maps.Copy(f.forwarded, targets)
-	f.wakeUp()
+	maps.Copy(d.forwarded, targets)
+	d.wakeUp()
 	return true
 }
 
-func (f *Drainer) validateTarget(vip, oldOwner netip.Addr) error {
+func (d *Drainer) validateTarget(vip, oldOwner netip.Addr) error {
 	fam, err := familyOf(vip)
 	if err != nil {
 		return err
@@ -252,10 +252,10 @@ func checkDeadline(until time.Time) error {
 }
 
 // activeTargets returns the unexpired targets of a family.
-func (f *Drainer) activeTargets(fam family) map[netip.Addr]target {
+func (d *Drainer) activeTargets(fam family) map[netip.Addr]target {
 	now := time.Now()
 	found := map[netip.Addr]target{}
-	for vip, t := range f.forwarded {
+	for vip, t := range d.forwarded {
 		if vip.Is4() == fam.isIPv4() && t.until.After(now) {
 			found[vip] = t
 		}
@@ -264,31 +264,31 @@ func (f *Drainer) activeTargets(fam family) map[netip.Addr]target {
 }
 
 // rewriteTable rewrites the family's table with these targets and the kept VIPs. If there are none, it removes the table.
-func (f *Drainer) rewriteTable(fam family, next map[netip.Addr]target) error {
-	keptElements := f.desiredKeptElements(fam)
+func (d *Drainer) rewriteTable(fam family, next map[netip.Addr]target) error {
+	keptElements := d.desiredKeptElements(fam)
 	if err := fam.writeTable(next, keptElements, time.Now()); err != nil {
 		return err
 	}
-	f.tableWritten[fam.name] = len(next)+len(keptElements) > 0
+	d.tableWritten[fam.name] = len(next)+len(keptElements) > 0
 	// Record the table's new contents. The entries of the other IP family stay.
-	maps.DeleteFunc(f.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
-	maps.Copy(f.keptElements, keptElements)
-	maps.DeleteFunc(f.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
-	maps.Copy(f.forwarded, next)
-	f.wakeUp()
+	maps.DeleteFunc(d.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
+	maps.Copy(d.keptElements, keptElements)
+	maps.DeleteFunc(d.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
+	maps.Copy(d.forwarded, next)
+	d.wakeUp()
 	return nil
 }
 
 // interfaceTo returns the index of the interface that leads to the old owner.
-func (f *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
+func (d *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
 	if zone := oldOwner.Zone(); zone != "" {
-		l, err := f.routes.LinkByName(zone)
+		l, err := d.routes.LinkByName(zone)
 		if err != nil {
 			return 0, fmt.Errorf("interface of the old owner %s: %w", oldOwner, err)
 		}
 		if ip := oldOwner.Unmap(); ip.Is4() { // without an on-link route, packets would go to the default gateway
 			route := &netlink.Route{LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(ip.AsSlice())}
-			if err := f.routes.RouteReplace(route); err != nil {
+			if err := d.routes.RouteReplace(route); err != nil {
 				return 0, fmt.Errorf("route to the old owner %s: %w", oldOwner, err)
 			}
 		}
@@ -297,7 +297,7 @@ func (f *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
 	if oldOwner.IsLinkLocalUnicast() && oldOwner.Is6() {
 		return 0, fmt.Errorf("the old owner %s needs the interface behind it, as in %s%%eth0", oldOwner, oldOwner)
 	}
-	found, err := f.routes.RouteGet(oldOwner.AsSlice())
+	found, err := d.routes.RouteGet(oldOwner.AsSlice())
 	if err != nil {
 		return 0, fmt.Errorf("route to the old owner %s: %w", oldOwner, err)
 	}
@@ -316,12 +316,12 @@ func (f *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
 // LocalAddresses returns the addresses at which other hosts reach this host on an interface. It returns the zero address for a family
 // that has none. For IPv4 it prefers an address that is not link-local, and for IPv6 the link-local address, without a zone. It skips
 // VIPs and tentative, temporary or deprecated addresses. If the link has just come up, call it again a moment later.
-func (f *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
-	link, err := f.routes.LinkByName(iface)
+func (d *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
+	link, err := d.routes.LinkByName(iface)
 	if err != nil {
 		return v4, v6, fmt.Errorf("interface %s: %w", iface, err)
 	}
-	list, err := f.routes.AddrList(link, netlink.FAMILY_ALL)
+	list, err := d.routes.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return v4, v6, fmt.Errorf("addresses of %s: %w", iface, err)
 	}
@@ -361,35 +361,35 @@ const unusableAddressFlags = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.
 //
 // Existing forwarding for the VIPs continues. From now on, this host also recognizes packet copies (see Ring.Copies), instead of
 // responding to them with a reset.
-func (f *Drainer) Keep(vips []netip.Addr, until time.Time) error {
+func (d *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	arpErr := f.silenceARP(vips)
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	arpErr := d.silenceARP(vips)
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	var addresses []addr.Address
 	for _, vip := range vips {
 		vip = vip.Unmap()
 		if vip.Is6() || arpErr == nil {
-			f.loopbackDeadlines[vip] = until
+			d.loopbackDeadlines[vip] = until
 			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
 	}
 	for _, fam := range families() {
-		if err := f.updateKeptSet(fam, addresses); err != nil {
-			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
+		if err := d.updateKeptSet(fam, addresses); err != nil {
+			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
-	f.wakeUp()
-	return errors.Join(arpErr, f.loopback.Add(addresses))
+	d.wakeUp()
+	return errors.Join(arpErr, d.loopback.Add(addresses))
 }
 
 // desiredKeptElements returns the VIPs that belong in the nftables set "kept", with the expiry of each element. The set lists the VIPs
 // on the loopback, so that the rules can recognize packet copies for them.
-func (f *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
+func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 	list := map[netip.Addr]time.Time{}
-	for vip, until := range f.loopbackDeadlines {
+	for vip, until := range d.loopbackDeadlines {
 		if vip.Is4() == fam.isIPv4() && until.After(time.Now()) {
 			list[vip] = keptElementExpiry(until)
 		}
@@ -401,17 +401,17 @@ func (f *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 func keptElementExpiry(until time.Time) time.Time { return until.Add(expiryMargin + time.Until(until)) }
 
 // updateKeptSet makes sure that the nftables set "kept" contains the addresses for at least as long as they are on the loopback.
-func (f *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
+func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	old := map[netip.Addr]time.Time{}
 	keptElements := map[netip.Addr]time.Time{}
 	for _, a := range addresses {
-		minExpiry := f.loopbackDeadlines[a.IP].Add(expiryMargin)
+		minExpiry := d.loopbackDeadlines[a.IP].Add(expiryMargin)
 		// Skip addresses of the other IP family, and addresses whose set element already lives long enough.
-		if a.IP.Is4() != fam.isIPv4() || !f.keptElements[a.IP].Before(minExpiry) {
+		if a.IP.Is4() != fam.isIPv4() || !d.keptElements[a.IP].Before(minExpiry) {
 			continue
 		}
-		keptElements[a.IP] = keptElementExpiry(f.loopbackDeadlines[a.IP])
-		if until, known := f.keptElements[a.IP]; known && until.After(time.Now()) {
+		keptElements[a.IP] = keptElementExpiry(d.loopbackDeadlines[a.IP])
+		if until, known := d.keptElements[a.IP]; known && until.After(time.Now()) {
 			old[a.IP] = until
 		}
 	}
@@ -419,24 +419,24 @@ func (f *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 		return nil
 	}
 	// Try to update the existing table first, because that is faster than rewriting it.
-	if f.tableWritten[fam.name] {
-		err := fam.replaceKept(&f.socket, old, keptElements, time.Now())
+	if d.tableWritten[fam.name] {
+		err := fam.replaceKept(&d.socket, old, keptElements, time.Now())
 		if err == nil {
-			maps.Copy(f.keptElements, keptElements)
+			maps.Copy(d.keptElements, keptElements)
 			return nil
 		}
-		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
+		d.log.Debug("rewrite the table", "family", fam.name, "err", err)
 	}
-	return f.rewriteTable(fam, f.activeTargets(fam))
+	return d.rewriteTable(fam, d.activeTargets(fam))
 }
 
 // silenceARP makes sure that no interface answers ARP for an address of the loopback.
-func (f *Drainer) silenceARP(vips []netip.Addr) error {
+func (d *Drainer) silenceARP(vips []netip.Addr) error {
 	if !slices.ContainsFunc(vips, func(vip netip.Addr) bool { return vip.Unmap().Is4() }) {
 		return nil
 	}
 	var errs []error
-	for _, iface := range f.interfaces {
+	for _, iface := range d.interfaces {
 		// EnsureSysctls corrects several sysctls and returns a result for each. Only failures of the ARP settings matter here.
 		sysctls, err := addr.EnsureSysctls(iface)
 		errs = append(errs, err)
@@ -450,74 +450,74 @@ func (f *Drainer) silenceARP(vips []netip.Addr) error {
 }
 
 // syncLoopback makes the addresses on the loopback match the kept VIPs that have not expired.
-func (f *Drainer) syncLoopback() error {
+func (d *Drainer) syncLoopback() error {
 	now := time.Now()
 	var desired []addr.Address
-	for vip, until := range f.loopbackDeadlines {
+	for vip, until := range d.loopbackDeadlines {
 		if until.After(now) {
 			desired = append(desired, addr.Address{IP: vip, Interface: loopback, Lifetime: until.Sub(now)})
 		} else {
-			delete(f.loopbackDeadlines, vip)
+			delete(d.loopbackDeadlines, vip)
 		}
 	}
 	slices.SortFunc(desired, func(a, b addr.Address) int { return a.IP.Compare(b.IP) })
-	return f.loopback.Apply(desired)
+	return d.loopback.Apply(desired)
 }
 
-func (f *Drainer) stopForwarding(vips []netip.Addr) error {
+func (d *Drainer) stopForwarding(vips []netip.Addr) error {
 	var errs []error
 	for _, fam := range families() {
-		next := f.activeTargets(fam)
+		next := d.activeTargets(fam)
 		before := len(next)
 		for _, vip := range vips {
 			delete(next, vip.Unmap())
 		}
 		if len(next) < before {
-			errs = append(errs, f.rewriteTable(fam, next))
+			errs = append(errs, d.rewriteTable(fam, next))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // Expire ends the draining of the VIPs now, in both roles.
-func (f *Drainer) Expire(vips []netip.Addr) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *Drainer) Expire(vips []netip.Addr) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	for _, vip := range vips {
-		delete(f.loopbackDeadlines, vip.Unmap())
+		delete(d.loopbackDeadlines, vip.Unmap())
 	}
-	return errors.Join(f.stopForwarding(vips), f.syncLoopback())
+	return errors.Join(d.stopForwarding(vips), d.syncLoopback())
 }
 
 // Sweep removes expired addresses and empty tables, including those left by a previous process. Call it at startup. It works even
 // after a crash, because tables change atomically, and because an address is written to the state file before it is added to the
 // kernel.
-func (f *Drainer) Sweep() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.sweep()
+func (d *Drainer) Sweep() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.sweep()
 }
 
-func (f *Drainer) sweep() error {
-	errs := []error{f.syncLoopback()}
+func (d *Drainer) sweep() error {
+	errs := []error{d.syncLoopback()}
 	now := time.Now()
-	maps.DeleteFunc(f.forwarded, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
+	maps.DeleteFunc(d.forwarded, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
 	for _, fam := range families() {
-		next := f.activeTargets(fam)
-		if len(next)+len(f.desiredKeptElements(fam)) == 0 && fam.tableExists() {
-			errs = append(errs, f.rewriteTable(fam, next))
+		next := d.activeTargets(fam)
+		if len(next)+len(d.desiredKeptElements(fam)) == 0 && fam.tableExists() {
+			errs = append(errs, d.rewriteTable(fam, next))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // Clear ends all draining, in both roles, and removes everything.
-func (f *Drainer) Clear() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	clear(f.loopbackDeadlines)
-	clear(f.forwarded)
-	return f.sweep()
+func (d *Drainer) Clear() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	clear(d.loopbackDeadlines)
+	clear(d.forwarded)
+	return d.sweep()
 }
 
 // expiryMargin allows for late expiry in the kernel, where an address can live up to a second longer than requested.
@@ -525,41 +525,41 @@ const expiryMargin = 2 * time.Second
 
 // Run calls Sweep after each deadline until ctx is canceled, and always returns nil. It only cleans up: draining also ends on time
 // without it.
-func (f *Drainer) Run(ctx context.Context) error {
+func (d *Drainer) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-f.wake:
+		case <-d.wake:
 		case <-timer.C:
-			if err := f.Sweep(); err != nil {
-				f.log.Warn("could not tidy up after forwarded flows", "err", err)
+			if err := d.Sweep(); err != nil {
+				d.log.Warn("could not tidy up after forwarded flows", "err", err)
 			}
 		}
-		if wait, pending := f.untilNextDeadline(); pending {
+		if wait, pending := d.untilNextDeadline(); pending {
 			timer.Reset(wait + expiryMargin)
 		}
 	}
 }
 
-func (f *Drainer) wakeUp() { wakeup.Send(f.wake) }
+func (d *Drainer) wakeUp() { wakeup.Send(d.wake) }
 
 // untilNextDeadline returns the time until the earliest deadline, or false if nothing is being drained.
-func (f *Drainer) untilNextDeadline() (time.Duration, bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *Drainer) untilNextDeadline() (time.Duration, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	var earliest time.Time
 	consider := func(t time.Time) {
 		if earliest.IsZero() || t.Before(earliest) {
 			earliest = t
 		}
 	}
-	for _, t := range f.forwarded {
+	for _, t := range d.forwarded {
 		consider(t.until)
 	}
-	for _, until := range f.loopbackDeadlines {
+	for _, until := range d.loopbackDeadlines {
 		consider(until)
 	}
 	if earliest.IsZero() {

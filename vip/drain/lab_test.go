@@ -85,13 +85,13 @@ func newEdge(t *testing.T, lan *netns.LAN, name string, own netip.Prefix, n netw
 
 func (e *edge) newDrainer() *drain.Drainer {
 	e.t.Helper()
-	var f *drain.Drainer
+	var drainer *drain.Drainer
 	e.mustDo(func() (err error) {
-		f, err = drain.New(drain.Config{StateFile: e.stateFile, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
+		drainer, err = drain.New(drain.Config{StateFile: e.stateFile, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
 		return err
 	})
-	e.t.Cleanup(f.Close)
-	return f
+	e.t.Cleanup(drainer.Close)
+	return drainer
 }
 
 // mustDo runs f in the host's namespace, and fails the test if f returns an error.

@@ -53,49 +53,49 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 }
 
 // configureForwarding makes a host forward to the next of the hosts that may have connections.
-func (c *hostRing) configureForwarding(host int) {
-	c.t.Helper()
+func (r *hostRing) configureForwarding(host int) {
+	r.t.Helper()
 	var ring []int
 	// A host that is unsure about a packet may process it and also send the others a copy. That is safe only if all of them keep the VIP,
 	// because they would otherwise respond to the copy with a reset.
 	copiesAllowed := true
-	for i := range c.hosts {
-		ownsOrKeepsVIP := i == c.owner || c.keepsVIP[i]
-		if ownsOrKeepsVIP || i == host || i == c.previousOwner {
+	for i := range r.hosts {
+		ownsOrKeepsVIP := i == r.owner || r.keepsVIP[i]
+		if ownsOrKeepsVIP || i == host || i == r.previousOwner {
 			ring = append(ring, i)
 			copiesAllowed = copiesAllowed && ownsOrKeepsVIP
 		}
 	}
 	next := ring[(slices.Index(ring, host)+1)%len(ring)]
-	e := c.hosts[host]
+	e := r.hosts[host]
 	ringConfig := drain.Ring{Hosts: len(ring), Copies: copiesAllowed}
-	if host == c.owner {
-		ringConfig.TakeoverID = c.takeoverID
+	if host == r.owner {
+		ringConfig.TakeoverID = r.takeoverID
 	}
 	e.mustDo(func() error {
-		return e.drainer.ForwardInRing([]netip.Addr{c.net.vip}, c.addresses[next], ringConfig, time.Now().Add(drainTime))
+		return e.drainer.ForwardInRing([]netip.Addr{r.net.vip}, r.addresses[next], ringConfig, time.Now().Add(drainTime))
 	})
 }
 
 // moveTo performs a planned move, in which the new owner gets the VIP before the old owner gives it up.
-func (c *hostRing) moveTo(host int) {
-	c.t.Helper()
-	from := c.owner
-	e := c.hosts[host]
-	c.takeoverID++
-	c.previousOwner = from
-	c.owner = host
-	c.keepsVIP[host] = false
-	c.configureForwarding(host) // no copies yet, because the previous owner does not keep the VIP yet
-	e.addVIP(c.net.vip)
-	e.announce(c.net.vip)
-	c.duringMove()
-	c.hosts[from].keepVIP(drainTime)
-	c.keepsVIP[from] = true
-	c.hosts[from].removeVIP(c.net.vip)
-	for i := range c.hosts {
-		if i == host || c.keepsVIP[i] {
-			c.configureForwarding(i)
+func (r *hostRing) moveTo(host int) {
+	r.t.Helper()
+	from := r.owner
+	e := r.hosts[host]
+	r.takeoverID++
+	r.previousOwner = from
+	r.owner = host
+	r.keepsVIP[host] = false
+	r.configureForwarding(host) // no copies yet, because the previous owner does not keep the VIP yet
+	e.addVIP(r.net.vip)
+	e.announce(r.net.vip)
+	r.duringMove()
+	r.hosts[from].keepVIP(drainTime)
+	r.keepsVIP[from] = true
+	r.hosts[from].removeVIP(r.net.vip)
+	for i := range r.hosts {
+		if i == host || r.keepsVIP[i] {
+			r.configureForwarding(i)
 		}
 	}
 }

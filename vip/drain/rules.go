@@ -181,8 +181,8 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	}
 	accept := accept()
 	drop := drop()
-	copiesOn := fam.copiesEnabled(expr.CmpOpNeq)
-	copiesOff := fam.copiesEnabled(expr.CmpOpEq)
+	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
+	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
 	// "away" hands a packet to the next host, by sending a duplicate and dropping the original.
 	add(away, fam.lowerHopLimit())
 	add(away, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
@@ -373,7 +373,7 @@ func (fam family) duplicate() []expr.Any {
 }
 
 // compareCopyLimitWithZero compares the target's hop limit for copies with 0, which means that the other hosts do not recognize copies.
-func (fam family) copiesEnabled(op expr.CmpOp) []expr.Any {
+func (fam family) compareCopyLimitWithZero(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopies(), Data: []byte{0}}}
 }
 

@@ -34,18 +34,18 @@ type DrainingVIP struct {
 }
 
 // Status lists the VIPs that are being drained, sorted by address and role.
-func (f *Drainer) Status() []DrainingVIP {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *Drainer) Status() []DrainingVIP {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	now := time.Now()
 	var all []DrainingVIP
-	for vip, t := range f.forwarded {
+	for vip, t := range d.forwarded {
 		if t.until.After(now) {
 			all = append(all, DrainingVIP{VIP: vip, Role: Forwarding, To: t.host, Until: t.until})
 		}
 	}
 	// These VIPs have moved away, but stay on this host's loopback interface for their remaining connections.
-	for vip, until := range f.loopbackDeadlines {
+	for vip, until := range d.loopbackDeadlines {
 		if until.After(now) {
 			all = append(all, DrainingVIP{VIP: vip, Role: Keeping, Until: until})
 		}
@@ -79,16 +79,16 @@ func Addresses() (all []netip.Addr) {
 
 // KeptUntil returns the time until which this host serves the remaining connections of a VIP that has moved away. It returns the zero
 // time if the host does not keep the VIP.
-func (f *Drainer) KeptUntil(vip netip.Addr) time.Time {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.loopbackDeadlines[vip]
+func (d *Drainer) KeptUntil(vip netip.Addr) time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.loopbackDeadlines[vip]
 }
 
 // Forwards reports whether this host forwards packets of any of the VIPs to another host.
-func (f *Drainer) Forwards(vips []netip.Addr) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *Drainer) Forwards(vips []netip.Addr) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	now := time.Now()
-	return slices.ContainsFunc(vips, func(vip netip.Addr) bool { return f.forwarded[vip].until.After(now) })
+	return slices.ContainsFunc(vips, func(vip netip.Addr) bool { return d.forwarded[vip].until.After(now) })
 }

@@ -348,7 +348,7 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 		to := remote{t.linkIndex, id, address}
 		errs = append(errs, to.add(usedFamilies))
 		// fullSizeBytes is the size of the padded probes, which test whether a client's largest packets get through.
-		t.peers[id].fullSize = min(to.mtu(), ethernetMTU)
+		t.peers[id].fullSizeBytes = min(to.mtu(), ethernetMTU)
 	}
 	if t.socket == nil {
 		t.socket, err = ether.Open(TunnelName, arpType)

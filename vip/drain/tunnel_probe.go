@@ -35,7 +35,7 @@ type peer struct {
 	lastProbe   time.Time // zero if a probe is due immediately
 	misses      int       // probes sent since the last reply
 
-	fullSize       int       // the size of a full-size probe in bytes; 0 until the tunnel is configured
+	fullSizeBytes  int       // the size of a full-size probe in bytes; 0 until the tunnel is configured
 	fullSizeSent   time.Time // when the last full-size probe was sent to it
 	fullSizeMissed int       // full-size probes that it has announced since the last one arrived
 }
@@ -170,12 +170,12 @@ func (t *Tunnel) sendProbes(to hostID, p *peer, now time.Time) {
 	frame := probeFrame(t.self, to, p)
 	currentSecond := now.Truncate(probeInterval)
 	// Send only the small probe if the peer is outside the ring, the full size is unknown, or this second's full-size probe was sent.
-	if !p.inRing || p.fullSize == 0 || p.fullSizeSent.Equal(currentSecond) {
+	if !p.inRing || p.fullSizeBytes == 0 || p.fullSizeSent.Equal(currentSecond) {
 		_ = t.socket.Send(frame)
 		return
 	}
 	p.fullSizeSent = currentSecond
-	padded := make([]byte, headerBytes+p.fullSize)
+	padded := make([]byte, headerBytes+p.fullSizeBytes)
 	copy(padded, frame)
 	_ = t.socket.Send(padded[:arpBytes+1]) // the small probe, with the extra byte that announces the full-size one
 	_ = t.socket.Send(padded)

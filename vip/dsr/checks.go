@@ -119,20 +119,20 @@ type checks struct {
 }
 
 // dueChecks returns the jobs that should start now. Suspicious checks go first, and then those that have waited longest.
-func (k *Manager) dueChecks(now time.Time) (jobs []job) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
 	// Start at most one batch per second, which enforces the rate limits.
 	second := now.Truncate(time.Second)
-	if k.checks.lastBatch.Equal(second) {
+	if manager.checks.lastBatch.Equal(second) {
 		return nil
 	}
-	k.checks.lastBatch = second
-	if k.checks.stale {
-		k.planChecks()
+	manager.checks.lastBatch = second
+	if manager.checks.stale {
+		manager.planChecks()
 	}
 	var suspicious, others []*check
-	for _, c := range k.checks.all {
+	for _, c := range manager.checks.all {
 		if c.running || c.nextRun.After(now) {
 			continue
 		}
@@ -157,30 +157,30 @@ func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 
 // planChecks adds and removes checks to match the current service ports. Remaining checks keep their history. The caller must hold the
 // lock.
-func (k *Manager) planChecks() {
+func (manager *Manager) planChecks() {
 	jobs := map[checkKey]job{}
-	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
+	for _, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
 		// Check only the ports for which DSR is both requested and turned on. Until then, the nodes do not serve the service address.
-		if p := k.ports[key]; p.dsrEnabled && p.requestedDSR != nil {
-			k.addJobs(jobs, p)
+		if p := manager.ports[key]; p.dsrEnabled && p.requestedDSR != nil {
+			manager.addJobs(jobs, p)
 		}
 	}
-	maps.DeleteFunc(k.checks.all, func(key checkKey, _ *check) bool {
+	maps.DeleteFunc(manager.checks.all, func(key checkKey, _ *check) bool {
 		_, wanted := jobs[key]
 		return !wanted
 	})
 	for key, j := range jobs {
-		if k.checks.all[key] == nil {
-			k.checks.all[key] = &check{}
+		if manager.checks.all[key] == nil {
+			manager.checks.all[key] = &check{}
 		}
-		k.checks.all[key].job = j
+		manager.checks.all[key].job = j
 	}
-	k.checks.stale = false
-	k.updateFaults()
+	manager.checks.stale = false
+	manager.updateFaults()
 }
 
 // addJobs adds a source check for each node of a service port and, if the port can be probed, a port check.
-func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
+func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 	s := p.service
 	for _, n := range p.requestedDSR.Nodes {
 		node := n.Address.Addr()
@@ -215,22 +215,22 @@ func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 }
 
 // runCheck runs a job and records its outcome. If that excludes the node or ends its exclusion, it triggers an update of the kernel.
-func (k *Manager) runCheck(ctx context.Context, j job) {
-	result, err := j.run(ctx, k.PathProber)
+func (manager *Manager) runCheck(ctx context.Context, j job) {
+	result, err := j.run(ctx, manager.PathProber)
 	if ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		k.Log.Debug("cannot probe a node for direct return", "node", j.node, "err", err)
+		manager.Log.Debug("cannot probe a node for direct return", "node", j.node, "err", err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	c := k.checks.all[j.checkKey]
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	c := manager.checks.all[j.checkKey]
 	if c == nil { // the check was removed while it ran
 		return
 	}
 	portCheckPassed := j.port.IsValid() && result == passed
-	sourceCheck := k.checks.all[checkKey{node: j.node}]
+	sourceCheck := manager.checks.all[checkKey{node: j.node}]
 	if portCheckPassed && sourceCheck != nil {
 		sourceCheck.servicePort = j.port // let the source check use a port that is known to respond
 	}
@@ -241,18 +241,18 @@ func (k *Manager) runCheck(ctx context.Context, j job) {
 		return
 	}
 	if c.failing {
-		k.Log.Warn("a node is left out of direct return", "node", j.node, "reason", j.fault().explain(k.Host))
+		manager.Log.Warn("a node is left out of direct return", "node", j.node, "reason", j.fault().explain(manager.Host))
 	} else {
-		k.Log.Info("a node no longer fails a probe of direct return", "node", j.node)
+		manager.Log.Info("a node no longer fails a probe of direct return", "node", j.node)
 	}
-	k.updateFaults()
-	k.Wake()
+	manager.updateFaults()
+	manager.Wake()
 }
 
 // updateFaults rebuilds checks.faults from the failing checks. The caller must hold the lock.
-func (k *Manager) updateFaults() {
+func (manager *Manager) updateFaults() {
 	var faults []fault
-	for key, c := range k.checks.all {
+	for key, c := range manager.checks.all {
 		if c.failing {
 			faults = append(faults, key.fault())
 		}
@@ -260,6 +260,6 @@ func (k *Manager) updateFaults() {
 	slices.SortFunc(faults, fault.compare)
 	faults = slices.Compact(faults)
 	// Setting changed makes the Manager's main loop update the kernel's rules.
-	k.changed = k.changed || !slices.Equal(faults, k.checks.faults)
-	k.checks.faults = faults
+	manager.changed = manager.changed || !slices.Equal(faults, manager.checks.faults)
+	manager.checks.faults = faults
 }

@@ -40,44 +40,44 @@ type fakeNetwork struct {
 	serviceProbes, allProbes int
 }
 
-func (w *fakeNetwork) set(c conditions) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.conditions = c
+func (n *fakeNetwork) set(c conditions) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.conditions = c
 }
 
-func (w *fakeNetwork) counts() (service, all int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.serviceProbes, w.allProbes
+func (n *fakeNetwork) counts() (service, all int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.serviceProbes, n.allProbes
 }
 
-func (w *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.allProbes++
+func (n *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.allProbes++
 	if path.To.Addr() == path.Node { // the node's own health port always responds
 		return true, nil
 	}
-	w.serviceProbes++
-	return !w.policy && path.Node != w.withoutRules, nil
+	n.serviceProbes++
+	return !n.policy && path.Node != n.withoutRules, nil
 }
 
-func (w *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error) {
-	if answered, _ := w.Answers(ctx, path); !answered {
+func (n *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error) {
+	if answered, _ := n.Answers(ctx, path); !answered {
 		return false, pathprobe.ErrNoHandshake
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	filtered := path.Interface == w.filteredHost && source != path.Source
-	unroutable := w.noRemoteRoute && !lan.Contains(source)
-	return !filtered && !unroutable && !w.synCookies, nil
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	filtered := path.Interface == n.filteredHost && source != path.Source
+	unroutable := n.noRemoteRoute && !lan.Contains(source)
+	return !filtered && !unroutable && !n.synCookies, nil
 }
 
-func (w *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return !w.policy
+func (n *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !n.policy
 }
 
 // probedDSR returns DSR settings for the nodes, with a health port and one pod on each node for the control probes.

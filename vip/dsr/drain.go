@@ -27,10 +27,10 @@ type drainState struct {
 func (p *port) draining() bool { return !p.dsrEnabled && p.drain.hasConnections }
 
 // inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
-func (k *Manager) inUse(key forward.Key, p *port) bool {
+func (manager *Manager) inUse(key forward.Key, p *port) bool {
 	// A port may have an ARP probe, which reports an obstacle if the nodes would reply to ARP for the service address. The nodes must then
 	// give up that address immediately, without draining.
-	if target, hasProbe := p.arpTarget(); hasProbe && k.arpProbes[target].obstacle != "" {
+	if target, hasProbe := p.arpTarget(); hasProbe && manager.arpProbes[target].obstacle != "" {
 		return false
 	}
 	switch sinceEnded := time.Since(p.drain.turnedOffAt); {
@@ -43,7 +43,7 @@ func (k *Manager) inUse(key forward.Key, p *port) bool {
 	}
 	// Check whether another host that is still in the group reports that it is draining this port. Hosts list such ports by a hash of the
 	// key, the fingerprint.
-	for _, otherHost := range k.members {
+	for _, otherHost := range manager.members {
 		if otherHost.leftAt.IsZero() && slices.Contains(otherHost.draining, fingerprint(key)) {
 			return true
 		}

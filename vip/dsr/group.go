@@ -93,30 +93,30 @@ type member struct {
 }
 
 // Metadata returns what this host adds to its gossip metadata, or "" if it has no direct return state to share.
-func (k *Manager) Metadata() string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.marker()
+func (manager *Manager) Metadata() string {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	return manager.marker()
 }
 
-func (k *Manager) marker() string {
-	if len(k.ports)+len(k.pinStore.ports) == 0 {
+func (manager *Manager) marker() string {
+	if len(manager.ports)+len(manager.pinStore.ports) == 0 {
 		return ""
 	}
 	// The checksum covers the process ID, the sequence number of this host's newest pin, and the offer. It is cut to 24 bits.
-	state := fmt.Append(nil, k.bootID, k.pinStore.lastOwn, k.buildOffer())
+	state := fmt.Append(nil, manager.bootID, manager.pinStore.lastOwn, manager.buildOffer())
 	checksum := crc32.ChecksumIEEE(state) >> 8
 	return fmt.Sprintf("%s%06x", markerPrefix, checksum)
 }
 
-func (k *Manager) buildOffer() offer {
-	o := offer{Obstacles: map[uint32]string{}, Faults: k.checks.faults[:min(len(k.checks.faults), maxFaults)]}
-	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
-		if k.ports[key].draining() && len(o.Draining) < maxDraining {
+func (manager *Manager) buildOffer() offer {
+	o := offer{Obstacles: map[uint32]string{}, Faults: manager.checks.faults[:min(len(manager.checks.faults), maxFaults)]}
+	for _, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
+		if manager.ports[key].draining() && len(o.Draining) < maxDraining {
 			o.Draining = append(o.Draining, fingerprint(key))
 		}
 		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, it has neither Ready nor Obstacle set.
-		switch verdict := k.localVerdict(k.ports[key]); {
+		switch verdict := manager.localVerdict(manager.ports[key]); {
 		case verdict.Ready:
 			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
 		case verdict.Obstacle != "" && len(o.Obstacles) < maxObstacles:
@@ -127,31 +127,31 @@ func (k *Manager) buildOffer() offer {
 }
 
 // HandleRequest responds to a syncRequest that another host has sent through Config.Call.
-func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
+func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 	var request syncRequest
 	if err := json.Unmarshal(text, &request); err != nil {
 		return nil, err
 	}
-	k.Yield() // let more urgent goroutines run first
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if request.Boot != k.bootID { // the caller's sequence number is from another process, so start over
+	manager.Yield() // let more urgent goroutines run first
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	if request.Boot != manager.bootID { // the caller's sequence number is from another process, so start over
 		request = syncRequest{All: true}
 	}
 	type listKey struct {
 		port forward.Key
 		node netip.Addr
 	}
-	response := syncResponse{Boot: k.bootID, Last: request.After}
+	response := syncResponse{Boot: manager.bootID, Last: request.After}
 	listIndexes := map[listKey]int{}
 	size := 0
 	now := time.Now()
 	// The log lists the pins in the order of their sequence numbers. Fill one page, grouping the pins by port and node.
-	for _, entry := range k.pinStore.logAfter(request.After) {
+	for _, entry := range manager.pinStore.logAfter(request.After) {
 		if size+listBytes+pinBytes > pageBytes {
 			break
 		}
-		p := k.pinStore.ports[entry.port][entry.hash]
+		p := manager.pinStore.ports[entry.port][entry.hash]
 		response.Last = entry.sequence
 		replaced := p.sequence != entry.sequence
 		requested := p.own || request.All
@@ -172,40 +172,40 @@ func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
 		size += pinBytes
 	}
 	if len(response.Pins) == 0 {
-		response.Offer = new(k.buildOffer())
+		response.Offer = new(manager.buildOffer())
 	}
 	return json.Marshal(response)
 }
 
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
 // must hold the lock.
-func (k *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
-	// Mark the hosts that have left, and forget them after a while. Setting k.changed makes the Manager reevaluate its ports.
-	for name, m := range k.members {
+func (manager *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
+	// Mark the hosts that have left, and forget them after a while. Setting manager.changed makes the Manager reevaluate its ports.
+	for name, m := range manager.members {
 		if _, present := metadata[name]; present {
 			continue
 		}
 		if m.leftAt.IsZero() {
 			m.leftAt = now
-			k.changed = true
+			manager.changed = true
 		} else if now.Sub(m.leftAt) > forgetAfter && !m.syncing {
-			delete(k.members, name)
-			k.changed = true
+			delete(manager.members, name)
+			manager.changed = true
 		}
 	}
 	for name, text := range metadata {
 		marker := markerIn(text)
-		m := k.members[name]
+		m := manager.members[name]
 		if m == nil {
 			m = &member{}
-			k.changed = true
-			k.members[name] = m
+			manager.changed = true
+			manager.members[name] = m
 		}
 		hasReturned := !m.leftAt.IsZero()
 		hadMarker := m.marker != ""
 		hasMarker := marker != ""
 		if hasReturned || hadMarker != hasMarker {
-			k.changed = true
+			manager.changed = true
 		}
 		m.marker = marker
 		m.leftAt = time.Time{}
@@ -234,17 +234,17 @@ func markerIn(metadata string) string {
 
 // PinsSynced reports whether the pins of all other hosts have been fetched and installed in the kernel. Until then, this host may send
 // an open connection to the wrong node.
-func (k *Manager) PinsSynced() bool {
-	metadata := k.Members()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for key, p := range k.ports {
+func (manager *Manager) PinsSynced() bool {
+	metadata := manager.Members()
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	for key, p := range manager.ports {
 		// Comparing pointers is enough, because the store returns the same pointer until the port's pins change.
-		if p.installedPins != k.pinStore.pins(key) {
+		if p.installedPins != manager.pinStore.pins(key) {
 			return false
 		}
 	}
-	if len(k.ports) == 0 {
+	if len(manager.ports) == 0 {
 		return true // a host without DSR ports needs no pins
 	}
 	for name, text := range metadata {
@@ -252,7 +252,7 @@ func (k *Manager) PinsSynced() bool {
 		if marker == "" {
 			continue
 		}
-		if m := k.members[name]; m == nil || m.syncedMarker != marker {
+		if m := manager.members[name]; m == nil || m.syncedMarker != marker {
 			return false
 		}
 	}
@@ -260,16 +260,16 @@ func (k *Manager) PinsSynced() bool {
 }
 
 // syncWith fetches the new pins and the current offer of another host.
-func (k *Manager) syncWith(ctx context.Context, name string) {
-	k.mu.Lock()
-	m := k.members[name]
+func (manager *Manager) syncWith(ctx context.Context, name string) {
+	manager.mu.Lock()
+	m := manager.members[name]
 	marker := m.marker
 	request := m.nextRequest
-	k.mu.Unlock()
+	manager.mu.Unlock()
 	var response syncResponse
 	var err error
 	for response.Offer == nil {
-		response, err = k.fetchPage(ctx, name, request)
+		response, err = manager.fetchPage(ctx, name, request)
 		if err != nil {
 			break
 		}
@@ -277,10 +277,10 @@ func (k *Manager) syncWith(ctx context.Context, name string) {
 		fullTransfer := request.All || request.Boot != response.Boot
 		morePages := response.Offer == nil
 		request = syncRequest{Boot: response.Boot, After: response.Last, All: fullTransfer && morePages}
-		k.mergePins(response.Pins)
+		manager.mergePins(response.Pins)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
 	m.syncing = false
 	m.nextRequest = request
 	m.lastError = ""
@@ -293,18 +293,18 @@ func (k *Manager) syncWith(ctx context.Context, name string) {
 	m.obstacles = response.Offer.Obstacles
 	m.faults = response.Offer.Faults
 	m.draining = response.Offer.Draining
-	k.changed = true
+	manager.changed = true
 	for b := response.Offer.Able; len(b) >= 4; b = b[4:] {
 		m.able[binary.BigEndian.Uint32(b)] = true
 	}
-	k.Wake()
+	manager.Wake()
 }
 
-func (k *Manager) fetchPage(ctx context.Context, name string, request syncRequest) (response syncResponse, err error) {
-	k.Yield()
+func (manager *Manager) fetchPage(ctx context.Context, name string, request syncRequest) (response syncResponse, err error) {
+	manager.Yield()
 	text, err := json.Marshal(request)
 	if err == nil {
-		text, err = k.Call(ctx, name, text)
+		text, err = manager.Call(ctx, name, text)
 	}
 	if err == nil {
 		err = json.Unmarshal(text, &response)
@@ -313,9 +313,9 @@ func (k *Manager) fetchPage(ctx context.Context, name string, request syncReques
 }
 
 // mergePins stores the pins that another host has sent.
-func (k *Manager) mergePins(lists []pinList) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (manager *Manager) mergePins(lists []pinList) {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
 	now := time.Now()
 	for _, l := range lists {
 		// Ignore nodes with a forbidden address, such as a loopback address, and nodes of the wrong IP family.
@@ -324,8 +324,8 @@ func (k *Manager) mergePins(lists []pinList) {
 		}
 		for i := range min(len(l.Hashes), len(l.Seconds)) {
 			p := pin{node: l.Node, until: now.Add(time.Duration(l.Seconds[i]) * time.Second)}
-			stored := k.pinStore.put(l.Port, l.Hashes[i], p)
-			k.changed = k.changed || stored
+			stored := manager.pinStore.put(l.Port, l.Hashes[i], p)
+			manager.changed = manager.changed || stored
 		}
 	}
 }
@@ -339,10 +339,10 @@ type blocker struct {
 }
 
 // blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port.
-func (k *Manager) blockerOf(port forward.Key) (found blocker) {
+func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 	id := fingerprint(port)
-	for _, name := range slices.Sorted(maps.Keys(k.members)) {
-		m := k.members[name]
+	for _, name := range slices.Sorted(maps.Keys(manager.members)) {
+		m := manager.members[name]
 		usesDSR := m.marker != ""
 		leftWhileUsingDSR := usesDSR && !m.leftAt.IsZero()
 		offerIsKnown := m.syncedMarker != "" && m.lastError == ""

@@ -118,40 +118,40 @@ func New(c Config) *Manager {
 }
 
 // Wake makes Run check the other hosts now. It does not block.
-func (k *Manager) Wake() { wakeup.Send(k.wake) }
+func (manager *Manager) Wake() { wakeup.Send(manager.wake) }
 
 // Inherit takes over the ports and pins that an earlier process has left in the kernel. Call it before the first Adapt.
-func (k *Manager) Inherit(ports map[forward.Key]*Pins) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (manager *Manager) Inherit(ports map[forward.Key]*Pins) {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
 	until := time.Now().Add(inheritedPinLifetime)
 	for key, pins := range ports {
-		k.ports[key] = &port{dsrEnabled: true, pendingScans: scansAfterChange}
+		manager.ports[key] = &port{dsrEnabled: true, pendingScans: scansAfterChange}
 		for hash, node := range pins.Nodes {
-			k.pinStore.put(key, hash, pin{node: node, until: until})
+			manager.pinStore.put(key, hash, pin{node: node, until: until})
 		}
 	}
 }
 
 // Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. In the result,
 // Direct is set only if the service needs DSR rules, and has nodes only if new connections should use DSR.
-func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
 	// Track each port that requests DSR (Direct), or that may still have DSR connections: it has pins, or Masquerade is set. The daemon
 	// sets Masquerade after DSR was turned off, while the nodes still accept the service address.
-	maps.DeleteFunc(k.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
+	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
-		needsTracking := s.Direct != nil || s.Masquerade || len(k.pinStore.ports[key]) > 0
-		if needsTracking && k.ports[key] == nil {
-			k.ports[key] = &port{}
+		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.ports[key]) > 0
+		if needsTracking && manager.ports[key] == nil {
+			manager.ports[key] = &port{}
 		}
 	}
-	k.checks.stale = true // the node checks must be planned again
-	probes := k.collectProbeResults()
+	manager.checks.stale = true // the node checks must be planned again
+	probes := manager.collectProbeResults()
 	pins := map[forward.Key]*Pins{}
-	for i, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
-		p := k.ports[key]
+	for i, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
+		p := manager.ports[key]
 		p.service = services[key]
 		s := *p.service // a copy, which is adapted below
 		p.requestedDSR = s.Direct
@@ -162,7 +162,7 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
-		dsrEnabled := k.shouldEnableDSR(key, p)
+		dsrEnabled := manager.shouldEnableDSR(key, p)
 		if p.dsrEnabled && !dsrEnabled {
 			p.pendingScans = scansAfterChange
 			p.drain = drainState{turnedOffAt: time.Now()}
@@ -184,7 +184,7 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		p.dsrEnabled = dsrEnabled
 		p.adapted = &s
 		s.Direct = nil
-		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0
+		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.ports[key]) > 0
 		switch {
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
@@ -192,12 +192,12 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 			// No new connections use DSR, but existing TCP connections may still need the rules.
 			s.Direct = &forward.Direct{}
 		case p.requestedDSR == nil && !s.Masquerade: // nothing is left to track
-			delete(k.ports, key)
+			delete(manager.ports, key)
 		default: // the port stays tracked, but needs no DSR rules
 			p.adapted = nil
 			p.drain.hasConnections = false
 		}
-		p.adaptedPins = k.pinStore.pins(key)
+		p.adaptedPins = manager.pinStore.pins(key)
 		services[key] = &s
 		pins[key] = p.adaptedPins
 	}
@@ -205,24 +205,24 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 }
 
 // shouldEnableDSR decides whether DSR is on for a port. The caller must hold the lock.
-func (k *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
+func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
 	// On means that the Service's status tells the nodes to accept the address.
 	if p.requestedDSR == nil || !p.requestedDSR.On {
 		return false
 	}
 	// Local means that a process on this host serves the port.
-	if p.service.Local || k.localVerdict(p).Obstacle != "" {
+	if p.service.Local || manager.localVerdict(p).Obstacle != "" {
 		return false
 	}
 	// Another host that is known not to offer the port keeps DSR from being turned on, but does not turn it off here.
-	return p.dsrEnabled || !k.blockerOf(key).confirmed
+	return p.dsrEnabled || !manager.blockerOf(key).confirmed
 }
 
 // MarkInstalled records that the result of the last Adapt is now in the kernel.
-func (k *Manager) MarkInstalled() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, p := range k.ports {
+func (manager *Manager) MarkInstalled() {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	for _, p := range manager.ports {
 		// Scan at once if flows now hash to other nodes, to pin the existing flows.
 		if p.changesFlowHashing() {
 			p.pendingScans = scansAfterChange
@@ -231,7 +231,7 @@ func (k *Manager) MarkInstalled() {
 		p.installed = p.adapted
 		p.installedPins = p.adaptedPins
 	}
-	k.Wake()
+	manager.Wake()
 }
 
 // changesFlowHashing reports whether installing the adapted service may change the node to which a flow hashes.
@@ -243,7 +243,7 @@ func (p *port) changesFlowHashing() bool {
 }
 
 // Run scans the flow tables, probes the nodes and synchronizes with the other hosts, until ctx is canceled.
-func (k *Manager) Run(ctx context.Context) error {
+func (manager *Manager) Run(ctx context.Context) error {
 	var syncing sync.WaitGroup
 	defer syncing.Wait()
 	var checking sync.WaitGroup
@@ -252,51 +252,51 @@ func (k *Manager) Run(ctx context.Context) error {
 	lastMetadata := ""
 	for {
 		// Fetch the state of the hosts whose metadata has changed.
-		metadata := k.Members()
-		k.mu.Lock()
-		due := k.updateMembers(metadata, time.Now())
-		k.mu.Unlock()
+		metadata := manager.Members()
+		manager.mu.Lock()
+		due := manager.updateMembers(metadata, time.Now())
+		manager.mu.Unlock()
 		for _, name := range due {
-			syncing.Go(func() { k.syncWith(ctx, name) })
+			syncing.Go(func() { manager.syncWith(ctx, name) })
 		}
 		// Pin the flows, and start the probes that are due.
 		if began := time.Now(); began.After(nextScan) {
-			k.scanFlows(k.preparePeriodicScan())
+			manager.scanFlows(manager.preparePeriodicScan())
 			nextScan = time.Now().Add(max(scanInterval, scanPauseFactor*time.Since(began)))
 		}
-		k.scanFlows(k.takeUrgentScans())
-		k.runARPProbes(ctx)
-		for _, job := range k.dueChecks(time.Now()) {
-			checking.Go(func() { k.runCheck(ctx, job) })
+		manager.scanFlows(manager.takeUrgentScans())
+		manager.runARPProbes(ctx)
+		for _, job := range manager.dueChecks(time.Now()) {
+			checking.Go(func() { manager.runCheck(ctx, job) })
 		}
-		k.mu.Lock()
+		manager.mu.Lock()
 		// Report a change only if this host has DSR state now, or had some in the last round.
-		hasOrHadState := len(k.ports)+len(k.pinStore.ports) > 0 || lastMetadata != ""
-		changed := k.changed && hasOrHadState
-		currentMetadata := k.marker() // a checksum of the DSR state, or "" if there is none
-		k.changed = false
-		k.mu.Unlock()
+		hasOrHadState := len(manager.ports)+len(manager.pinStore.ports) > 0 || lastMetadata != ""
+		changed := manager.changed && hasOrHadState
+		currentMetadata := manager.marker() // a checksum of the DSR state, or "" if there is none
+		manager.changed = false
+		manager.mu.Unlock()
 		if currentMetadata != lastMetadata {
 			lastMetadata = currentMetadata
-			k.MetadataChanged()
+			manager.MetadataChanged()
 		}
 		if changed {
-			k.Changed(ctx)
+			manager.Changed(ctx)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-k.wake:
+		case <-manager.wake:
 		case <-tick.After(time.Second):
 		}
 	}
 }
 
 // takeUrgentScans returns the services that must be scanned now because their nodes have just changed, and clears their flag.
-func (k *Manager) takeUrgentScans() (list []*forward.Service) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, p := range k.ports {
+func (manager *Manager) takeUrgentScans() (list []*forward.Service) {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	for _, p := range manager.ports {
 		if p.scanNow && p.installed != nil {
 			p.scanNow = false
 			list = append(list, p.installed)
@@ -306,41 +306,41 @@ func (k *Manager) takeUrgentScans() (list []*forward.Service) {
 }
 
 // preparePeriodicScan removes expired pins, and returns the services whose pins may need to be renewed.
-func (k *Manager) preparePeriodicScan() (list []*forward.Service) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for key, p := range k.ports {
-		needsScan := p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0
+func (manager *Manager) preparePeriodicScan() (list []*forward.Service) {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	for key, p := range manager.ports {
+		needsScan := p.pendingScans > 0 || len(manager.pinStore.ports[key]) > 0
 		if needsScan && p.installed != nil {
 			list = append(list, p.installed)
 		}
 		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
-		k.changed = k.changed || p.choice.fallback
+		manager.changed = manager.changed || p.choice.fallback
 	}
-	someExpired := k.pinStore.expire(time.Now())
-	k.changed = k.changed || someExpired
+	someExpired := manager.pinStore.expire(time.Now())
+	manager.changed = manager.changed || someExpired
 	return list
 }
 
 // scanFlows reads the kernel's flow table of each service, and creates or renews the pins that its flows need.
-func (k *Manager) scanFlows(services []*forward.Service) {
+func (manager *Manager) scanFlows(services []*forward.Service) {
 	const batch = 4096
 	for _, s := range services {
-		flows, err := k.Flows(s.Key)
+		flows, err := manager.Flows(s.Key)
 		if err != nil {
-			k.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.String(), "err", err)
+			manager.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.String(), "err", err)
 			continue
 		}
 		for chunk := range slices.Chunk(flows, batch) {
-			k.Yield()
-			k.mu.Lock()
-			pinsChanged := k.pinStore.pinFlows(s, chunk, time.Now())
-			k.changed = k.changed || pinsChanged
-			k.mu.Unlock()
+			manager.Yield()
+			manager.mu.Lock()
+			pinsChanged := manager.pinStore.pinFlows(s, chunk, time.Now())
+			manager.changed = manager.changed || pinsChanged
+			manager.mu.Unlock()
 		}
 		open := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
-		k.mu.Lock()
-		p := k.ports[s.Key]
+		manager.mu.Lock()
+		p := manager.ports[s.Key]
 		if p != nil {
 			p.drain.hasConnections = open
 		}
@@ -349,18 +349,18 @@ func (k *Manager) scanFlows(services []*forward.Service) {
 			p.pendingScans--
 			// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
 			if p.pendingScans == 0 && !p.dsrEnabled {
-				k.changed = true
+				manager.changed = true
 			}
 		}
-		k.mu.Unlock()
+		manager.mu.Unlock()
 	}
 }
 
 // PinCount returns the number of pins over all ports.
-func (k *Manager) PinCount() (n int) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, pins := range k.pinStore.ports {
+func (manager *Manager) PinCount() (n int) {
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	for _, pins := range manager.pinStore.ports {
 		n += len(pins)
 	}
 	return n

@@ -39,12 +39,12 @@ type probeResults struct {
 	// failing has the faults of all hosts, each with the name of a host that has found it.
 	failing map[fault]string
 	// ruledOut has the faults that this host's latest probes have looked for and not found.
-	working map[fault]bool
+	ruledOut map[fault]bool
 }
 
 // collectProbeResults gathers the results of this host and of the other live hosts. The caller must hold the lock.
-func (k *Manager) collectProbeResults() probeResults {
-	results := probeResults{failing: map[fault]string{}, working: map[fault]bool{}}
+func (manager *Manager) collectProbeResults() probeResults {
+	results := probeResults{failing: map[fault]string{}, ruledOut: map[fault]bool{}}
 	add := func(host string, faults []fault) {
 		for _, f := range faults {
 			// If several hosts report a fault, keep the name that sorts first, so that all hosts give the same reason.
@@ -53,15 +53,15 @@ func (k *Manager) collectProbeResults() probeResults {
 			}
 		}
 	}
-	add(k.Host, k.checks.faults)
-	for name, m := range k.members {
+	add(manager.Host, manager.checks.faults)
+	for name, m := range manager.members {
 		if m.leftAt.IsZero() { // the host is still in the group
 			add(name, m.faults)
 		}
 	}
-	for key, c := range k.checks.all {
+	for key, c := range manager.checks.all {
 		if c.lastOutcome == passed {
-			results.working[key.fault()] = true
+			results.ruledOut[key.fault()] = true
 		}
 	}
 	return results
@@ -108,7 +108,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 				next.reason = f.explain(results.failing[f])
 			}
 			next.excluded = append(next.excluded, node)
-		case requirePass && !results.working[fallbackFault]:
+		case requirePass && !results.ruledOut[fallbackFault]:
 			hasUntested = true
 		default:
 			chosen = append(chosen, n)

@@ -73,43 +73,43 @@ func newPinStore() pinStore {
 }
 
 // put stores a pin, unless the flow has a pin that lasts as long or the port is full. It returns true if the kernel must be updated.
-func (b *pinStore) put(port forward.Key, hash uint32, p pin) bool {
-	old, known := b.ports[port][hash]
+func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
+	old, known := ps.ports[port][hash]
 	if known && !p.until.After(old.until) {
 		return false
 	}
-	if !known && len(b.ports[port]) >= MaxFlows {
+	if !known && len(ps.ports[port]) >= MaxFlows {
 		return false
 	}
-	if b.ports[port] == nil {
-		b.ports[port] = map[uint32]pin{}
+	if ps.ports[port] == nil {
+		ps.ports[port] = map[uint32]pin{}
 	}
-	b.sequence++
-	p.sequence = b.sequence
+	ps.sequence++
+	p.sequence = ps.sequence
 	if p.own {
-		b.lastOwn = b.sequence
+		ps.lastOwn = ps.sequence
 	}
-	b.ports[port][hash] = p
-	b.log = append(b.log, logEntry{b.sequence, port, hash})
+	ps.ports[port][hash] = p
+	ps.log = append(ps.log, logEntry{ps.sequence, port, hash})
 	// The pin was only renewed, so the kernel's copy, which maps hashes to nodes, is still correct.
 	if old.node == p.node {
 		return false
 	}
-	delete(b.snapshots, port)
+	delete(ps.snapshots, port)
 	return true
 }
 
 // pinFlows creates the pins that the flows need, and renews a pin once it covers only half of its flow's remaining time.
-func (b *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
+func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
 	slots := s.Direct.Slots() // the table in which a flow's hash selects a node
 	for _, f := range flows {
-		old, pinned := b.ports[s.Key][f.Hash]
+		old, pinned := ps.ports[s.Key][f.Hash]
 		pinIsFresh := pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2
 		if pinIsFresh {
 			continue
 		}
 		if pinned || needsPin(s, slots, f) {
-			pinChanged := b.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true})
+			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true})
 			changed = changed || pinChanged
 		}
 	}
@@ -137,38 +137,38 @@ func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 }
 
 // expire removes the expired pins, and reports whether there were any.
-func (b *pinStore) expire(now time.Time) (changed bool) {
-	for port, pins := range b.ports {
+func (ps *pinStore) expire(now time.Time) (changed bool) {
+	for port, pins := range ps.ports {
 		for hash, p := range pins {
 			if !p.until.After(now) {
 				delete(pins, hash)
-				delete(b.snapshots, port)
+				delete(ps.snapshots, port)
 				changed = true
 			}
 		}
 		if len(pins) == 0 {
-			delete(b.ports, port)
+			delete(ps.ports, port)
 		}
 	}
 	// Drop the log entries of pins that have expired or were replaced.
-	b.log = slices.DeleteFunc(b.log, func(e logEntry) bool { return b.ports[e.port][e.hash].sequence != e.sequence })
+	ps.log = slices.DeleteFunc(ps.log, func(e logEntry) bool { return ps.ports[e.port][e.hash].sequence != e.sequence })
 	return changed
 }
 
 // pins returns the pins of a port, or nil if it has none. It returns the same pointer until the pins change.
-func (b *pinStore) pins(port forward.Key) *Pins {
-	if b.snapshots[port] == nil && len(b.ports[port]) > 0 {
-		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(b.ports[port]))}
-		for hash, pin := range b.ports[port] {
+func (ps *pinStore) pins(port forward.Key) *Pins {
+	if ps.snapshots[port] == nil && len(ps.ports[port]) > 0 {
+		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(ps.ports[port]))}
+		for hash, pin := range ps.ports[port] {
 			p.Nodes[hash] = pin.node
 		}
-		b.snapshots[port] = p
+		ps.snapshots[port] = p
 	}
-	return b.snapshots[port]
+	return ps.snapshots[port]
 }
 
 // logAfter returns the log entries with a sequence number above the given one.
-func (b *pinStore) logAfter(sequence uint64) []logEntry {
-	at, _ := slices.BinarySearchFunc(b.log, sequence+1, func(e logEntry, n uint64) int { return cmp.Compare(e.sequence, n) })
-	return b.log[at:]
+func (ps *pinStore) logAfter(sequence uint64) []logEntry {
+	at, _ := slices.BinarySearchFunc(ps.log, sequence+1, func(e logEntry, n uint64) int { return cmp.Compare(e.sequence, n) })
+	return ps.log[at:]
 }

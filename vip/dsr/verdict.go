@@ -37,23 +37,23 @@ func (p *port) arpTarget() (arpTarget, bool) {
 }
 
 // runARPProbes sends the probes that are due, and updates their obstacles.
-func (k *Manager) runARPProbes(ctx context.Context) {
+func (manager *Manager) runARPProbes(ctx context.Context) {
 	// Collect the targets with their last results, and forget the others. The probes themselves run without the lock.
-	k.mu.Lock()
+	manager.mu.Lock()
 	wanted := map[arpTarget]arpProbe{}
-	for _, p := range k.ports {
+	for _, p := range manager.ports {
 		if t, needed := p.arpTarget(); needed {
-			wanted[t] = k.arpProbes[t]
+			wanted[t] = manager.arpProbes[t]
 		}
 	}
-	maps.DeleteFunc(k.arpProbes, func(t arpTarget, _ arpProbe) bool { _, stays := wanted[t]; return !stays })
-	k.mu.Unlock()
+	maps.DeleteFunc(manager.arpProbes, func(t arpTarget, _ arpProbe) bool { _, stays := wanted[t]; return !stays })
+	manager.mu.Unlock()
 	for t, old := range wanted {
 		if time.Now().Before(old.nextRun) {
 			continue
 		}
 		result := arpProbe{nextRun: time.Now().Add(probeInterval)}
-		hardware, answered, err := k.Probe(ctx, t.iface, t.clusterIP)
+		hardware, answered, err := manager.Probe(ctx, t.iface, t.clusterIP)
 		switch {
 		case err != nil: // the link is down; the next tick tries again
 			continue
@@ -67,18 +67,18 @@ func (k *Manager) runARPProbes(ctx context.Context) {
 			result.obstacle = old.obstacle
 			result.missed = true
 		}
-		k.mu.Lock()
-		k.arpProbes[t] = result
+		manager.mu.Lock()
+		manager.arpProbes[t] = result
 		// Setting changed makes the Manager's main loop update the kernel's rules.
-		k.changed = k.changed || result.obstacle != old.obstacle
-		k.mu.Unlock()
+		manager.changed = manager.changed || result.obstacle != old.obstacle
+		manager.mu.Unlock()
 	}
 }
 
 // localVerdict says whether this host can serve a port with DSR, regardless of the other hosts. The caller must hold the lock.
-func (k *Manager) localVerdict(p *port) forward.Verdict {
+func (manager *Manager) localVerdict(p *port) forward.Verdict {
 	t, needed := p.arpTarget()
-	result, probed := k.arpProbes[t]
+	result, probed := manager.arpProbes[t]
 	switch {
 	case p.requestedDSR == nil: // DSR is no longer requested for the port
 		return forward.Verdict{}
@@ -93,20 +93,20 @@ func (k *Manager) localVerdict(p *port) forward.Verdict {
 
 // Verdicts says for each port whether all hosts can serve it with DSR, or else why not. If another host merely does not offer the
 // port, that is reported only after gracePeriod. Ports with an empty verdict are omitted.
-func (k *Manager) Verdicts() map[forward.Key]forward.Verdict {
-	metadata := k.Members() // the other hosts of the group, by name
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
+	metadata := manager.Members() // the other hosts of the group, by name
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
 	for name := range metadata {
-		if k.members[name] == nil { // a new host offers no ports until Run has fetched its state
-			k.members[name] = &member{}
+		if manager.members[name] == nil { // a new host offers no ports until Run has fetched its state
+			manager.members[name] = &member{}
 		}
 	}
 	all := map[forward.Key]forward.Verdict{}
-	for key, p := range k.ports {
-		verdict := k.localVerdict(p)
+	for key, p := range manager.ports {
+		verdict := manager.localVerdict(p)
 		// blockerOf explains why another host cannot serve the port. Its message is empty if all other hosts can.
-		blockedBy := k.blockerOf(key)
+		blockedBy := manager.blockerOf(key)
 		if blockedBy.message == "" || !verdict.Ready {
 			p.blockedSince = time.Time{}
 		} else {
@@ -120,7 +120,7 @@ func (k *Manager) Verdicts() map[forward.Key]forward.Verdict {
 			}
 		}
 		// Add whether DSR connections may still exist, which nodes fail their probes and why, and whether NAT is used because all nodes fail.
-		verdict.InUse = k.inUse(key, p)
+		verdict.InUse = manager.inUse(key, p)
 		verdict.LeftOut = p.choice.excluded
 		verdict.Fault = p.choice.reason
 		verdict.Fallback = p.choice.fallback

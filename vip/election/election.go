@@ -94,11 +94,11 @@ func compare(vip string, a, b Candidate) int {
 	if a.Level != b.Level {
 		return a.Level - b.Level
 	}
-	if pa, pb := effectivePriority(a), effectivePriority(b); pa != pb {
-		return pb - pa
+	if priorityA, priorityB := effectivePriority(a), effectivePriority(b); priorityA != priorityB {
+		return priorityB - priorityA
 	}
-	if ha, hb := rendezvousHash(a.Host, vip), rendezvousHash(b.Host, vip); ha != hb {
-		if ha > hb {
+	if hashA, hashB := rendezvousHash(a.Host, vip), rendezvousHash(b.Host, vip); hashA != hashB {
+		if hashA > hashB {
 			return -1
 		}
 		return 1

@@ -34,17 +34,17 @@ type portRange struct {
 }
 
 // ports formats the range, for example as "80" or "8000-8010". The separator differs between firewall tools.
-func (s portRange) ports(separator string) string {
-	if s.last == s.Port {
-		return strconv.Itoa(int(s.Port))
+func (r portRange) ports(separator string) string {
+	if r.last == r.Port {
+		return strconv.Itoa(int(r.Port))
 	}
-	return fmt.Sprint(s.Port, separator, s.last)
+	return fmt.Sprint(r.Port, separator, r.last)
 }
 
 // canAbsorb reports whether the opening is for the same traffic as the range, and repeats or directly follows its last port.
-func (s portRange) canAbsorb(o Opening) bool {
-	sameTraffic := s.From == o.From && s.Protocol == o.Protocol && s.Interface == o.Interface
-	return sameTraffic && o.Port-s.last <= 1
+func (r portRange) canAbsorb(o Opening) bool {
+	sameTraffic := r.From == o.From && r.Protocol == o.Protocol && r.Interface == o.Interface
+	return sameTraffic && o.Port-r.last <= 1
 }
 
 // mergeIntoRanges combines the openings that differ only in consecutive ports.
@@ -123,36 +123,36 @@ func (all Chains) OpenCommand(openings []Opening) string {
 }
 
 // addOpenCommand adds the command that opens a port range, in the syntax of the tool that manages the chain.
-func (s *script) addOpenCommand(c Chain, o portRange) {
-	anyClient := o.From.IsUnspecified()
+func (s *script) addOpenCommand(chain Chain, opening portRange) {
+	anyClient := opening.From.IsUnspecified()
 	nftFamily := ipv4
 	richFamily := "ipv4" // as firewalld's rich rules name it
-	if o.From.Is6() {
+	if opening.From.Is6() {
 		nftFamily = ipv6
 		richFamily = "ipv6"
 	}
-	nftMatch := o.Protocol + " dport " + o.ports("-")
-	iptablesMatch := "-p " + o.Protocol + " --dport " + o.ports(":")
+	nftMatch := opening.Protocol + " dport " + opening.ports("-")
+	iptablesMatch := "-p " + opening.Protocol + " --dport " + opening.ports(":")
 	zone := ""
-	if name := c.table.zones[o.Interface]; name != "" {
+	if name := chain.table.zones[opening.Interface]; name != "" {
 		zone = " --zone=" + shell.Quote(name)
 	}
-	switch p := c.table.program; {
-	case p == ufw && anyClient:
-		s.add("ufw allow %s/%s", o.ports(":"), o.Protocol)
-	case p == ufw:
-		s.add("ufw allow from %s to any port %s proto %s", o.From, o.ports(":"), o.Protocol)
-	case p == firewalld && anyClient:
-		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zone, o.ports("-"), o.Protocol)
-	case p == firewalld:
+	switch tool := chain.table.program; {
+	case tool == ufw && anyClient:
+		s.add("ufw allow %s/%s", opening.ports(":"), opening.Protocol)
+	case tool == ufw:
+		s.add("ufw allow from %s to any port %s proto %s", opening.From, opening.ports(":"), opening.Protocol)
+	case tool == firewalld && anyClient:
+		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zone, opening.ports("-"), opening.Protocol)
+	case tool == firewalld:
 		s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'",
-			zone, richFamily, o.From, o.ports("-"), o.Protocol)
+			zone, richFamily, opening.From, opening.ports("-"), opening.Protocol)
 	case anyClient:
-		s.insertAcceptRule(c, nftMatch, iptablesMatch)
+		s.insertAcceptRule(chain, nftMatch, iptablesMatch)
 	default:
-		s.insertAcceptRule(c, fmt.Sprintf("%s saddr %s %s", nftFamily, o.From, nftMatch), fmt.Sprintf("-s %s %s", o.From, iptablesMatch))
+		s.insertAcceptRule(chain, fmt.Sprintf("%s saddr %s %s", nftFamily, opening.From, nftMatch), fmt.Sprintf("-s %s %s", opening.From, iptablesMatch))
 	}
-	if c.table.program == firewalld {
+	if chain.table.program == firewalld {
 		s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
 	}
 }

@@ -133,7 +133,7 @@ type fakeGroup struct {
 	term     uint32 // increases each time the VIP is taken
 	noHook   bool
 	response response // the result of FetchAssignments
-	asked    int
+	polls    int
 	accepted int
 }
 
@@ -153,7 +153,7 @@ func (g *fakeGroup) HasHook(string) bool { return !g.noHook }
 func (g *fakeGroup) FetchAssignments(context.Context, string) ([]Assignment, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.asked++
+	g.polls++
 	return g.response.assignments, g.response.err
 }
 
@@ -175,8 +175,8 @@ func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 		wantAssignments(t, w.Assignments(), assigned)
 		g.locked(func() {
 			// One poll and one Accept for each of the 600 failing seconds, and one more poll that sees the success.
-			if g.accepted != 600 || g.asked != 601 {
-				t.Errorf("accepted %d times and asked %d times, want 600 and 601", g.accepted, g.asked)
+			if g.accepted != 600 || g.polls != 601 {
+				t.Errorf("accepted %d times and asked %d times, want 600 and 601", g.accepted, g.polls)
 			}
 			g.term++ // b has lost the VIP and taken it again
 		})

@@ -192,15 +192,15 @@ func (d *Detector) Close() error {
 // address is invalid, SetMembers returns an error and changes nothing.
 func (d *Detector) SetMembers(members []Member) error {
 	var list []Member
-	for _, p := range members {
-		if !validHost(p.Host) {
-			return fmt.Errorf("host %q: not a valid host name", p.Host)
+	for _, member := range members {
+		if !validHost(member.Host) {
+			return fmt.Errorf("host %q: not a valid host name", member.Host)
 		}
-		if !p.Address.IsValid() || p.Address.Port() == 0 {
-			return fmt.Errorf("host %s: address %s: write an address and a port", p.Host, p.Address)
+		if !member.Address.IsValid() || member.Address.Port() == 0 {
+			return fmt.Errorf("host %s: address %s: write an address and a port", member.Host, member.Address)
 		}
-		if p.Host != d.cfg.Host {
-			list = append(list, p)
+		if member.Host != d.cfg.Host {
+			list = append(list, member)
 		}
 	}
 	d.mu.Lock()

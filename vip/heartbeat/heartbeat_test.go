@@ -36,16 +36,16 @@ type logBuffer struct {
 	text bytes.Buffer
 }
 
-func (j *logBuffer) Write(b []byte) (int, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.Write(b)
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
 }
 
-func (j *logBuffer) String() string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.String()
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
 func startDetector(t *testing.T, cfg Config) *runningDetector {
@@ -310,62 +310,62 @@ func defaultKeyring(t *testing.T) keyring {
 	return ring
 }
 
-func (w *fakeMember) member() Member {
-	return Member{Host: w.host, Address: w.listener.Addr().(*net.TCPAddr).AddrPort()}
+func (m *fakeMember) member() Member {
+	return Member{Host: m.host, Address: m.listener.Addr().(*net.TCPAddr).AddrPort()}
 }
 
-func (w *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
-	w.counter++
-	return w.ring[0].seal(packet{kind: k, channel: over, incarnation: w.incarnation, counter: w.counter, nonce: nonce, from: w.host, to: to})
+func (m *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
+	m.counter++
+	return m.ring[0].seal(packet{kind: k, channel: over, incarnation: m.incarnation, counter: m.counter, nonce: nonce, from: m.host, to: to})
 }
 
-func (w *fakeMember) sendUDP(to *runningDetector, b []byte) {
-	w.t.Helper()
-	if _, err := w.udp.WriteToUDPAddrPort(b, to.Address()); err != nil {
-		w.t.Fatal(err)
+func (m *fakeMember) sendUDP(to *runningDetector, b []byte) {
+	m.t.Helper()
+	if _, err := m.udp.WriteToUDPAddrPort(b, to.Address()); err != nil {
+		m.t.Fatal(err)
 	}
 }
 
-func (w *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
-	w.t.Helper()
+func (m *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
+	m.t.Helper()
 	for _, p := range packets {
 		frame := binary.BigEndian.AppendUint16(nil, uint16(len(p)))
 		frame = append(frame, p...)
 		if _, err := conn.Write(frame); err != nil {
-			w.t.Fatal(err)
+			m.t.Fatal(err)
 		}
 	}
 }
 
 // acceptSession accepts the detector's TCP connection and performs the handshake. It sends a challenge (the greeting), waits for the
 // response, and then responds to the detector's challenge.
-func (w *fakeMember) acceptSession() net.Conn {
-	w.t.Helper()
-	conn, err := w.listener.Accept()
+func (m *fakeMember) acceptSession() net.Conn {
+	m.t.Helper()
+	conn, err := m.listener.Accept()
 	if err != nil {
-		w.t.Fatal(err)
+		m.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { _ = conn.Close() })
+	m.t.Cleanup(func() { _ = conn.Close() })
 	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
-		w.t.Fatal(err)
+		m.t.Fatal(err)
 	}
 	nonce := [nonceBytes]byte{5}
-	w.writeFrames(conn, w.seal(kindChallenge, overSession, nonce, ""))
+	m.writeFrames(conn, m.seal(kindChallenge, overSession, nonce, ""))
 	answered := false
 	for {
 		b, err := readFrame(conn)
 		if err != nil {
-			w.t.Fatal(err)
+			m.t.Fatal(err)
 		}
-		p, err := w.ring.open(b, overSession)
+		p, err := m.ring.open(b, overSession)
 		if err != nil {
-			w.t.Fatal(err)
+			m.t.Fatal(err)
 		}
 		if p.kind == kindResponse && p.nonce == nonce {
 			answered = true
 		}
 		if p.kind == kindChallenge && answered {
-			w.writeFrames(conn, w.seal(kindResponse, overSession, p.nonce, p.from))
+			m.writeFrames(conn, m.seal(kindResponse, overSession, p.nonce, p.from))
 			return conn
 		}
 	}
@@ -473,23 +473,23 @@ func TestUDPResponseRefutesASuspectedCrash(t *testing.T) {
 }
 
 // respondOverUDP responds to the next challenge that arrives over UDP.
-func (w *fakeMember) respondOverUDP(a *runningDetector) {
-	w.t.Helper()
-	if err := w.udp.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
-		w.t.Fatal(err)
+func (m *fakeMember) respondOverUDP(a *runningDetector) {
+	m.t.Helper()
+	if err := m.udp.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
+		m.t.Fatal(err)
 	}
 	buffer := make([]byte, maxPacketBytes)
 	for {
-		n, err := w.udp.Read(buffer)
+		n, err := m.udp.Read(buffer)
 		if err != nil {
-			w.t.Fatal(err)
+			m.t.Fatal(err)
 		}
-		p, err := w.ring.open(buffer[:n], overUDP)
+		p, err := m.ring.open(buffer[:n], overUDP)
 		if err != nil {
-			w.t.Fatal(err)
+			m.t.Fatal(err)
 		}
-		if p.kind == kindChallenge && p.to == w.host {
-			w.sendUDP(a, w.seal(kindResponse, overUDP, p.nonce, p.from))
+		if p.kind == kindChallenge && p.to == m.host {
+			m.sendUDP(a, m.seal(kindResponse, overUDP, p.nonce, p.from))
 			return
 		}
 	}

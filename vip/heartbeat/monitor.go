@@ -55,18 +55,18 @@ type monitorConfig struct {
 	crashConfirmTimeout time.Duration // how long a member has to disprove a suspected crash
 }
 
-func (r monitorConfig) memberTimeout() time.Duration { return time.Duration(r.misses) * r.interval }
+func (c monitorConfig) memberTimeout() time.Duration { return time.Duration(c.misses) * c.interval }
 
 // quietThreshold is the time without packets after which the early warning Quiet is reported. It leaves the caller time to probe the
 // member before memberTimeout, but is long enough that late heartbeats rarely trigger it.
-func (r monitorConfig) quietThreshold() time.Duration {
-	return r.memberTimeout() - min(r.interval, r.memberTimeout()/3)
+func (c monitorConfig) quietThreshold() time.Duration {
+	return c.memberTimeout() - min(c.interval, c.memberTimeout()/3)
 }
 
 // stallThreshold is how late a tick must be to count as a stall of this process. It is at most the gap between quietThreshold and
 // memberTimeout, so an unnoticed stall cannot make a member time out without being challenged first.
-func (r monitorConfig) stallThreshold() time.Duration {
-	return min(r.interval*3/4, r.memberTimeout()-r.quietThreshold())
+func (c monitorConfig) stallThreshold() time.Duration {
+	return min(c.interval*3/4, c.memberTimeout()-c.quietThreshold())
 }
 
 type queuedChallenge struct {
@@ -115,60 +115,60 @@ func newMonitor(c monitorConfig, now time.Time) *monitor {
 }
 
 // start resets the timers, so that the time since newMonitor is not mistaken for a stall.
-func (j *monitor) start(now time.Time) {
-	j.lastTick = now
-	j.nextTick = now.Add(j.interval)
-	j.graceUntil = now.Add(j.memberTimeout())
+func (m *monitor) start(now time.Time) {
+	m.lastTick = now
+	m.nextTick = now.Add(m.interval)
+	m.graceUntil = now.Add(m.memberTimeout())
 }
 
 // setMembers replaces the watched members. Members that were already watched keep their state.
-func (j *monitor) setMembers(members []Member) {
+func (m *monitor) setMembers(members []Member) {
 	wanted := map[string]bool{}
 	for _, p := range members {
 		wanted[p.Host] = true
-		known := j.members[p.Host]
+		known := m.members[p.Host]
 		if known == nil {
 			known = &member{detectors: map[Via]*detectorState{}}
-			for _, d := range j.detectors {
+			for _, d := range m.detectors {
 				known.detectors[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
 			}
-			j.members[p.Host] = known
+			m.members[p.Host] = known
 		}
 		known.Member = p
 	}
-	for host := range j.members {
+	for host := range m.members {
 		if !wanted[host] {
-			delete(j.members, host)
+			delete(m.members, host)
 		}
 	}
 }
 
-func (j *monitor) addOptionalDetector(d Via) {
-	j.detectors = append(j.detectors, d)
-	j.optional = append(j.optional, d)
-	for _, peer := range j.members {
+func (m *monitor) addOptionalDetector(d Via) {
+	m.detectors = append(m.detectors, d)
+	m.optional = append(m.optional, d)
+	for _, peer := range m.members {
 		peer.detectors[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
 	}
 }
 
 // handlePacket processes an authenticated packet. If the sending process has not proved to be alive, the packet only triggers a
 // challenge. A packet that is not newer than the last packet on the same detector is counted and dropped.
-func (j *monitor) handlePacket(now time.Time, via Via, p packet) {
-	peer := j.members[p.from]
+func (m *monitor) handlePacket(now time.Time, via Via, p packet) {
+	peer := m.members[p.from]
 	if peer == nil || peer.detectors[via] == nil {
 		return
 	}
 	detector := peer.detectors[via]
-	if p.kind == kindResponse && j.isValidResponse(now, peer, p) {
-		j.markAlive(now, peer, p.incarnation)
+	if p.kind == kindResponse && m.isValidResponse(now, peer, p) {
+		m.markAlive(now, peer, p.incarnation)
 		detector.recordPacket(now, p.counter)
-		j.updateState(now, peer, p)
+		m.updateState(now, peer, p)
 		return
 	}
 	// The packet comes from an unknown process, or from a process that was declared dead. It may be a replay.
 	if p.incarnation != peer.incarnation || peer.verdict != Up {
 		detector.Unproven++
-		j.challenge(now, peer)
+		m.challenge(now, peer)
 		return
 	}
 	if p.counter <= detector.counter {
@@ -176,48 +176,48 @@ func (j *monitor) handlePacket(now time.Time, via Via, p packet) {
 		return
 	}
 	if p.kind == kindFarewell {
-		j.handleFarewell(now, peer)
+		m.handleFarewell(now, peer)
 		return
 	}
 	detector.recordPacket(now, p.counter)
-	j.updateState(now, peer, p)
+	m.updateState(now, peer, p)
 }
 
-func (e *detectorState) recordPacket(now time.Time, counter uint64) {
-	e.LastReceived = now
-	e.Heartbeats++
-	e.counter = max(e.counter, counter)
+func (s *detectorState) recordPacket(now time.Time, counter uint64) {
+	s.LastReceived = now
+	s.Heartbeats++
+	s.counter = max(s.counter, counter)
 }
 
 // isValidResponse reports whether the packet responds to the outstanding challenge in time.
-func (j *monitor) isValidResponse(now time.Time, peer *member, p packet) bool {
+func (m *monitor) isValidResponse(now time.Time, peer *member, p packet) bool {
 	isOutstanding := !peer.nonceCreated.IsZero() && now.Sub(peer.nonceCreated) <= nonceLifetime
-	return isOutstanding && p.to == j.self && p.nonce == peer.nonce
+	return isOutstanding && p.to == m.self && p.nonce == peer.nonce
 }
 
 // handleHandshake records a completed TCP handshake with a member. It includes a challenge, so it proves that the member is alive.
-func (j *monitor) handleHandshake(now time.Time, host string, incarnation uint64) {
-	if peer := j.members[host]; peer != nil {
-		j.markAlive(now, peer, incarnation)
+func (m *monitor) handleHandshake(now time.Time, host string, incarnation uint64) {
+	if peer := m.members[host]; peer != nil {
+		m.markAlive(now, peer, incarnation)
 		peer.detectors[Session].LastReceived = now
 	}
 }
 
 // markAlive records that the given process of a member has just proved to be alive.
-func (j *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
+func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 	peer.nonceCreated = time.Time{}
 	if incarnation == peer.incarnation {
 		peer.sessionClosed = false
 	}
 	switch {
 	case incarnation == peer.incarnation && peer.verdict == Up: // the known process, which was considered alive
-		j.clearSuspicion(peer)
+		m.clearSuspicion(peer)
 		return
 	case incarnation == peer.incarnation: // the known process, which was declared dead
-		j.revokeVerdict(now, peer)
+		m.revokeVerdict(now, peer)
 		return
 	case slices.Contains(peer.pastIncarnations, incarnation): // a process that a newer one seemed to have replaced
-		j.reportClash(now, peer, "two processes answer to this name by turns: give each host a name of its own")
+		m.reportClash(now, peer, "two processes answer to this name by turns: give each host a name of its own")
 		return
 	}
 	// The process is new. Remember its predecessor, and reset everything that belonged to it.
@@ -236,10 +236,10 @@ func (j *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 	for _, detector := range peer.detectors {
 		detector.counter = 0
 	}
-	j.declareUp(now, peer, Event{Kind: Up, Reason: reason, Restarted: restarted})
+	m.declareUp(now, peer, Event{Kind: Up, Reason: reason, Restarted: restarted})
 }
 
-func (j *monitor) clearSuspicion(peer *member) {
+func (m *monitor) clearSuspicion(peer *member) {
 	if peer.suspected {
 		peer.suspected = false
 		peer.disprovedSuspicions++
@@ -247,7 +247,7 @@ func (j *monitor) clearSuspicion(peer *member) {
 }
 
 // revokeVerdict marks a process as Up after it was declared Crashed, Silent or Left.
-func (j *monitor) revokeVerdict(now time.Time, peer *member) {
+func (m *monitor) revokeVerdict(now time.Time, peer *member) {
 	reason := "it came back after it had left"
 	switch peer.verdict {
 	case Crashed:
@@ -258,42 +258,42 @@ func (j *monitor) revokeVerdict(now time.Time, peer *member) {
 		reason = fmt.Sprintf("heard again after %v: its death is taken back", now.Sub(peer.since).Round(time.Millisecond))
 	default:
 	}
-	j.declareUp(now, peer, Event{Kind: Up, Reason: reason})
+	m.declareUp(now, peer, Event{Kind: Up, Reason: reason})
 }
 
-func (j *monitor) declareUp(now time.Time, peer *member, e Event) {
+func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
 	peer.verdict = Up
 	peer.since = now
 	peer.reason = e.Reason
 	for _, detectorState := range peer.detectors {
 		detectorState.Lost = false
 	}
-	j.emit(now, peer, e)
+	m.emit(now, peer, e)
 }
 
 // updateState stores the payload of a packet, unless a newer packet has already arrived through another detector.
-func (j *monitor) updateState(now time.Time, peer *member, p packet) {
+func (m *monitor) updateState(now time.Time, peer *member, p packet) {
 	if peer.verdict != Up || p.incarnation != peer.incarnation || p.counter <= peer.stateCounter {
 		return
 	}
 	peer.stateCounter = p.counter
 	if !bytes.Equal(p.state, peer.state) {
 		peer.state = p.state
-		j.emit(now, peer, Event{Kind: State, Reason: "published"})
+		m.emit(now, peer, Event{Kind: State, Reason: "published"})
 	}
 }
 
 // handleSessionClosed records that the member's side has closed a TCP session, which is the first sign of a crash.
-func (j *monitor) handleSessionClosed(host string, incarnation uint64) {
-	if peer := j.members[host]; peer != nil && peer.incarnation == incarnation {
+func (m *monitor) handleSessionClosed(host string, incarnation uint64) {
+	if peer := m.members[host]; peer != nil && peer.incarnation == incarnation {
 		peer.sessionClosed = true
 	}
 }
 
 // handleDialRefused records that a new connection to the member was refused, or closed before the handshake. If the member has also
 // closed its session, it has probably crashed, and gets a final challenge.
-func (j *monitor) handleDialRefused(now time.Time, host, why string) {
-	peer := j.members[host]
+func (m *monitor) handleDialRefused(now time.Time, host, why string) {
+	peer := m.members[host]
 	if peer == nil || peer.verdict != Up {
 		return
 	}
@@ -302,22 +302,22 @@ func (j *monitor) handleDialRefused(now time.Time, host, why string) {
 	}
 	peer.suspected = true
 	peer.suspicion = "its session ended, and the redial: " + why
-	peer.crashDeadline = now.Add(j.crashConfirmTimeout)
+	peer.crashDeadline = now.Add(m.crashConfirmTimeout)
 	peer.nonceCreated = time.Time{} // forces a new nonce, because a response in flight may predate the crash
-	j.challenge(now, peer)
+	m.challenge(now, peer)
 }
 
 // nextDeadline returns the earliest time at which a member may become Quiet, Silent or Crashed, or false if no member is Up. The
 // periodic ticks alone would notice that up to an interval late.
-func (j *monitor) nextDeadline() (time.Time, bool) {
+func (m *monitor) nextDeadline() (time.Time, bool) {
 	var next time.Time
-	for _, peer := range j.members {
+	for _, peer := range m.members {
 		if peer.verdict != Up {
 			continue
 		}
-		at := later(peer.lastHeard().Add(j.memberTimeout()+1), j.graceUntil) // +1 ns, because the timeout must be exceeded
+		at := later(peer.lastHeard().Add(m.memberTimeout()+1), m.graceUntil) // +1 ns, because the timeout must be exceeded
 		if !peer.quietReported {
-			at = at.Add(j.quietThreshold() - j.memberTimeout()) // Quiet is due before Silent
+			at = at.Add(m.quietThreshold() - m.memberTimeout()) // Quiet is due before Silent
 		}
 		if peer.suspected && peer.crashDeadline.Before(at) {
 			at = peer.crashDeadline
@@ -330,140 +330,140 @@ func (j *monitor) nextDeadline() (time.Time, bool) {
 }
 
 // advanceNextTick brings the next tick forward if a verdict or another challenge is due before it, and reports whether it did.
-func (j *monitor) advanceNextTick(now time.Time) bool {
-	at, ok := j.nextDeadline()
+func (m *monitor) advanceNextTick(now time.Time) bool {
+	at, ok := m.nextDeadline()
 	if !ok {
 		return false
 	}
 	// A member whose heartbeats are overdue is challenged several times per interval, which needs extra ticks.
-	nextChallenge := j.lastTick.Add(j.interval / challengesPerInterval)
-	for _, peer := range j.members {
-		if peer.verdict == Up && now.Sub(peer.lastHeard()) > j.quietThreshold() && nextChallenge.Before(at) {
+	nextChallenge := m.lastTick.Add(m.interval / challengesPerInterval)
+	for _, peer := range m.members {
+		if peer.verdict == Up && now.Sub(peer.lastHeard()) > m.quietThreshold() && nextChallenge.Before(at) {
 			at = nextChallenge
 		}
 	}
 	at = later(at, now)
-	if !at.Before(j.nextTick) {
+	if !at.Before(m.nextTick) {
 		return false
 	}
-	j.nextTick = at
+	m.nextTick = at
 	return true
 }
 
 // confirmCrashes reports the suspected crashes whose deadline has passed. If this process is itself late, it extends the deadline,
 // because the member's response may be waiting in a socket buffer.
-func (j *monitor) confirmCrashes(now time.Time) {
-	for _, peer := range j.sortedMembers() {
+func (m *monitor) confirmCrashes(now time.Time) {
+	for _, peer := range m.sortedMembers() {
 		if !peer.suspected || now.Before(peer.crashDeadline) {
 			continue
 		}
-		if now.Sub(peer.crashDeadline) > j.interval { // this process is late
-			peer.crashDeadline = now.Add(j.crashConfirmTimeout)
-			j.challenge(now, peer)
+		if now.Sub(peer.crashDeadline) > m.interval { // this process is late
+			peer.crashDeadline = now.Add(m.crashConfirmTimeout)
+			m.challenge(now, peer)
 			continue
 		}
 		peer.suspected = false
 		peer.crashes++
-		j.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicion + ", and no detector answered"})
+		m.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicion + ", and no detector answered"})
 	}
 }
 
-func (j *monitor) handleFarewell(now time.Time, peer *member) {
+func (m *monitor) handleFarewell(now time.Time, peer *member) {
 	peer.suspected = false
-	j.declareDown(now, peer, Event{Kind: Left, Reason: "it said that it stops"})
+	m.declareDown(now, peer, Event{Kind: Left, Reason: "it said that it stops"})
 }
 
-func (j *monitor) declareDown(now time.Time, peer *member, e Event) {
+func (m *monitor) declareDown(now time.Time, peer *member, e Event) {
 	peer.verdict = e.Kind
 	peer.since = now
 	peer.reason = e.Reason
 	peer.nonceCreated = time.Time{}
 	peer.quietReported = false
-	j.emit(now, peer, e)
+	m.emit(now, peer, e)
 }
 
 // tick checks for crashes and timeouts. It must be called once per interval, and sooner if advanceNextTick says so. A late call means
 // that this process was stalled and could not receive packets, so the timeouts of all members restart.
-func (j *monitor) tick(now time.Time) {
-	if now.Sub(j.nextTick) > j.stallThreshold() {
-		j.stalls++
-		j.graceUntil = now.Add(j.memberTimeout())
+func (m *monitor) tick(now time.Time) {
+	if now.Sub(m.nextTick) > m.stallThreshold() {
+		m.stalls++
+		m.graceUntil = now.Add(m.memberTimeout())
 	}
-	j.lastTick = now
-	j.nextTick = now.Add(j.interval)
-	j.confirmCrashes(now)
-	for _, peer := range j.sortedMembers() {
+	m.lastTick = now
+	m.nextTick = now.Add(m.interval)
+	m.confirmCrashes(now)
+	for _, peer := range m.sortedMembers() {
 		if peer.verdict == Up {
-			j.checkTimeouts(now, peer)
+			m.checkTimeouts(now, peer)
 		}
 	}
 }
 
 // checkTimeouts reports a member as Quiet or Silent if its heartbeats are overdue, and then checks each of its detectors.
-func (j *monitor) checkTimeouts(now time.Time, peer *member) {
+func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 	heard := peer.lastHeard()
 	memberIdle := now.Sub(heard)
 	switch {
-	case memberIdle > j.memberTimeout() && !now.Before(j.graceUntil):
+	case memberIdle > m.memberTimeout() && !now.Before(m.graceUntil):
 		peer.silences++
 		peer.suspected = false
-		j.declareDown(now, peer, Event{
-			Kind: Silent, Reason: fmt.Sprintf("all detectors (%s) quiet for %v", j.detectorNames(), memberIdle.Round(time.Millisecond)),
+		m.declareDown(now, peer, Event{
+			Kind: Silent, Reason: fmt.Sprintf("all detectors (%s) quiet for %v", m.detectorNames(), memberIdle.Round(time.Millisecond)),
 		})
 		return
-	case memberIdle > j.quietThreshold():
-		j.challenge(now, peer) // its heartbeats may only be late
+	case memberIdle > m.quietThreshold():
+		m.challenge(now, peer) // its heartbeats may only be late
 		// Quiet precedes Silent by a fixed time, so its grace period ends earlier by the same time.
-		quietGraceUntil := j.graceUntil.Add(j.quietThreshold() - j.memberTimeout())
+		quietGraceUntil := m.graceUntil.Add(m.quietThreshold() - m.memberTimeout())
 		if !peer.quietReported && !now.Before(quietGraceUntil) {
 			peer.quietReported = true
-			j.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("nothing for %v", memberIdle.Round(time.Millisecond))})
+			m.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("nothing for %v", memberIdle.Round(time.Millisecond))})
 		}
 	default:
 		peer.quietReported = false
 	}
-	if now.Before(j.graceUntil) {
+	if now.Before(m.graceUntil) {
 		return
 	}
-	for _, d := range j.detectors {
-		if !slices.Contains(j.optional, d) {
-			j.checkDetector(now, peer, peer.detectors[d], memberIdle)
+	for _, d := range m.detectors {
+		if !slices.Contains(m.optional, d) {
+			m.checkDetector(now, peer, peer.detectors[d], memberIdle)
 		}
 	}
 }
 
 // checkDetector reports Lost if one detector receives nothing while the member is otherwise alive, and Regained when it recovers.
 // memberIdle is the time since the last packet on any detector.
-func (j *monitor) checkDetector(now time.Time, peer *member, detector *detectorState, memberIdle time.Duration) {
+func (m *monitor) checkDetector(now time.Time, peer *member, detector *detectorState, memberIdle time.Duration) {
 	detectorIdle := now.Sub(later(detector.LastReceived, peer.since))
 	switch {
-	case !detector.Lost && detectorIdle > lostMisses*j.interval && memberIdle <= j.memberTimeout():
+	case !detector.Lost && detectorIdle > lostMisses*m.interval && memberIdle <= m.memberTimeout():
 		detector.Lost = true
 		detector.Losses++
 		reason := "quiet for " + detectorIdle.Round(time.Millisecond).String()
 		if detector.LastReceived.IsZero() {
 			reason = "never heard there"
 		}
-		j.emit(now, peer, Event{Kind: Lost, Detector: detector.Detector, Reason: reason})
-	case detector.Lost && !detector.LastReceived.IsZero() && now.Sub(detector.LastReceived) <= j.memberTimeout():
+		m.emit(now, peer, Event{Kind: Lost, Detector: detector.Detector, Reason: reason})
+	case detector.Lost && !detector.LastReceived.IsZero() && now.Sub(detector.LastReceived) <= m.memberTimeout():
 		detector.Lost = false
 		detector.Regains++
-		j.emit(now, peer, Event{Kind: Regained, Detector: detector.Detector, Reason: "heard again"})
+		m.emit(now, peer, Event{Kind: Regained, Detector: detector.Detector, Reason: "heard again"})
 	}
 }
 
 // udpSuffices reports whether most TCP heartbeats to a member can be skipped, because the group is large and the member's UDP
 // heartbeats arrive. TCP heartbeats are most of the work in a large group. Skipping them is safe even if this host's UDP packets are
 // lost, because the member sends a challenge over TCP before it declares this host Silent.
-func (j *monitor) udpSuffices(now time.Time, host string) bool {
-	peer := j.members[host]
-	return len(j.members) >= largeGroupSize && peer != nil && now.Sub(peer.detectors[UDP].LastReceived) < j.quietThreshold()
+func (m *monitor) udpSuffices(now time.Time, host string) bool {
+	peer := m.members[host]
+	return len(m.members) >= largeGroupSize && peer != nil && now.Sub(peer.detectors[UDP].LastReceived) < m.quietThreshold()
 }
 
 // lastHeard returns the time of the member's last packet on any detector, or the time of its verdict if that is later.
-func (p *member) lastHeard() time.Time {
-	last := p.since
-	for _, detector := range p.detectors {
+func (m *member) lastHeard() time.Time {
+	last := m.since
+	for _, detector := range m.detectors {
 		last = later(last, detector.LastReceived)
 	}
 	return last
@@ -478,98 +478,98 @@ func later(a, b time.Time) time.Time {
 
 // challenge queues a challenge, at most challengesPerInterval times per interval. A repeated challenge reuses the nonce for half of
 // nonceLifetime, so that a slow response to an earlier attempt still counts.
-func (j *monitor) challenge(now time.Time, peer *member) {
+func (m *monitor) challenge(now time.Time, peer *member) {
 	if peer.nonceCreated.IsZero() || now.Sub(peer.nonceCreated) > nonceLifetime/2 {
 		_, _ = rand.Read(peer.nonce[:]) // never fails (crypto/rand)
 		peer.nonceCreated = now
 		peer.challengeSent = time.Time{}
 	}
-	if now.Sub(peer.challengeSent) < j.interval/challengesPerInterval {
+	if now.Sub(peer.challengeSent) < m.interval/challengesPerInterval {
 		return
 	}
 	peer.challengeSent = now
-	j.challenges = append(j.challenges, queuedChallenge{host: peer.Host, nonce: peer.nonce})
+	m.challenges = append(m.challenges, queuedChallenge{host: peer.Host, nonce: peer.nonce})
 }
 
 // handleOwnName processes an authenticated packet from another process that uses this host's name. The packet may be a replay from
 // before a restart, so a clash is reported only after the sender has responded to a challenge.
-func (j *monitor) handleOwnName(now time.Time, p packet) {
-	j.duplicateSelf.Host = j.self
-	if p.kind == kindResponse && j.isValidResponse(now, &j.duplicateSelf, p) {
-		j.reportOwnNameClash(now)
+func (m *monitor) handleOwnName(now time.Time, p packet) {
+	m.duplicateSelf.Host = m.self
+	if p.kind == kindResponse && m.isValidResponse(now, &m.duplicateSelf, p) {
+		m.reportOwnNameClash(now)
 		return
 	}
-	j.challenge(now, &j.duplicateSelf)
+	m.challenge(now, &m.duplicateSelf)
 }
 
 // reportOwnNameClash reports that another live process uses this host's name.
-func (j *monitor) reportOwnNameClash(now time.Time) {
-	j.duplicateSelf.Host = j.self
-	j.duplicateSelf.incarnation = j.incarnation
-	j.duplicateSelf.nonceCreated = time.Time{}
-	j.reportClash(now, &j.duplicateSelf, "another process bears the name of this host: give each host a name of its own")
+func (m *monitor) reportOwnNameClash(now time.Time) {
+	m.duplicateSelf.Host = m.self
+	m.duplicateSelf.incarnation = m.incarnation
+	m.duplicateSelf.nonceCreated = time.Time{}
+	m.reportClash(now, &m.duplicateSelf, "another process bears the name of this host: give each host a name of its own")
 }
 
 // reportClash emits a Clash event, at most once a minute per member.
-func (j *monitor) reportClash(now time.Time, peer *member, reason string) {
+func (m *monitor) reportClash(now time.Time, peer *member, reason string) {
 	if peer.lastClash.IsZero() || now.Sub(peer.lastClash) >= time.Minute {
 		peer.lastClash = now
-		j.emit(now, peer, Event{Kind: Clash, Reason: reason})
+		m.emit(now, peer, Event{Kind: Clash, Reason: reason})
 	}
 }
 
-func (j *monitor) emit(now time.Time, peer *member, e Event) {
+func (m *monitor) emit(now time.Time, peer *member, e Event) {
 	e.Host = peer.Host
 	e.At = now
 	e.Incarnation = peer.incarnation
 	e.State = peer.state
-	j.enqueue(e)
+	m.enqueue(e)
 }
 
 // enqueue adds an event to the queue. If both the event and the last queued event of the same host are State events, the new event
 // replaces the old one.
-func (j *monitor) enqueue(e Event) {
+func (m *monitor) enqueue(e Event) {
 	if e.Kind == State {
-		for i := len(j.events) - 1; i >= 0; i-- {
-			if j.events[i].Host != e.Host {
+		for i := len(m.events) - 1; i >= 0; i-- {
+			if m.events[i].Host != e.Host {
 				continue
 			}
-			if j.events[i].Kind == State {
-				j.events[i] = e
+			if m.events[i].Kind == State {
+				m.events[i] = e
 				return
 			}
 			break
 		}
 	}
-	j.events = append(j.events, e)
+	m.events = append(m.events, e)
 }
 
 // popEvent removes the oldest event after the caller has taken it.
-func (j *monitor) popEvent() {
-	j.events = slices.Delete(j.events, 0, 1)
-	j.logged = max(j.logged-1, 0)
+func (m *monitor) popEvent() {
+	m.events = slices.Delete(m.events, 0, 1)
+	m.logged = max(m.logged-1, 0)
 }
 
-func (j *monitor) sortedMembers() []*member {
-	list := make([]*member, 0, len(j.members))
-	for _, peer := range j.members {
+func (m *monitor) sortedMembers() []*member {
+	list := make([]*member, 0, len(m.members))
+	for _, peer := range m.members {
 		list = append(list, peer)
 	}
 	slices.SortFunc(list, func(a, b *member) int { return strings.Compare(a.Host, b.Host) })
 	return list
 }
 
-func (j *monitor) detectorNames() string {
-	words := make([]string, 0, len(j.detectors))
-	for _, d := range j.detectors {
+func (m *monitor) detectorNames() string {
+	words := make([]string, 0, len(m.detectors))
+	for _, d := range m.detectors {
 		words = append(words, string(d))
 	}
 	return strings.Join(words, ", ")
 }
 
-func (j *monitor) status() []MemberStatus {
-	list := make([]MemberStatus, 0, len(j.members))
-	for _, peer := range j.sortedMembers() {
+func (m *monitor) status() []MemberStatus {
+	list := make([]MemberStatus, 0, len(m.members))
+	for _, peer := range m.sortedMembers() {
 		s := MemberStatus{
 			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.since, Reason: peer.reason,
 			Incarnation: peer.incarnation,
@@ -579,7 +579,7 @@ func (j *monitor) status() []MemberStatus {
 		if peer.verdict != 0 {
 			s.VerdictName = peer.verdict.String()
 		}
-		for _, d := range j.detectors {
+		for _, d := range m.detectors {
 			s.Detectors = append(s.Detectors, peer.detectors[d].DetectorStatus)
 		}
 		list = append(list, s)

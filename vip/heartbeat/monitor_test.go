@@ -46,49 +46,49 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 }
 
 // advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each detector in via.
-func (b *monitorFixture) advance(d time.Duration, via []Via, hosts ...string) {
-	for end := b.now.Add(d); b.now.Before(end); {
-		b.now = b.now.Add(step)
+func (f *monitorFixture) advance(d time.Duration, via []Via, hosts ...string) {
+	for end := f.now.Add(d); f.now.Before(end); {
+		f.now = f.now.Add(step)
 		for _, h := range hosts {
 			for _, v := range via {
-				b.sendFrom(h, v, kindHeartbeat)
+				f.sendFrom(h, v, kindHeartbeat)
 			}
 		}
-		b.tick(b.now)
+		f.tick(f.now)
 	}
 }
 
-func (b *monitorFixture) sendFrom(host string, via Via, k kind) {
-	b.counter++
-	b.handlePacket(b.now, via, packet{kind: k, from: host, incarnation: b.incarnationOf(host), counter: b.counter})
+func (f *monitorFixture) sendFrom(host string, via Via, k kind) {
+	f.counter++
+	f.handlePacket(f.now, via, packet{kind: k, from: host, incarnation: f.incarnationOf(host), counter: f.counter})
 }
 
 // incarnationOf derives a fixed incarnation from the first letter of the host's name.
-func (b *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[0]) }
+func (f *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[0]) }
 
 // respond makes the given process of the host respond to its queued challenges.
-func (b *monitorFixture) respond(host string, incarnation uint64) {
-	for _, a := range b.challenges {
+func (f *monitorFixture) respond(host string, incarnation uint64) {
+	for _, a := range f.challenges {
 		if a.host == host {
-			b.counter++
-			b.handlePacket(b.now, UDP, packet{
-				kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: b.counter, nonce: a.nonce,
+			f.counter++
+			f.handlePacket(f.now, UDP, packet{
+				kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: f.counter, nonce: a.nonce,
 			})
 		}
 	}
-	b.challenges = nil
+	f.challenges = nil
 }
 
 // crash simulates the signs of a crash: the host's session closes, and a new connection is refused.
-func (b *monitorFixture) crash(host string) {
-	b.handleSessionClosed(host, b.incarnationOf(host))
-	b.handleDialRefused(b.now, host, "refused")
+func (f *monitorFixture) crash(host string) {
+	f.handleSessionClosed(host, f.incarnationOf(host))
+	f.handleDialRefused(f.now, host, "refused")
 }
 
 // takeEvents empties the event queue and formats the events, for example as "alpha up, beta lost udp".
-func (b *monitorFixture) takeEvents() string {
+func (f *monitorFixture) takeEvents() string {
 	var words []string
-	for _, e := range b.events {
+	for _, e := range f.events {
 		word := e.Host + " " + e.Kind.String()
 		if e.Restarted {
 			word += " restarted"
@@ -98,24 +98,24 @@ func (b *monitorFixture) takeEvents() string {
 		}
 		words = append(words, word)
 	}
-	b.events = nil
+	f.events = nil
 	return strings.Join(words, ", ")
 }
 
 // wantEvents checks the events since the last check, where "" means none. situation only labels the failure message.
-func (b *monitorFixture) wantEvents(situation, events string) {
-	b.t.Helper()
-	if got := b.takeEvents(); got != events {
-		b.t.Fatalf("%s: got events %q, want %q", situation, got, events)
+func (f *monitorFixture) wantEvents(situation, events string) {
+	f.t.Helper()
+	if got := f.takeEvents(); got != events {
+		f.t.Fatalf("%s: got events %q, want %q", situation, got, events)
 	}
 }
 
 // connect completes a handshake with each host, and discards the resulting events.
-func (b *monitorFixture) connect(hosts ...string) {
+func (f *monitorFixture) connect(hosts ...string) {
 	for _, h := range hosts {
-		b.handleHandshake(b.now, h, b.incarnationOf(h))
+		f.handleHandshake(f.now, h, f.incarnationOf(h))
 	}
-	b.takeEvents()
+	f.takeEvents()
 }
 
 func allDetectors() []Via { return []Via{Session, UDP, linkVia("eth0")} }
@@ -481,7 +481,7 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		var sent []packet
 		quiet := time.Duration(0)
-		last := byte(0)
+		lastState := byte(0)
 		for i := range 400 {
 			f.now = f.now.Add(step)
 			p := packet{
@@ -502,10 +502,10 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 					t.Fatalf("step %d: %s: %s", i, e.Kind, e.Reason)
 				}
 				if e.Kind == State {
-					if e.State[0] < last {
-						t.Fatalf("step %d: state %d after %d", i, e.State[0], last)
+					if e.State[0] < lastState {
+						t.Fatalf("step %d: state %d after %d", i, e.State[0], lastState)
 					}
-					last = e.State[0]
+					lastState = e.State[0]
 				}
 			}
 			f.events = nil

@@ -54,10 +54,10 @@ type senderRecord struct {
 func newRejectionLog(log *slog.Logger) *rejectionLog { return &rejectionLog{log: log} }
 
 // record counts a rejected packet, and logs it if the rate limits allow.
-func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	entry := s.findOrAdd(sender, now)
+func (l *rejectionLog) record(sender RejectedSender, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	entry := l.findOrAdd(sender, now)
 	entry.Count++
 	entry.Last = now
 	if sender.Reason == reasonNotAMember && now.Sub(entry.First) < unknownHostGrace {
@@ -66,41 +66,41 @@ func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 	if !entry.lastLogged.IsZero() && now.Sub(entry.lastLogged) < rejectionLogInterval {
 		return
 	}
-	if now.Sub(s.windowStart) >= rejectionLogInterval {
-		s.windowStart = now
-		s.linesInWindow = 0
+	if now.Sub(l.windowStart) >= rejectionLogInterval {
+		l.windowStart = now
+		l.linesInWindow = 0
 	}
 	entry.lastLogged = now
-	s.linesInWindow++
-	if s.linesInWindow <= rejectionLogBurst {
-		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.ClaimedHost,
+	l.linesInWindow++
+	if l.linesInWindow <= rejectionLogBurst {
+		l.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.ClaimedHost,
 			"reason", entry.Reason, "count", entry.Count)
 	}
 }
 
-func (s *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
-	for _, entry := range s.senders {
+func (l *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
+	for _, entry := range l.senders {
 		sameSender := entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost
 		if sameSender && entry.Reason == sender.Reason {
 			return entry
 		}
 	}
-	if len(s.senders) >= maxRejectedSenders {
-		oldest := slices.MinFunc(s.senders, func(a, b *senderRecord) int { return a.Last.Compare(b.Last) })
-		s.senders = slices.DeleteFunc(s.senders, func(entry *senderRecord) bool { return entry == oldest })
+	if len(l.senders) >= maxRejectedSenders {
+		oldest := slices.MinFunc(l.senders, func(a, b *senderRecord) int { return a.Last.Compare(b.Last) })
+		l.senders = slices.DeleteFunc(l.senders, func(entry *senderRecord) bool { return entry == oldest })
 	}
 	sender.First = now
 	sender.Count = 0
 	entry := &senderRecord{RejectedSender: sender}
-	s.senders = append(s.senders, entry)
+	l.senders = append(l.senders, entry)
 	return entry
 }
 
-func (s *rejectionLog) list() []RejectedSender {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	list := make([]RejectedSender, 0, len(s.senders))
-	for _, entry := range s.senders {
+func (l *rejectionLog) list() []RejectedSender {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	list := make([]RejectedSender, 0, len(l.senders))
+	for _, entry := range l.senders {
 		list = append(list, entry.RejectedSender)
 	}
 	slices.SortFunc(list, func(a, b RejectedSender) int { return a.Last.Compare(b.Last) })

@@ -75,18 +75,18 @@ func newSession(conn net.Conn) (*session, error) {
 func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup) {
 	d.monitor.setMembers(d.wantedMembers)
 	keep := map[string]bool{}
-	for _, peer := range d.wantedMembers {
-		keep[peer.Host] = true
-		if known := d.dialLoops[peer.Host]; known != nil {
-			if known.address == peer.Address {
+	for _, remote := range d.wantedMembers {
+		keep[remote.Host] = true
+		if known := d.dialLoops[remote.Host]; known != nil {
+			if known.address == remote.Address {
 				continue
 			}
 			known.stop()
 		}
 		dialCtx, stop := context.WithCancel(ctx)
-		loop := &dialLoop{address: peer.Address, stop: stop, redialNow: make(chan struct{}, 1)}
-		d.dialLoops[peer.Host] = loop
-		running.Go(func() { d.keepSession(dialCtx, peer, loop.redialNow) })
+		loop := &dialLoop{address: remote.Address, stop: stop, redialNow: make(chan struct{}, 1)}
+		d.dialLoops[remote.Host] = loop
+		running.Go(func() { d.keepSession(dialCtx, remote, loop.redialNow) })
 	}
 	for host, loop := range d.dialLoops {
 		if !keep[host] {
@@ -98,10 +98,10 @@ func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup
 }
 
 // keepSession connects to a member and reconnects with backoff until ctx ends. It reports refused connections to the monitor.
-func (d *Detector) keepSession(ctx context.Context, peer Member, redialNow <-chan struct{}) {
+func (d *Detector) keepSession(ctx context.Context, remote Member, redialNow <-chan struct{}) {
 	wait := d.cfg.Interval
 	for ctx.Err() == nil {
-		s, err := d.dial(ctx, peer)
+		s, err := d.dial(ctx, remote)
 		switch {
 		case err == nil:
 			wait = d.cfg.Interval
@@ -112,7 +112,7 @@ func (d *Detector) keepSession(ctx context.Context, peer Member, redialNow <-cha
 				continue // redial at once, because the result shows whether the member has crashed
 			}
 		case indicatesCrash(err):
-			d.withLock(func(now time.Time) { d.monitor.handleDialRefused(now, peer.Host, err.Error()) })
+			d.withLock(func(now time.Time) { d.monitor.handleDialRefused(now, remote.Host, err.Error()) })
 		}
 		select {
 		case <-ctx.Done():
@@ -133,15 +133,15 @@ func indicatesCrash(err error) bool {
 }
 
 // dial connects and does the dialer's part of the handshake.
-func (d *Detector) dial(ctx context.Context, peer Member) (*session, error) {
+func (d *Detector) dial(ctx context.Context, remote Member) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	dialer.SetMultipathTCP(false)
 	// Connect from the listen address if there is a specific one. The kernel might otherwise choose a virtual IP address, which can move
 	// away.
-	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == peer.Address.Addr().Is4() {
+	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == remote.Address.Addr().Is4() {
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 0))
 	}
-	conn, err := dialer.DialContext(ctx, "tcp", peer.Address.String())
+	conn, err := dialer.DialContext(ctx, "tcp", remote.Address.String())
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)
 	}
@@ -149,7 +149,7 @@ func (d *Detector) dial(ctx context.Context, peer Member) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.host = peer.Host
+	s.host = remote.Host
 	s.dialed = true
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 	defer stop()

@@ -47,23 +47,23 @@ type dropDetector struct {
 
 // update processes a new reading of the counters. A packet that arrives between the two reads makes their difference temporarily too
 // low, so only a new maximum of the difference counts as a drop.
-func (p *dropDetector) update(offered, passed uint64, now time.Time) {
+func (d *dropDetector) update(offered, passed uint64, now time.Time) {
 	blocked := offered - min(offered, passed)
-	if !p.initialized || offered < p.offered { // set a new baseline at startup, or after a flush has reset the counters
-		*p = dropDetector{initialized: true, offered: offered, passed: passed, blocked: blocked}
+	if !d.initialized || offered < d.offered { // set a new baseline at startup, or after a flush has reset the counters
+		*d = dropDetector{initialized: true, offered: offered, passed: passed, blocked: blocked}
 		return
 	}
-	if now.Sub(p.lastDrop) >= dropWindow {
-		p.inARow = 0
+	if now.Sub(d.lastDrop) >= dropWindow {
+		d.inARow = 0
 	}
-	if blocked > p.blocked {
-		p.inARow = p.inARow + blocked - p.blocked
-		p.blocked = blocked
-		p.lastDrop = now
+	if blocked > d.blocked {
+		d.inARow = d.inARow + blocked - d.blocked
+		d.blocked = blocked
+		d.lastDrop = now
 	}
-	if passed > p.passed {
-		p.inARow = 0
+	if passed > d.passed {
+		d.inARow = 0
 	}
-	p.offered = offered
-	p.passed = passed
+	d.offered = offered
+	d.passed = passed
 }

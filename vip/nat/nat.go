@@ -185,7 +185,7 @@ func (t *table) allowDraining(addresses ...netip.Addr) {
 // restrict forwarding are in place.
 func (r *Rules) configure(i int, n *Network) error {
 	t := r.tables[i]
-	next := r.changes
+	nextChanges := r.changes
 	isNewTable := t.conn == nil
 	if isNewTable {
 		if err := t.open(); err != nil {
@@ -210,14 +210,14 @@ func (r *Rules) configure(i int, n *Network) error {
 	// Find out where IP forwarding must be turned on, and which of the host's source routing rules need adapting.
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.forwards[i] {
-		next.Forwarding[i] = t.forwardingSysctls().neededScope(next.Forwarding[i], n.Links)
+		nextChanges.Forwarding[i] = t.forwardingSysctls().neededScope(nextChanges.Forwarding[i], n.Links)
 		if plan, err := t.planSourceRouting(n); err == nil { // after an error, SettingsChanged later detects the difference
 			routing = plan
 		}
 	}
 	// Rewrite the chains that restrict forwarding and that mark packets for routing, if their inputs have changed.
-	if spreadChanged || !t.forwarding.equal(next.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
-		t.forwarding = next.Forwarding[i]
+	if spreadChanged || !t.forwarding.equal(nextChanges.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
+		t.forwarding = nextChanges.Forwarding[i]
 		t.sourceRouted = routing.networks
 		t.writeMarks()
 		t.writeForward(t.forwarding)
@@ -232,12 +232,12 @@ func (r *Rules) configure(i int, n *Network) error {
 		return nil
 	}
 	// Finally change the sysctls. Record them in the state file first, so that they can be restored after a crash.
-	next.Liberal = next.Liberal || sysctl(liberalKey) == "0"
-	if next.Liberal != r.changes.Liberal || !t.forwarding.equal(r.changes.Forwarding[i]) {
-		if err := next.store(r.stateFile); err != nil {
+	nextChanges.Liberal = nextChanges.Liberal || sysctl(liberalKey) == "0"
+	if nextChanges.Liberal != r.changes.Liberal || !t.forwarding.equal(r.changes.Forwarding[i]) {
+		if err := nextChanges.store(r.stateFile); err != nil {
 			return err
 		}
-		r.changes = next
+		r.changes = nextChanges
 	}
 	liberalErr := setSysctl(liberalKey, "1")
 	forwardingErr := t.forwardingSysctls().set(t.forwarding, n.Links, "1")

@@ -108,18 +108,18 @@ func (t *table) addInheritedServices() {
 
 // dispatchToService adds the rules that look up the packet's source or destination in a verdict map, and go to the service's chain. A
 // wildcard service matches all local addresses except for loopback and pooled addresses. condition may be nil.
-func (t *table) dispatchToService(addRule func(...part), e packetEnd, mapName string, condition part) {
-	addRule(condition, dispatch(t.loadServiceKey(e), mapName))
+func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName string, condition part) {
+	addRule(condition, dispatch(t.loadServiceKey(end), mapName))
 
-	ipOffset := t.sourceOffset + uint32(e)*t.address.Bytes // In the IP header, the destination address follows the source address.
+	ipOffset := t.sourceOffset + uint32(end)*t.address.Bytes // In the IP header, the destination address follows the source address.
 	startOfIP := part{&expr.Payload{
 		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopback)),
 	}}
 	notLoopback := compare(startOfIP, expr.CmpOpNeq, t.loopback...)
-	hasWildcardService := inSet(loadPortKey(e, regFirst), serviceSet+anyAddress)
-	notPooled := notInSet(t.loadIP(e, regFirst), pooledSet)
-	goToService := dispatch(loadPortKey(e, regFirst), mapName+anyAddress)
-	addRule(condition, hasWildcardService, notPooled, notLoopback, isLocal(e, expr.CmpOpEq), goToService)
+	hasWildcardService := inSet(loadPortKey(end, regFirst), serviceSet+anyAddress)
+	notPooled := notInSet(t.loadIP(end, regFirst), pooledSet)
+	goToService := dispatch(loadPortKey(end, regFirst), mapName+anyAddress)
+	addRule(condition, hasWildcardService, notPooled, notLoopback, isLocal(end, expr.CmpOpEq), goToService)
 }
 
 // preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port

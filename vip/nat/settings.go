@@ -18,8 +18,8 @@ type forwardingScope struct {
 	All        bool  `json:"all,omitempty"`
 }
 
-func (g forwardingScope) equal(other forwardingScope) bool {
-	return g.All == other.All && slices.Equal(g.Interfaces, other.Interfaces)
+func (s forwardingScope) equal(other forwardingScope) bool {
+	return s.All == other.All && slices.Equal(s.Interfaces, other.Interfaces)
 }
 
 // sysctlChanges records the sysctls that this package has changed, so that they can be restored. It is saved to a state file before

@@ -113,15 +113,15 @@ type Report struct {
 // Points in time of the type time.Duration are on the group's clock. That clock advances with each host's monotonic clock, and jumps
 // forward when a partner reports a later time. So it depends neither on wall clocks nor on resourceVersions.
 type Tracker struct {
-	memory   Memory
-	observed Observation                 // the last argument of Observe
-	digest   uint32                      // all of memory.State.Sums in one checksum
-	cluster  uint32                      // the hash of memory.State.Cluster
-	unread   uint32                      // the bits of the sources that are failing
-	history  map[bucketSum]time.Duration // the sums that this host has had, and until when
-	partners []*partner
-	members  []string // the other hosts that are alive
-	expected int      // the number of other hosts in the configuration
+	memory      Memory
+	observed    Observation                 // the last argument of Observe
+	digest      uint32                      // all of memory.State.Sums in one checksum
+	clusterHash uint32                      // the hash of memory.State.Cluster
+	unread      uint32                      // the bits of the sources that are failing
+	history     map[bucketSum]time.Duration // the sums that this host has had, and until when
+	partners    []*partner
+	members     []string // the other hosts that are alive
+	expected    int      // the number of other hosts in the configuration
 
 	epoch       time.Time     // when the group's clock showed zero
 	liveSince   time.Time     // when this process first applied a state
@@ -151,7 +151,7 @@ func NewTracker(now time.Time, m Memory) *Tracker {
 	if m.State.Sums != nil {
 		t.digest = m.State.Sums.fold()
 	}
-	t.cluster = crc32.ChecksumIEEE([]byte(m.State.Cluster))
+	t.clusterHash = crc32.ChecksumIEEE([]byte(m.State.Cluster))
 	t.updateFitness(now)
 	return t
 }
@@ -213,7 +213,7 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	t.memory.State = next
 	t.memory.MostRoutes = max(t.memory.MostRoutes, next.Routes)
 	if next.Cluster != old.Cluster {
-		t.cluster = crc32.ChecksumIEEE([]byte(next.Cluster))
+		t.clusterHash = crc32.ChecksumIEEE([]byte(next.Cluster))
 	}
 	// The operator has chosen a new home cluster. Make it the group's cluster, unless another host has already done so.
 	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.Group.Home {
@@ -307,7 +307,7 @@ func (t *Tracker) Report() Report {
 // Summary returns the condensed state that the VIP process sends with its heartbeats.
 func (t *Tracker) Summary(now time.Time) Summary {
 	m := &t.memory
-	s := Summary{Scope: m.State.Scope, Cluster: t.cluster, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.unread}
+	s := Summary{Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.unread}
 	s.Shares = crc32.ChecksumIEEE([]byte(m.State.Shares))
 	s.Shift = m.State.Shift
 	if t.unfit.Fault != "" {

@@ -205,12 +205,12 @@ func (m *machine) announcedAddresses() []netip.Addr {
 }
 
 // converging reports that routers may still send packets of a VIP that this host has given up.
-func (u *vipState) converging(now time.Time) bool {
-	if u.state == Active {
+func (s *vipState) converging(now time.Time) bool {
+	if s.state == Active {
 		return false
 	}
-	stillAnnounced := u.bgp.scope != announceNone
-	return stillAnnounced || now.Before(u.bgp.withdrawnAt.Add(convergenceTime))
+	stillAnnounced := s.bgp.scope != announceNone
+	return stillAnnounced || now.Before(s.bgp.withdrawnAt.Add(convergenceTime))
 }
 
 // deadlines returns the times at which the state machine must check this VIP again. The caller ignores times in the past.

@@ -66,8 +66,8 @@ func (h *simHost) stop()  { h.command(func(m *machine) { m.stop(h.clock()) }) }
 
 func withMode(mode Mode) func(*VIP) { return func(v *VIP) { v.Mode = mode } }
 
-func (w *simulation) announcers(a netip.Addr) (list []*simHost) {
-	for _, h := range w.hosts {
+func (s *simulation) announcers(a netip.Addr) (list []*simHost) {
+	for _, h := range s.hosts {
 		if h.announces(a) {
 			list = append(list, h)
 		}
@@ -76,8 +76,8 @@ func (w *simulation) announcers(a netip.Addr) (list []*simHost) {
 }
 
 // announcedBy returns the condition that exactly these hosts announce the first address of the first VIP.
-func (w *simulation) announcedBy(hosts ...*simHost) func() bool {
-	return func() bool { return slices.Equal(w.announcers(w.vips[0].Addresses[0].IP), hosts) }
+func (s *simulation) announcedBy(hosts ...*simHost) func() bool {
+	return func() bool { return slices.Equal(s.announcers(s.vips[0].Addresses[0].IP), hosts) }
 }
 
 // startBGPGroup starts the given number of hosts, and lets them settle.

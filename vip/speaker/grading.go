@@ -138,17 +138,17 @@ func (m *machine) assessment() grade.Assessment {
 }
 
 // assessment returns a member's grade for the status output. It matches the member's own status, but lacks the details.
-func (p *member) assessment() grade.Assessment {
+func (m *member) assessment() grade.Assessment {
 	switch {
-	case !p.alive:
+	case !m.alive:
 		// With adds a cause to an assessment, and lowers the grade accordingly.
 		return grade.Healthy().With(grade.Unheard, "")
-	case p.lastMessage == nil: // no message has arrived yet
+	case m.lastMessage == nil: // no message has arrived yet
 		return grade.Assessment{}
-	case !p.lastMessage.Ready:
-		return p.grade.With(grade.Proxy, "")
+	case !m.lastMessage.Ready:
+		return m.grade.With(grade.Proxy, "")
 	}
-	return p.grade
+	return m.grade
 }
 
 // degradedReason explains why this host's grade is not current, or returns "". This process may deliberately run without the headgate

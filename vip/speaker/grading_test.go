@@ -33,7 +33,7 @@ func (h *simHost) setFaults(facts ...grade.Fact) {
 }
 
 // withoutGrade returns a message as release 0.3 writes and understands it.
-func (w *simulation) withoutGrade(state []byte) []byte {
+func (s *simulation) withoutGrade(state []byte) []byte {
 	m, err := decode(state)
 	if err != nil {
 		return state
@@ -43,22 +43,22 @@ func (w *simulation) withoutGrade(state []byte) []byte {
 }
 
 // serving lists the hosts that get the traffic of the first VIP.
-func (w *simulation) serving() (hosts []*simHost) {
-	for _, h := range w.hosts {
-		if h.serves(w.vips[0]) {
+func (s *simulation) serving() (hosts []*simHost) {
+	for _, h := range s.hosts {
+		if h.serves(s.vips[0]) {
 			hosts = append(hosts, h)
 		}
 	}
 	return hosts
 }
 
-func (w *simulation) servedBy(hosts ...*simHost) func() bool {
-	return func() bool { return slices.Equal(w.serving(), hosts) }
+func (s *simulation) servedBy(hosts ...*simHost) func() bool {
+	return func() bool { return slices.Equal(s.serving(), hosts) }
 }
 
 // servedWithout returns the condition that the first VIP is served, but not by h.
-func (w *simulation) servedWithout(h *simHost) func() bool {
-	return func() bool { return len(w.serving()) > 0 && !h.serves(w.vips[0]) }
+func (s *simulation) servedWithout(h *simHost) func() bool {
+	return func() bool { return len(s.serving()) > 0 && !h.serves(s.vips[0]) }
 }
 
 // startGradedGroup starts a group with one VIP. The hosts with the indexes in ungraded run release 0.3.

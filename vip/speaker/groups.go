@@ -189,11 +189,11 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 // came from this host or from its failover partners.
 func (m *machine) excludeOccupied(vip *vipState, result probeResult) []probeResponse {
 	var others []probeResponse
-	for _, a := range result.responses {
-		if m.isOwnMAC(a.hardware) || m.memberWithMAC(a.hardware) != nil {
-			others = append(others, a)
-		} else if slices.Contains(vip.group.wanted, a.address) {
-			vip.group.pending[a.address] = a.hardware
+	for _, response := range result.responses {
+		if m.isOwnMAC(response.hardware) || m.memberWithMAC(response.hardware) != nil {
+			others = append(others, response)
+		} else if slices.Contains(vip.group.wanted, response.address) {
+			vip.group.pending[response.address] = response.hardware
 		}
 	}
 	m.updateGroupAddresses(vip)

@@ -37,8 +37,8 @@ func (m *machine) markIndependent(state *message) {
 }
 
 // readyFor is the counterpart of healthFor for another host. e is the entry that this other host has published for the VIP.
-func (p *member) readyFor(e *entry) bool {
-	if p.lastMessage.Ready {
+func (m *member) readyFor(e *entry) bool {
+	if m.lastMessage.Ready {
 		return true
 	}
 	return e.independent && e.Able

@@ -56,9 +56,9 @@ func startGroupWithSeed(t *testing.T, seed uint64, hosts int, vips ...VIP) *simu
 	return sim
 }
 
-func (w *simulation) oneOwnerEach() bool {
-	for _, v := range w.vips {
-		if len(w.owners(v)) != 1 {
+func (s *simulation) oneOwnerEach() bool {
+	for _, v := range s.vips {
+		if len(s.owners(v)) != 1 {
 			return false
 		}
 	}
@@ -66,43 +66,43 @@ func (w *simulation) oneOwnerEach() bool {
 }
 
 // owner returns the owner of the first VIP, and fails the test unless there is exactly one.
-func (w *simulation) owner() *simHost {
-	w.t.Helper()
-	owners := w.owners(w.vips[0])
+func (s *simulation) owner() *simHost {
+	s.t.Helper()
+	owners := s.owners(s.vips[0])
 	if len(owners) != 1 {
-		w.fail("owners %v, want one", owners)
+		s.fail("owners %v, want one", owners)
 	}
-	return w.host(owners[0])
+	return s.host(owners[0])
 }
 
-func (w *simulation) host(name election.Host) *simHost {
-	i := slices.IndexFunc(w.hosts, func(h *simHost) bool { return h.name == name })
-	return w.hosts[i]
+func (s *simulation) host(name election.Host) *simHost {
+	i := slices.IndexFunc(s.hosts, func(h *simHost) bool { return h.name == name })
+	return s.hosts[i]
 }
 
 // hostAfter returns the next host in the list, wrapping around. With two hosts, that is the other host.
-func (w *simulation) hostAfter(h *simHost) *simHost { return w.hosts[(h.index+1)%len(w.hosts)] }
+func (s *simulation) hostAfter(h *simHost) *simHost { return s.hosts[(h.index+1)%len(s.hosts)] }
 
-func (w *simulation) wantNoOutage() {
-	w.t.Helper()
-	for name, gap := range w.longestOutage {
+func (s *simulation) wantNoOutage() {
+	s.t.Helper()
+	for name, gap := range s.longestOutage {
 		if gap > 0 {
-			w.fail("%s had no owner for %s", name, gap)
+			s.fail("%s had no owner for %s", name, gap)
 		}
 	}
 }
 
-func (w *simulation) ownedBy(h *simHost) func() bool {
-	return func() bool { return slices.Equal(w.owners(w.vips[0]), []election.Host{h.name}) }
+func (s *simulation) ownedBy(h *simHost) func() bool {
+	return func() bool { return slices.Equal(s.owners(s.vips[0]), []election.Host{h.name}) }
 }
 
 // wantStable runs the simulation for d, and checks that no VIP changes its state on any host.
-func (w *simulation) wantStable(d time.Duration) {
-	w.t.Helper()
-	before := w.transitions
-	w.run(d)
-	if w.transitions != before {
-		w.fail("%d transitions while the VIPs should be stable", w.transitions-before)
+func (s *simulation) wantStable(d time.Duration) {
+	s.t.Helper()
+	before := s.transitions
+	s.run(d)
+	if s.transitions != before {
+		s.fail("%d transitions while the VIPs should be stable", s.transitions-before)
 	}
 }
 
@@ -440,10 +440,10 @@ func TestOwnerIsKilledDuringHandover(t *testing.T) {
 }
 
 // wantClientsServed checks that the host in the clients' ARP cache serves the VIP.
-func (w *simulation) wantClientsServed(v VIP) {
-	w.t.Helper()
-	if h := w.arpCache[v.Addresses[0].IP]; !h.serves(v) {
-		w.fail("clients ask %s, which does not serve %s", h.name, v.Name)
+func (s *simulation) wantClientsServed(v VIP) {
+	s.t.Helper()
+	if h := s.arpCache[v.Addresses[0].IP]; !h.serves(v) {
+		s.fail("clients ask %s, which does not serve %s", h.name, v.Name)
 	}
 }
 
@@ -507,10 +507,10 @@ func TestProxyDies(t *testing.T) {
 	}
 }
 
-func (w *simulation) wantOwner(h *simHost) {
-	w.t.Helper()
-	if !w.ownedBy(h)() {
-		w.fail("owners %v, want %s", w.owners(w.vips[0]), h.name)
+func (s *simulation) wantOwner(h *simHost) {
+	s.t.Helper()
+	if !s.ownedBy(h)() {
+		s.fail("owners %v, want %s", s.owners(s.vips[0]), h.name)
 	}
 }
 
@@ -744,10 +744,10 @@ func TestLongPauseMovesTheVIP(t *testing.T) {
 }
 
 // wantStableAfter lets the group settle for the time wait, and then calls wantStable(d).
-func (w *simulation) wantStableAfter(wait, d time.Duration) {
-	w.t.Helper()
-	w.run(wait)
-	w.wantStable(d)
+func (s *simulation) wantStableAfter(wait, d time.Duration) {
+	s.t.Helper()
+	s.run(wait)
+	s.wantStable(d)
 }
 
 // During a short pause of the speaker, the kernel still has the address and responds to probes, so the VIP stays.

@@ -43,27 +43,27 @@ func newMember(host election.Host, now time.Time) *member {
 }
 
 // updateState stores a message from the member, and returns the previous message. It returns false if the new message is outdated.
-func (p *member) updateState(now time.Time, msg *message, encoded []byte) (*message, bool) {
-	old := p.lastMessage
+func (m *member) updateState(now time.Time, msg *message, encoded []byte) (*message, bool) {
+	old := m.lastMessage
 	if old != nil {
 		switch {
 		case msg.BootID == old.BootID && msg.Sequence < old.Sequence:
 			return nil, false // a newer message has already arrived by another path
 		case msg.BootID != old.BootID: // the member has restarted
-			clear(p.ableSince)
-			clear(p.claimingSince)
+			clear(m.ableSince)
+			clear(m.claimingSince)
 		}
 	}
-	p.lastMessage = msg
-	p.grade = msg.assessment()
-	p.encoded = encoded
-	p.decodeError = ""
-	p.lacksRingSupport = !msg.SupportsRing
-	p.markAlive(now)
+	m.lastMessage = msg
+	m.grade = msg.assessment()
+	m.encoded = encoded
+	m.decodeError = ""
+	m.lacksRingSupport = !msg.SupportsRing
+	m.markAlive(now)
 	for _, e := range msg.Entries {
-		trackSince(p.ableSince, e.ID, now, func() bool { return p.canOwn(&e) })
-		trackSince(p.claimingSince, e.ID, now, e.claiming)
-		trackSince(p.drainingSince, e.ID, now, func() bool { return p.isDraining(&e) })
+		trackSince(m.ableSince, e.ID, now, func() bool { return m.canOwn(&e) })
+		trackSince(m.claimingSince, e.ID, now, e.claiming)
+		trackSince(m.drainingSince, e.ID, now, func() bool { return m.isDraining(&e) })
 	}
 	return old, true
 }
@@ -81,48 +81,48 @@ func trackSince(since map[uint32]time.Time, id uint32, now time.Time, condition 
 
 // canOwn reports whether the member could own the VIP that its entry e describes. Its proxy must be ready if the VIP needs one, it
 // must not be shutting down, and it must report no obstacle such as a link that is down (Able). e may be nil.
-func (p *member) canOwn(e *entry) bool {
+func (m *member) canOwn(e *entry) bool {
 	if e == nil {
 		return false
 	}
-	return p.readyFor(e) && !p.lastMessage.Leaving && e.Able
+	return m.readyFor(e) && !m.lastMessage.Leaving && e.Able
 }
 
-func (p *member) markAlive(now time.Time) {
-	if !p.alive {
-		p.alive = true
-		p.crashed = false
-		p.aliveChangedAt = now
-		p.downReason = ""
+func (m *member) markAlive(now time.Time) {
+	if !m.alive {
+		m.alive = true
+		m.crashed = false
+		m.aliveChangedAt = now
+		m.downReason = ""
 	}
 }
 
-func (p *member) markDead(now time.Time, reason string) {
-	if p.alive {
-		p.aliveChangedAt = now
+func (m *member) markDead(now time.Time, reason string) {
+	if m.alive {
+		m.aliveChangedAt = now
 	}
-	p.alive = false
-	p.downReason = reason
-	clear(p.ableSince)
-	clear(p.claimingSince)
+	m.alive = false
+	m.downReason = reason
+	clear(m.ableSince)
+	clear(m.claimingSince)
 }
 
 // hasMAC reports whether a hardware address is one of the member's.
-func (p *member) hasMAC(hardware net.HardwareAddr) bool {
-	return p.lastMessage != nil && slices.ContainsFunc(p.lastMessage.MACAddresses, func(a net.HardwareAddr) bool {
+func (m *member) hasMAC(hardware net.HardwareAddr) bool {
+	return m.lastMessage != nil && slices.ContainsFunc(m.lastMessage.MACAddresses, func(a net.HardwareAddr) bool {
 		return bytes.Equal(a, hardware)
 	})
 }
 
 // takeNewRequests returns the member's move requests that have not been handled yet, and marks them as handled.
-func (p *member) takeNewRequests() []request {
+func (m *member) takeNewRequests() []request {
 	var list []request
-	for _, r := range p.lastMessage.Requests {
-		if !slices.Contains(p.handledNonces, r.Nonce) {
-			p.handledNonces = append(p.handledNonces, r.Nonce)
+	for _, r := range m.lastMessage.Requests {
+		if !slices.Contains(m.handledNonces, r.Nonce) {
+			m.handledNonces = append(m.handledNonces, r.Nonce)
 			list = append(list, r)
 		}
 	}
-	p.handledNonces = p.handledNonces[max(0, len(p.handledNonces)-maxNonces):] // keep only the newest
+	m.handledNonces = m.handledNonces[max(0, len(m.handledNonces)-maxNonces):] // keep only the newest
 	return list
 }

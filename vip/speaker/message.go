@@ -177,8 +177,8 @@ const (
 	flagDraining
 	flagLeaving
 	flagLongLifetime
-	flagRing
-	flagSharing
+	flagSupportsRing
+	flagRingEnabled
 )
 
 // These are the bits in the flags byte of an entry.
@@ -249,8 +249,8 @@ func (m *message) flags() byte {
 		flag byte
 	}{
 		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime},
-		{m.SupportsRing, flagRing},
-		{m.RingEnabled, flagSharing},
+		{m.SupportsRing, flagSupportsRing},
+		{m.RingEnabled, flagRingEnabled},
 	} {
 		if bit.set {
 			f |= bit.flag
@@ -334,8 +334,8 @@ func decode(encoded []byte) (*message, error) {
 		Draining:     f&flagDraining != 0,
 		Leaving:      f&flagLeaving != 0,
 		LongLifetime: f&flagLongLifetime != 0,
-		SupportsRing: f&flagRing != 0,
-		RingEnabled:  f&flagSharing != 0,
+		SupportsRing: f&flagSupportsRing != 0,
+		RingEnabled:  f&flagRingEnabled != 0,
 		BootID:       r.u64(),
 		Sequence:     r.uvarint(1<<63 - 1),
 	}

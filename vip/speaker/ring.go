@@ -82,8 +82,8 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 
 // endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
 // higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
-func (p *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
-	if !p.crashed || peerEntry == nil || !p.lastMessage.RingEnabled {
+func (m *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
+	if !m.crashed || peerEntry == nil || !m.lastMessage.RingEnabled {
 		return false
 	}
 	wasOffering := peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0
@@ -91,8 +91,8 @@ func (p *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool 
 }
 
 // isDraining reports whether the host drains connections of the entry's VIP. It signals that by offering the VIP to itself.
-func (p *member) isDraining(peerEntry *entry) bool {
-	return p.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == p.id
+func (m *member) isDraining(peerEntry *entry) bool {
+	return m.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == m.id
 }
 
 // updateRing calls Config.OnHoldersChange if the holders of a VIP have changed.

@@ -12,26 +12,26 @@ import (
 // form a ring, along which they forward each other's packets. These tests simulate three hosts, and check each host's list of holders.
 
 // moveTo moves the first VIP to h, and waits until h owns it.
-func (w *simulation) moveTo(h *simHost) {
-	w.t.Helper()
-	owner := w.owner()
-	if err := owner.machine.move(owner.clock(), w.vips[0].Name, h.name); err != nil {
-		w.fail("%v", err)
+func (s *simulation) moveTo(h *simHost) {
+	s.t.Helper()
+	owner := s.owner()
+	if err := owner.machine.move(owner.clock(), s.vips[0].Name, h.name); err != nil {
+		s.fail("%v", err)
 	}
 	owner.step()
-	w.runUntil("moved", time.Second, w.ownedBy(h))
+	s.runUntil("moved", time.Second, s.ownedBy(h))
 }
 
 // seesHolders returns the condition that h lists exactly the given owner and draining hosts as holders, apart from h itself.
-func (w *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func() bool {
+func (s *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func() bool {
 	var want []Holder
-	for _, other := range w.hosts {
+	for _, other := range s.hosts {
 		isHolder := other == owner || slices.Contains(draining, other)
 		if isHolder && other != h {
 			want = append(want, Holder{Host: other.name, Owner: other == owner})
 		}
 	}
-	return func() bool { return slices.Equal(h.ringHolders[w.vips[0].Name], want) }
+	return func() bool { return slices.Equal(h.ringHolders[s.vips[0].Name], want) }
 }
 
 // After each move, the new owner and all draining hosts must know each other.

@@ -154,12 +154,12 @@ func (h *simHost) setLinkUp(up bool) {
 // command calls do on the host's state machine, as an event of its current process.
 func (h *simHost) command(do func(m *machine)) { h.deliver(h.boot, do) }
 
-func (w *simulation) healNetwork() {
-	w.loss = 0
-	w.duplicates = 0
-	w.maxDelay = 2 * time.Millisecond
-	for _, h := range w.hosts {
-		for i := range w.hosts {
+func (s *simulation) healNetwork() {
+	s.loss = 0
+	s.duplicates = 0
+	s.maxDelay = 2 * time.Millisecond
+	for _, h := range s.hosts {
+		for i := range s.hosts {
 			h.heartbeatsTo[i], h.l2To[i] = true, true
 		}
 		if !h.linkUp {
@@ -169,13 +169,13 @@ func (w *simulation) healNetwork() {
 }
 
 // repair ends every fault.
-func (w *simulation) repair() {
-	w.addTrace("repair")
-	w.healNetwork()
-	for _, h := range w.hosts {
+func (s *simulation) repair() {
+	s.addTrace("repair")
+	s.healNetwork()
+	for _, h := range s.hosts {
 		h.applyErr = nil
 		if h.paused || h.isFrozen {
-			h.resume(w.now)
+			h.resume(s.now)
 		}
 		h.off = false
 		h.proxyUp = true
@@ -187,32 +187,32 @@ func (w *simulation) repair() {
 }
 
 // wantRecovery repairs all faults, and checks that the group converges and then stays stable.
-func (w *simulation) wantRecovery() {
-	w.t.Helper()
-	w.repair()
-	w.run(4 * time.Second)
-	w.repair() // a host that was still stopping must be started again
-	w.runUntil("the group converges", time.Minute+maxRecoveryDelay, w.isConverged)
-	w.run(time.Second)
-	w.wantStable(5 * time.Second)
-	if !w.isConverged() {
-		w.fail("the group did not stay converged")
+func (s *simulation) wantRecovery() {
+	s.t.Helper()
+	s.repair()
+	s.run(4 * time.Second)
+	s.repair() // a host that was still stopping must be started again
+	s.runUntil("the group converges", time.Minute+maxRecoveryDelay, s.isConverged)
+	s.run(time.Second)
+	s.wantStable(5 * time.Second)
+	if !s.isConverged() {
+		s.fail("the group did not stay converged")
 	}
 }
 
 // isConverged reports whether each VIP has one owner, and no other host has its address. The owner must be the winner of the election,
 // unless preemption is off or the administrator has moved the VIP.
-func (w *simulation) isConverged() bool {
-	for _, v := range w.vips {
-		owners := w.owners(v)
-		if len(owners) != 1 || !slices.Equal(owners, w.holders(v)) {
+func (s *simulation) isConverged() bool {
+	for _, v := range s.vips {
+		owners := s.owners(v)
+		if len(owners) != 1 || !slices.Equal(owners, s.holders(v)) {
 			return false
 		}
-		if v.NoPreempt || w.host(owners[0]).vipState(v).pinned {
+		if v.NoPreempt || s.host(owners[0]).vipState(v).pinned {
 			continue
 		}
 		var candidates []election.Candidate
-		for _, h := range w.hosts {
+		for _, h := range s.hosts {
 			candidates = append(candidates, election.Candidate{Host: h.name, Ready: true, Settled: true})
 		}
 		if owners[0] != election.Owner(election.Policy{VIP: v.Name}, candidates, "") {
@@ -299,11 +299,11 @@ func TestAlwaysAnOwner(t *testing.T) {
 	}
 }
 
-func (w *simulation) wantAllVIPsHeld() {
-	w.t.Helper()
-	for _, v := range w.vips {
-		if len(w.holders(v)) == 0 {
-			w.fail("%s has no holder", v.Name)
+func (s *simulation) wantAllVIPsHeld() {
+	s.t.Helper()
+	for _, v := range s.vips {
+		if len(s.holders(v)) == 0 {
+			s.fail("%s has no holder", v.Name)
 		}
 	}
 }

@@ -30,39 +30,39 @@ type testHost struct {
 	held []Address
 }
 
-func (r *testHost) Publish(state []byte) {
+func (h *testHost) Publish(state []byte) {
 	go func() {
 		select {
-		case r.peer.events <- MemberEvent{Host: r.name, Kind: MemberHeard, State: state}:
-		case <-r.peer.Speaker.ended:
+		case h.peer.events <- MemberEvent{Host: h.name, Kind: MemberHeard, State: state}:
+		case <-h.peer.Speaker.ended:
 		}
 	}()
 }
 
-func (r *testHost) Apply(desired []Address, _ time.Duration) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.held = desired
+func (h *testHost) Apply(desired []Address, _ time.Duration) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.held = desired
 	return nil
 }
 
-func (r *testHost) Held() ([]Address, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.held, nil
+func (h *testHost) Held() ([]Address, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.held, nil
 }
 
 // Link derives a unique six-byte MAC address from the last character of the host's name.
-func (r *testHost) Link(string) (Link, error) {
-	return Link{Up: true, HardwareAddr: net.HardwareAddr("12345" + r.name[len(r.name)-1:])}, nil
+func (h *testHost) Link(string) (Link, error) {
+	return Link{Up: true, HardwareAddr: net.HardwareAddr("12345" + h.name[len(h.name)-1:])}, nil
 }
-func (r *testHost) Announce(Address) error { return nil }
-func (r *testHost) Watch([]Address)        {}
+func (h *testHost) Announce(Address) error { return nil }
+func (h *testHost) Watch([]Address)        {}
 
 // Probe gets a response if the peer has the VIP, and otherwise times out like a real ARP probe.
-func (r *testHost) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
-	if held, _ := r.peer.Held(); len(held) > 0 {
-		return net.HardwareAddr("12345" + r.peer.name[len(r.peer.name)-1:]), true, nil
+func (h *testHost) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
+	if held, _ := h.peer.Held(); len(held) > 0 {
+		return net.HardwareAddr("12345" + h.peer.name[len(h.peer.name)-1:]), true, nil
 	}
 	select {
 	case <-time.After(40 * time.Millisecond):
@@ -97,7 +97,7 @@ func startTwoHosts(t *testing.T) (*testHost, *testHost) {
 	return a, b
 }
 
-func (r *testHost) owns() bool { return r.Status().VIPs[0].State == Active }
+func (h *testHost) owns() bool { return h.Status().VIPs[0].State == Active }
 
 // TestRun takes two hosts through an election, a manual move, a shutdown and a release, with the fake clock of synctest.
 func TestRun(t *testing.T) {

@@ -120,11 +120,11 @@ func onAll(do func(e *edgeHost)) func(*edgeHost) {
 // host, because a misconfiguration is only detected by comparison with such a host.
 func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 	return func(e *edgeHost) {
-		isRight := func(other *edgeHost) bool {
+		canRevealFault := func(other *edgeHost) bool {
 			isRunningPartner := other != e && !other.off
 			return isRunningPartner && !other.runsRelease04 && !other.misconfigured
 		}
-		if !e.runsRelease04 && slices.ContainsFunc(e.site.edges, isRight) {
+		if !e.runsRelease04 && slices.ContainsFunc(e.site.edges, canRevealFault) {
 			e.die()
 			e.edgeFaults = edgeFaults{}
 			do(e)

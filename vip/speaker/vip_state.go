@@ -189,109 +189,109 @@ func announceSchedule() []time.Duration {
 }
 
 // priority returns the election priority that this host publishes. If all hosts announce the VIP (ByAll), the configured one is ignored.
-func (u *vipState) priority() uint8 {
-	if u.priorityLowered {
+func (s *vipState) priority() uint8 {
+	if s.priorityLowered {
 		return election.MinPriority
 	}
-	if u.Priority == 0 || u.Mode == ByAll {
+	if s.Priority == 0 || s.Mode == ByAll {
 		return election.DefaultPriority
 	}
-	return u.Priority
+	return s.Priority
 }
 
-func (u *vipState) highestTerm() uint32 { return max(u.term, u.highestMemberTerm) }
+func (s *vipState) highestTerm() uint32 { return max(s.term, s.highestMemberTerm) }
 
 // isActiveOnLink reports whether this host responds to ARP and NDP for the VIP.
-func (u *vipState) isActiveOnLink() bool { return u.state == Active && !u.Mode.BGP() }
+func (s *vipState) isActiveOnLink() bool { return s.state == Active && !s.Mode.BGP() }
 
-func (u *vipState) hasIP(ip netip.Addr) bool {
-	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })
+func (s *vipState) hasIP(ip netip.Addr) bool {
+	return slices.ContainsFunc(s.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
 // scheduleAnnounces restarts the series of announcements. contestFor is how long the old owner's kernel may still respond, or 0.
 // Announcements repeat during that time, and a final announcement follows it.
-func (u *vipState) scheduleAnnounces(now time.Time, contestFor time.Duration) {
-	u.announces = u.announces[:0]
+func (s *vipState) scheduleAnnounces(now time.Time, contestFor time.Duration) {
+	s.announces = s.announces[:0]
 	for _, after := range announceSchedule() {
-		u.announces = append(u.announces, now.Add(after))
+		s.announces = append(s.announces, now.Add(after))
 	}
 	if contestFor > 0 {
-		u.markContested(now, contestFor+kernelMargin)
-		u.announces = append(u.announces, now.Add(contestFor+kernelMargin))
+		s.markContested(now, contestFor+kernelMargin)
+		s.announces = append(s.announces, now.Add(contestFor+kernelMargin))
 	}
 }
 
-func (u *vipState) markContested(now time.Time, d time.Duration) {
-	if until := now.Add(d); until.After(u.contestedUntil) {
-		u.contestedUntil = until
+func (s *vipState) markContested(now time.Time, d time.Duration) {
+	if until := now.Add(d); until.After(s.contestedUntil) {
+		s.contestedUntil = until
 	}
 }
 
 // announceDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
-func (u *vipState) announceDue(now time.Time) bool {
+func (s *vipState) announceDue(now time.Time) bool {
 	// An announcement is due in response to a conflict, as a periodic repeat, or as part of the scheduled series.
-	defenceDue := !u.defendAt.IsZero() && !now.Before(u.defendAt)
-	repeatDue := !now.Before(u.nextRepeat(now))
+	defenceDue := !s.defendAt.IsZero() && !now.Before(s.defendAt)
+	repeatDue := !now.Before(s.nextRepeat(now))
 	due := defenceDue || repeatDue
-	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
-		u.announces = u.announces[1:]
+	for len(s.announces) > 0 && !now.Before(s.announces[0]) {
+		s.announces = s.announces[1:]
 		due = true
 	}
 	if due {
-		u.defendAt = time.Time{}
-		u.lastAnnounced = now
+		s.defendAt = time.Time{}
+		s.lastAnnounced = now
 	}
 	return due
 }
 
-func (u *vipState) nextRepeat(now time.Time) time.Time {
-	if now.Before(u.contestedUntil) {
-		return u.lastAnnounced.Add(contestedEvery)
+func (s *vipState) nextRepeat(now time.Time) time.Time {
+	if now.Before(s.contestedUntil) {
+		return s.lastAnnounced.Add(contestedEvery)
 	}
-	return u.lastAnnounced.Add(refreshAnnounce)
+	return s.lastAnnounced.Add(refreshAnnounce)
 }
 
 // nextAnnounce is when announceDue will be true; only while Active.
-func (u *vipState) nextAnnounce(now time.Time) time.Time {
-	next := u.nextRepeat(now)
-	if len(u.announces) > 0 && u.announces[0].Before(next) {
-		next = u.announces[0]
+func (s *vipState) nextAnnounce(now time.Time) time.Time {
+	next := s.nextRepeat(now)
+	if len(s.announces) > 0 && s.announces[0].Before(next) {
+		next = s.announces[0]
 	}
-	if !u.defendAt.IsZero() && u.defendAt.Before(next) {
-		next = u.defendAt
+	if !s.defendAt.IsZero() && s.defendAt.Before(next) {
+		next = s.defendAt
 	}
 	return next
 }
 
 // requestMove notes that the administrator wants the VIP moved.
-func (u *vipState) requestMove(to election.Host, now time.Time) {
-	u.moveTarget = to
-	u.moveRequestedAt = now
-	delete(u.skippedUntil, to)
+func (s *vipState) requestMove(to election.Host, now time.Time) {
+	s.moveTarget = to
+	s.moveRequestedAt = now
+	delete(s.skippedUntil, to)
 }
 
 // reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
-func (u *vipState) reset() {
-	u.pinned = false
-	u.outrankedSince = time.Time{}
-	u.lessSteadySince = time.Time{}
-	u.moveTarget = ""
-	u.offer = offer{}
-	u.announces = nil
-	u.contestedUntil = time.Time{}
-	u.defendAt = time.Time{}
-	u.rivalProbeAt = time.Time{}
-	u.conflictSince = time.Time{}
-	u.unreadySince = time.Time{}
-	u.takeoverProbe = runningProbe{}
-	u.rivalProbe = runningProbe{}
-	u.earlyProbe = earlyProbe{}
-	u.skippedUntil = nil
-	u.freeSince = time.Time{}
-	u.nextProbe = time.Time{}
-	u.probeBackoff = 0
-	u.occupantMAC = nil
-	u.ownerUnreadySince = time.Time{}
-	u.evacuation = evacuation{}
-	u.adoptable = false
+func (s *vipState) reset() {
+	s.pinned = false
+	s.outrankedSince = time.Time{}
+	s.lessSteadySince = time.Time{}
+	s.moveTarget = ""
+	s.offer = offer{}
+	s.announces = nil
+	s.contestedUntil = time.Time{}
+	s.defendAt = time.Time{}
+	s.rivalProbeAt = time.Time{}
+	s.conflictSince = time.Time{}
+	s.unreadySince = time.Time{}
+	s.takeoverProbe = runningProbe{}
+	s.rivalProbe = runningProbe{}
+	s.earlyProbe = earlyProbe{}
+	s.skippedUntil = nil
+	s.freeSince = time.Time{}
+	s.nextProbe = time.Time{}
+	s.probeBackoff = 0
+	s.occupantMAC = nil
+	s.ownerUnreadySince = time.Time{}
+	s.evacuation = evacuation{}
+	s.adoptable = false
 }

@@ -16,36 +16,36 @@ const (
 )
 
 // checkInvariants fails the test if the simulated hosts violate an invariant.
-func (w *simulation) checkInvariants() {
-	for _, v := range w.vips {
-		w.checkVIP(v)
+func (s *simulation) checkInvariants() {
+	for _, v := range s.vips {
+		s.checkVIP(v)
 	}
 }
 
 // checkVIP checks each pair of hosts for a split brain, and records the longest time for which no host has served the VIP.
-func (w *simulation) checkVIP(v VIP) {
+func (s *simulation) checkVIP(v VIP) {
 	reachable := false
-	for i, a := range w.hosts {
+	for i, a := range s.hosts {
 		if a.serves(v) {
 			reachable = true
 		}
-		for _, b := range w.hosts[i+1:] {
+		for _, b := range s.hosts[i+1:] {
 			bothOwn := a.isOwner(v) && b.isOwner(v)
 			pair := ownerPair{v.Name, a.index, b.index}
 			sameLink := a.reaches(b) && b.reaches(a)
 			heartbeatsFlow := sameLink && a.heartbeatsTo[b.index] && b.heartbeatsTo[a.index]
-			w.limitSplitBrain(w.splitWithHeartbeats, "with heartbeats", pair, bothOwn && heartbeatsFlow, maxSplitWithHeartbeats)
-			w.limitSplitBrain(w.splitOnSameLink, "on the same link", pair, bothOwn && sameLink && a.eitherKnows(b), maxSplitOnSameLink)
+			s.limitSplitBrain(s.splitWithHeartbeats, "with heartbeats", pair, bothOwn && heartbeatsFlow, maxSplitWithHeartbeats)
+			s.limitSplitBrain(s.splitOnSameLink, "on the same link", pair, bothOwn && sameLink && a.eitherKnows(b), maxSplitOnSameLink)
 		}
 	}
 	if reachable {
-		delete(w.outageStart, v.Name)
+		delete(s.outageStart, v.Name)
 		return
 	}
-	if _, open := w.outageStart[v.Name]; !open {
-		w.outageStart[v.Name] = w.now
+	if _, open := s.outageStart[v.Name]; !open {
+		s.outageStart[v.Name] = s.now
 	}
-	w.longestOutage[v.Name] = max(w.longestOutage[v.Name], w.now-w.outageStart[v.Name])
+	s.longestOutage[v.Name] = max(s.longestOutage[v.Name], s.now-s.outageStart[v.Name])
 }
 
 // eitherKnows reports whether one of the two hosts has received the other's state. Otherwise the limit does not apply, because a
@@ -64,25 +64,25 @@ type ownerPair struct {
 }
 
 // limitSplitBrain fails the test if a pair's split brain lasts longer than limit. The map startTimes records when each one began.
-func (w *simulation) limitSplitBrain(since map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration) {
-	begin, wasSplit := since[pair]
+func (s *simulation) limitSplitBrain(startTimes map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration) {
+	begin, wasSplit := startTimes[pair]
 	switch {
 	case !isSplit && wasSplit:
-		delete(since, pair)
+		delete(startTimes, pair)
 	case isSplit && !wasSplit:
-		since[pair] = w.now
+		startTimes[pair] = s.now
 	case isSplit:
-		w.longestSplit[kind] = max(w.longestSplit[kind], w.now-begin)
-		if w.now-begin > limit {
-			w.fail("%s: %s and %s have both owned it (%s) for %s", pair.vip, w.hosts[pair.a].name, w.hosts[pair.b].name, kind, w.now-begin)
+		s.longestSplit[kind] = max(s.longestSplit[kind], s.now-begin)
+		if s.now-begin > limit {
+			s.fail("%s: %s and %s have both owned it (%s) for %s", pair.vip, s.hosts[pair.a].name, s.hosts[pair.b].name, kind, s.now-begin)
 		}
 	}
 }
 
 // owners returns the hosts whose running process considers itself the owner, and whose kernel has the address.
-func (w *simulation) owners(v VIP) []election.Host {
+func (s *simulation) owners(v VIP) []election.Host {
 	var list []election.Host
-	for _, h := range w.hosts {
+	for _, h := range s.hosts {
 		if h.isOwner(v) {
 			list = append(list, h.name)
 		}
@@ -91,9 +91,9 @@ func (w *simulation) owners(v VIP) []election.Host {
 }
 
 // holders returns the hosts whose kernel has the address, even if their process has ended.
-func (w *simulation) holders(v VIP) []election.Host {
+func (s *simulation) holders(v VIP) []election.Host {
 	var list []election.Host
-	for _, h := range w.hosts {
+	for _, h := range s.hosts {
 		if h.hasAddress(v.Addresses[0].IP) {
 			list = append(list, h.name)
 		}

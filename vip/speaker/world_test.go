@@ -96,52 +96,52 @@ func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulatio
 }
 
 // after schedules do, and returns the ID of the event.
-func (w *simulation) after(d time.Duration, do func()) uint64 {
-	w.serial++
-	heap.Push(&w.queue, event{w.now + d, w.serial, do})
-	return w.serial
+func (s *simulation) after(d time.Duration, do func()) uint64 {
+	s.serial++
+	heap.Push(&s.queue, event{s.now + d, s.serial, do})
+	return s.serial
 }
 
 // randomDuration returns a duration from low to high, inclusive.
-func (w *simulation) randomDuration(low, high time.Duration) time.Duration {
-	return low + time.Duration(w.rand.Int64N(int64(high-low)+1))
+func (s *simulation) randomDuration(low, high time.Duration) time.Duration {
+	return low + time.Duration(s.rand.Int64N(int64(high-low)+1))
 }
 
-func (w *simulation) chance(p float64) bool { return p > 0 && w.rand.Float64() < p }
+func (s *simulation) chance(p float64) bool { return p > 0 && s.rand.Float64() < p }
 
 // run advances the simulation by d, and checks the invariants after each event.
-func (w *simulation) run(d time.Duration) {
-	end := w.now + d
-	for len(w.queue) > 0 && w.queue[0].at <= end {
-		e := heap.Pop(&w.queue).(event)
-		w.now = e.at
+func (s *simulation) run(d time.Duration) {
+	end := s.now + d
+	for len(s.queue) > 0 && s.queue[0].at <= end {
+		e := heap.Pop(&s.queue).(event)
+		s.now = e.at
 		e.do()
-		w.checkInvariants()
+		s.checkInvariants()
 	}
-	w.now = end
-	w.checkInvariants()
+	s.now = end
+	s.checkInvariants()
 }
 
 // runUntil advances the simulation until the condition is true, and returns how long that took. It fails the test after the timeout.
-func (w *simulation) runUntil(description string, timeout time.Duration, condition func() bool) time.Duration {
-	w.t.Helper()
-	begin := w.now
+func (s *simulation) runUntil(description string, timeout time.Duration, condition func() bool) time.Duration {
+	s.t.Helper()
+	begin := s.now
 	for !condition() {
-		if len(w.queue) == 0 || w.queue[0].at > begin+timeout {
-			w.fail("%s: not within %s", description, timeout)
+		if len(s.queue) == 0 || s.queue[0].at > begin+timeout {
+			s.fail("%s: not within %s", description, timeout)
 		}
-		w.run(w.queue[0].at - w.now)
+		s.run(s.queue[0].at - s.now)
 	}
-	return w.now - begin
+	return s.now - begin
 }
 
-func (w *simulation) addTrace(format string, args ...any) {
-	w.trace = append(w.trace, fmt.Sprintf("%9.3fs  ", w.now.Seconds())+fmt.Sprintf(format, args...))
+func (s *simulation) addTrace(format string, args ...any) {
+	s.trace = append(s.trace, fmt.Sprintf("%9.3fs  ", s.now.Seconds())+fmt.Sprintf(format, args...))
 }
 
 // fail ends the test, and prints the last 80 lines of the trace.
-func (w *simulation) fail(format string, args ...any) {
-	w.t.Helper()
-	lastLines := w.trace[max(0, len(w.trace)-80):]
-	w.t.Fatalf("at %.3fs: %s\n%s", w.now.Seconds(), fmt.Sprintf(format, args...), strings.Join(lastLines, "\n"))
+func (s *simulation) fail(format string, args ...any) {
+	s.t.Helper()
+	lastLines := s.trace[max(0, len(s.trace)-80):]
+	s.t.Fatalf("at %.3fs: %s\n%s", s.now.Seconds(), fmt.Sprintf(format, args...), strings.Join(lastLines, "\n"))
 }

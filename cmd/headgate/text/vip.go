@@ -206,9 +206,9 @@ func (p *vipPage) printHosts(s vipclient.Status) {
 			p.addLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}
-	for _, stranger := range s.RejectedSenders {
+	for _, sender := range s.RejectedSenders {
 		p.addLine("unknown host", "%s over %s: %d packets, the last %s: %s",
-			stranger.From, stranger.Detector, stranger.Count, p.ago(stranger.Last), stranger.Reason)
+			sender.From, sender.Detector, sender.Count, p.ago(sender.Last), sender.Reason)
 	}
 }
 

@@ -35,13 +35,13 @@ type fakeDNS struct {
 	aliases map[string]string
 	// delays says for each address how long a new record takes to appear there.
 	delays map[string]time.Duration
-	// dropped says for each address how many queries it leaves without a response.
-	dropped map[string]int
-	// lame is an address that responds, but is not authoritative.
-	lame string
-	// writable is the only zone that the provider may change.
-	writable    string
-	removeError error
+	// queriesToDrop says for each address how many queries it leaves without a response.
+	queriesToDrop map[string]int
+	// lameAddress is an address that responds, but is not authoritative.
+	lameAddress string
+	// writableZone is the only zone that the provider may change.
+	writableZone string
+	removeError  error
 
 	mu      sync.Mutex           // guards queriesToDrop and records
 	records map[Record]time.Time // the time at which each record was added
@@ -50,7 +50,7 @@ type fakeDNS struct {
 func (f *fakeDNS) Add(_ context.Context, r Record) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if r.Zone != f.writable {
+	if r.Zone != f.writableZone {
 		return errors.New("NOTAUTH")
 	}
 	f.records[r] = time.Now()
@@ -68,7 +68,7 @@ func (f *fakeDNS) Remove(ctx context.Context, r Record) error {
 
 func (f *fakeDNS) exchange(_ context.Context, question *dns.Msg, server netip.AddrPort) (*dns.Msg, error) {
 	address := server.Addr().String()
-	response := &dns.Msg{MsgHdr: dns.MsgHdr{Authoritative: address != resolver && address != f.lame}}
+	response := &dns.Msg{MsgHdr: dns.MsgHdr{Authoritative: address != resolver && address != f.lameAddress}}
 	texts, responds := f.recordsFor(question.Question[0], address)
 	if !responds {
 		time.Sleep(queryTimeout) // in synctest's time
@@ -88,8 +88,8 @@ func (f *fakeDNS) exchange(_ context.Context, question *dns.Msg, server netip.Ad
 func (f *fakeDNS) recordsFor(q dns.Question, address string) (texts []string, responds bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.dropped[address] > 0 {
-		f.dropped[address]--
+	if f.queriesToDrop[address] > 0 {
+		f.queriesToDrop[address]--
 		return nil, false
 	}
 	isZone := dns.CountLabel(q.Name) == 2
@@ -102,7 +102,7 @@ func (f *fakeDNS) recordsFor(q dns.Question, address string) (texts []string, re
 		texts = []string{"A " + map[string]string{"ns1.example.com.": primary, "ns2.example.com.": secondary}[q.Name]}
 	case q.Qtype == dns.TypeCNAME && f.aliasOf(q.Name) != "":
 		texts = []string{"CNAME " + f.aliasOf(q.Name)}
-	case q.Qtype == dns.TypeTXT && address != f.lame:
+	case q.Qtype == dns.TypeTXT && address != f.lameAddress:
 		for r, added := range f.records {
 			if r.Name == q.Name && time.Since(added) >= f.delays[address] {
 				texts = append(texts, `TXT "`+r.Value+`"`)
@@ -128,8 +128,8 @@ func (f *fakeDNS) aliasOf(name string) string {
 // solver returns a Solver that works on f, and its log. The settings only decide how long it waits.
 func (f *fakeDNS) solver(settings config.ACMEDNS) (*Solver, *strings.Builder) {
 	f.records = map[Record]time.Time{}
-	if f.writable == "" {
-		f.writable = "example.com."
+	if f.writableZone == "" {
+		f.writableZone = "example.com."
 	}
 	log := new(strings.Builder)
 	client := New(settings, Resolver{netip.MustParseAddrPort(resolver + ":53")}, slog.New(slog.NewTextHandler(log, nil)))
@@ -152,15 +152,15 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 		wantWarning string
 	}{
 		"all name servers have it": {dns: &fakeDNS{}},
-		"a dead secondary":         {dns: &fakeDNS{dropped: map[string]int{secondary: always}}},
-		"a lame secondary":         {dns: &fakeDNS{lame: secondary}},
-		"port 53 is closed":        {dns: &fakeDNS{dropped: map[string]int{primary: always, secondary: always}}},
+		"a dead secondary":         {dns: &fakeDNS{queriesToDrop: map[string]int{secondary: always}}},
+		"a lame secondary":         {dns: &fakeDNS{lameAddress: secondary}},
+		"port 53 is closed":        {dns: &fakeDNS{queriesToDrop: map[string]int{primary: always, secondary: always}}},
 		"a slow secondary":         {dns: &fakeDNS{delays: delays{secondary: time.Minute}}, wantWait: time.Minute},
 		"a hook whose provider needs ten minutes": {
 			dns: &fakeDNS{delays: delays{primary: 10 * time.Minute, secondary: 10 * time.Minute}}, settings: withHook, wantWait: 10 * time.Minute,
 		},
 		"a slow secondary loses one query": {
-			dns: &fakeDNS{delays: delays{secondary: time.Minute}, dropped: map[string]int{secondary: 1}}, wantWait: time.Minute,
+			dns: &fakeDNS{delays: delays{secondary: time.Minute}, queriesToDrop: map[string]int{secondary: 1}}, wantWait: time.Minute,
 		},
 		"a provider needs 50 minutes, and the timeout is raised": {
 			dns: &fakeDNS{delays: delays{primary: 50 * time.Minute}}, wantWait: 50 * time.Minute,
@@ -172,7 +172,7 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 			wantWarning: "after 3m0s, the name server ns2.example.com. did not have the record",
 		},
 		"port 53 is closed, and the resolver has cached that there is no record": {
-			dns:      &fakeDNS{delays: delays{resolver: never}, dropped: map[string]int{primary: always, secondary: always}},
+			dns:      &fakeDNS{delays: delays{resolver: never}, queriesToDrop: map[string]int{primary: always, secondary: always}},
 			wantWait: 3 * time.Minute, wantWarning: "no name server of the zone responded",
 		},
 	} {
@@ -221,12 +221,12 @@ func TestWhereTheRecordIsWritten(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &fakeDNS{aliases: c.aliases, writable: c.writable}
+			f := &fakeDNS{aliases: c.aliases, writableZone: c.writable}
 			solver, _ := f.solver(config.ACMEDNS{})
 			if err := solver.Present(t.Context(), challenge); err != nil {
 				t.Fatal(err)
 			}
-			if _, found := f.records[Record{Zone: f.writable, Name: c.want, Value: challenge.DNS01KeyAuthorization()}]; !found {
+			if _, found := f.records[Record{Zone: f.writableZone, Name: c.want, Value: challenge.DNS01KeyAuthorization()}]; !found {
 				t.Errorf("got %v, want a record at %s", f.records, c.want)
 			}
 		})
@@ -241,7 +241,7 @@ func TestPresentFails(t *testing.T) {
 		"more than 8 CNAME records":                          {challengeName: challengeName},
 		"other characters":                                   {challengeName: `a\;b.example.com.`},
 	} {
-		solver, _ := (&fakeDNS{aliases: aliases, writable: "other.test."}).solver(config.ACMEDNS{})
+		solver, _ := (&fakeDNS{aliases: aliases, writableZone: "other.test."}).solver(config.ACMEDNS{})
 		if err := solver.Present(t.Context(), challenge); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -39,31 +39,33 @@ func ReadCredential(path string) (string, error) {
 // rfc2136 is a Provider that sends dynamic DNS updates, signed with a TSIG key.
 type rfc2136 config.RFC2136
 
-func (p rfc2136) Add(ctx context.Context, r Record) error { return p.update(ctx, r, (*dns.Msg).Insert) }
-func (p rfc2136) Remove(ctx context.Context, r Record) error {
-	return p.update(ctx, r, (*dns.Msg).Remove)
+func (rfc2136 rfc2136) Add(ctx context.Context, r Record) error {
+	return rfc2136.update(ctx, r, (*dns.Msg).Insert)
+}
+func (rfc2136 rfc2136) Remove(ctx context.Context, r Record) error {
+	return rfc2136.update(ctx, r, (*dns.Msg).Remove)
 }
 
-func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []dns.RR)) error {
-	secret, err := ReadCredential(p.KeyFile)
+func (rfc2136 rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []dns.RR)) error {
+	secret, err := ReadCredential(rfc2136.KeyFile)
 	if err != nil {
 		return err
 	}
 	if _, err := base64.StdEncoding.DecodeString(secret); err != nil {
-		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", p.KeyFile)
+		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", rfc2136.KeyFile)
 	}
-	key := dns.CanonicalName(p.KeyName)
+	key := dns.CanonicalName(rfc2136.KeyName)
 	update := new(dns.Msg).SetUpdate(r.Zone)
 	change(update, []dns.RR{
 		&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}},
 	})
 	const fudgeSeconds = 300 // the clock skew that TSIG tolerates
-	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
+	update.SetTsig(key, dns.Fqdn(rfc2136.Algorithm), fudgeSeconds, time.Now().Unix())
 	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
-	response, _, err := client.ExchangeContext(ctx, update, p.Server)
+	response, _, err := client.ExchangeContext(ctx, update, rfc2136.Server)
 	if response != nil && response.Rcode != dns.RcodeSuccess {
 		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone",
-			p.Server, dns.RcodeToString[response.Rcode])
+			rfc2136.Server, dns.RcodeToString[response.Rcode])
 	}
 	return err
 }

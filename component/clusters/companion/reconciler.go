@@ -85,33 +85,33 @@ func New(config Config) *Reconciler {
 }
 
 // Want replaces the list of Services and ports for which this host needs companions.
-func (k *Reconciler) Want(demands Demands) {
-	k.demands.Store(&demands)
-	wakeup.Send(k.wake)
+func (r *Reconciler) Want(demands Demands) {
+	r.demands.Store(&demands)
+	wakeup.Send(r.wake)
 }
 
 // SetUpToDate says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
-func (k *Reconciler) SetUpToDate(current bool) { k.setFlag(&k.upToDate, current) }
+func (r *Reconciler) SetUpToDate(current bool) { r.setFlag(&r.upToDate, current) }
 
-func (k *Reconciler) setFlag(flag *atomic.Bool, value bool) {
+func (r *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	before := flag.Swap(value)
 	changed := before != value
 	if changed {
-		k.interrupted.Store(true)
-		wakeup.Send(k.wake)
+		r.interrupted.Store(true)
+		wakeup.Send(r.wake)
 	}
 }
 
 // Refusals returns an error message with a fix for each Service whose needed companion cannot be written. Do not modify the result.
-func (k *Reconciler) Refusals() map[snapshot.Key]string { return *k.refusals.Load() }
+func (r *Reconciler) Refusals() map[snapshot.Key]string { return *r.refusals.Load() }
 
 // Run works until ctx ends. The companions stay in the cluster afterwards.
-func (k *Reconciler) Run(ctx context.Context) {
+func (r *Reconciler) Run(ctx context.Context) {
 	election := kubestatus.Election{
-		Client: k.config.Client, Lease: k.config.Lease, Identity: k.config.Identity,
-		OnLeadershipChange: func(leads bool) { k.setFlag(&k.isLeader, leads) },
+		Client: r.config.Client, Lease: r.config.Lease, Identity: r.config.Identity,
+		OnLeadershipChange: func(leads bool) { r.setFlag(&r.isLeader, leads) },
 		OnError: func(err error) {
-			k.config.Logger.Warn("the Lease cannot be used: unneeded companions are not removed", "lease", k.config.Lease.String(), "err", err)
+			r.config.Logger.Warn("the Lease cannot be used: unneeded companions are not removed", "lease", r.config.Lease.String(), "err", err)
 		},
 	}
 	var electing sync.WaitGroup
@@ -119,24 +119,24 @@ func (k *Reconciler) Run(ctx context.Context) {
 	electing.Go(func() { election.Run(ctx) })
 	for ctx.Err() == nil {
 		var due <-chan time.Time
-		key, next := k.next()
+		key, next := r.next()
 		if next != nil {
 			due = time.After(time.Until(next.due))
 		}
 		select {
 		case <-ctx.Done():
-		case <-k.wake:
-			k.takeDemands()
+		case <-r.wake:
+			r.takeDemands()
 		case <-due:
-			k.attempt(ctx, key, next)
+			r.attempt(ctx, key, next)
 		}
-		k.publishRefusals()
+		r.publishRefusals()
 	}
 }
 
 // next returns the entry that is due first, or nil.
-func (k *Reconciler) next() (key snapshot.Key, first *entry) {
-	for candidate, e := range k.entries {
+func (r *Reconciler) next() (key snapshot.Key, first *entry) {
+	for candidate, e := range r.entries {
 		if e.due.IsZero() {
 			continue
 		}
@@ -148,37 +148,37 @@ func (k *Reconciler) next() (key snapshot.Key, first *entry) {
 }
 
 // takeDemands schedules the Services for which something has changed.
-func (k *Reconciler) takeDemands() {
-	demands := *k.demands.Load()
-	interrupted := k.interrupted.Swap(false)
-	maps.DeleteFunc(k.entries, func(key snapshot.Key, _ *entry) bool {
+func (r *Reconciler) takeDemands() {
+	demands := *r.demands.Load()
+	interrupted := r.interrupted.Swap(false)
+	maps.DeleteFunc(r.entries, func(key snapshot.Key, _ *entry) bool {
 		_, wanted := demands[key]
 		return !wanted
 	})
 	for key, demand := range demands {
-		e := k.entries[key]
+		e := r.entries[key]
 		switch {
 		case e == nil:
 			e = &entry{}
-			k.entries[key] = e
+			r.entries[key] = e
 		case interrupted:
 			e.idle = nil
 		case e.equal(demand):
 			continue
 		}
 		e.Demand = demand
-		if k.isLeader.Load() {
+		if r.isLeader.Load() {
 			e.schedule(time.Now())
 		} else if len(e.Needed) > 0 {
-			e.schedule(time.Now().Add(k.config.HeadStart))
+			e.schedule(time.Now().Add(r.config.HeadStart))
 		}
 	}
 }
 
 // attempt reconciles one Service, and schedules a retry if that fails.
-func (k *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
+func (r *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	e.due = time.Time{}
-	err := k.reconcile(ctx, key, e)
+	err := r.reconcile(ctx, key, e)
 	if err == nil {
 		e.retryDelay = 0
 		e.refusal = ""
@@ -188,22 +188,22 @@ func (k *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	e.due = time.Now().Add(e.retryDelay)
 	refusal := explainRefusal(err) // "" if the error is no refusal
 	if refusal == "" || refusal == e.refusal {
-		k.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
+		r.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
 		return
 	}
 	e.refusal = refusal
-	k.config.Logger.Warn("companion Service not written", "service", key.String(), "err", err)
+	r.config.Logger.Warn("companion Service not written", "service", key.String(), "err", err)
 }
 
-func (k *Reconciler) publishRefusals() {
+func (r *Reconciler) publishRefusals() {
 	refusals := map[snapshot.Key]string{}
-	for key, e := range k.entries {
+	for key, e := range r.entries {
 		if e.refusal != "" && len(e.Needed) > 0 {
 			refusals[key] = e.refusal
 		}
 	}
-	if !maps.Equal(refusals, k.Refusals()) {
-		k.refusals.Store(&refusals)
-		k.config.Changed()
+	if !maps.Equal(refusals, r.Refusals()) {
+		r.refusals.Store(&refusals)
+		r.config.Changed()
 	}
 }

@@ -50,7 +50,7 @@ func selectsPods(original *corev1.Service) bool {
 //
 // The companion gets none of the original's labels, because Argo CD and ServiceMonitors select by them. It has no sessionAffinity either:
 // kube-proxy would send everything from one edge host to one pod.
-func desiredCompanion(original, existing *corev1.Service, ports map[Port]bool) *corev1.Service {
+func desiredCompanion(original, existing *corev1.Service, unusedByPort map[Port]bool) *corev1.Service {
 	if !selectsPods(original) {
 		return nil
 	}
@@ -77,7 +77,7 @@ func desiredCompanion(original, existing *corev1.Service, ports map[Port]bool) *
 	var unused []string
 	for _, port := range original.Spec.Ports {
 		id := PortOf(port.Port, port.Protocol)
-		marked, published := ports[id]
+		marked, published := unusedByPort[id]
 		if !published {
 			continue
 		}

@@ -28,8 +28,8 @@ var (
 // reconcile creates, updates or deletes the companion of a Service. A companion is a NodePort Service with the same selector, through
 // which the gateway reaches the pods. Each write is conditional on the resourceVersion that was read, so two gateway hosts cannot
 // overwrite each other's changes.
-func (k *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
-	client := k.config.Client()
+func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
+	client := r.config.Client()
 	if client == nil {
 		return errNotConnected
 	}
@@ -54,11 +54,11 @@ func (k *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	// been needed for a while, and later deletes the port.
 	ports := keptPorts(existing, e.Needed)
 	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
-	if k.isLeader.Load() && k.upToDate.Load() {
-		e.retire(ports, k.config.Linger, time.Now())
+	if r.isLeader.Load() && r.upToDate.Load() {
+		e.retire(ports, r.config.Linger, time.Now())
 	}
 	wanted := desiredCompanion(original, existing, ports)
-	if err := k.write(ctx, services, existing, wanted); err != nil {
+	if err := r.write(ctx, services, existing, wanted); err != nil {
 		return err
 	}
 	if original != nil && !selectsPods(original) {
@@ -77,7 +77,7 @@ func getService(ctx context.Context, services corev1client.ServiceInterface, nam
 }
 
 // write turns existing into wanted. Either may be nil.
-func (k *Reconciler) write(ctx context.Context, services corev1client.ServiceInterface, existing, wanted *corev1.Service) (err error) {
+func (r *Reconciler) write(ctx context.Context, services corev1client.ServiceInterface, existing, wanted *corev1.Service) (err error) {
 	var action string
 	subject := existing
 	switch {
@@ -95,7 +95,7 @@ func (k *Reconciler) write(ctx context.Context, services corev1client.ServiceInt
 		_, err = services.Update(ctx, wanted, metav1.UpdateOptions{FieldManager: snapshot.FieldManager})
 	}
 	if err == nil {
-		k.config.Logger.Info("companion Service written", "service", subject.Namespace+"/"+subject.Name, "action", action)
+		r.config.Logger.Info("companion Service written", "service", subject.Namespace+"/"+subject.Name, "action", action)
 	}
 	return err
 }

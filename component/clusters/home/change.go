@@ -69,7 +69,7 @@ func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the REST API's usual timeout is too short
 	defer cancel()
 
-	currentHome := nameOf(k.host.CurrentConfig(), k.wantedKubeconfig())
+	currentHome := clusterNameOf(k.host.CurrentConfig(), k.wantedKubeconfig())
 	change := Change{From: currentHome, To: r.Cluster}
 	if change.From != change.To {
 		if err := k.compareAndCommit(ctx, r, &change); err != nil {
@@ -106,12 +106,12 @@ func (k *Coordinator) checkRequest(r Request) error {
 // the home. The order matters, because a host without the handover would assign new addresses.
 func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *Change) error {
 	_ = k.syncHandover(ctx) // unreadyHosts reports any host that does not respond
-	p, err := k.preview(ctx, r.Cluster)
+	previewed, err := k.preview(ctx, r.Cluster)
 	if err != nil {
 		return err
 	}
-	change.Difference = &p.report
-	change.Losses = append(p.losses, k.unreadyHosts(ctx, r.Cluster)...)
+	change.Difference = &previewed.report
+	change.Losses = append(previewed.losses, k.unreadyHosts(ctx, r.Cluster)...)
 	refused := len(change.Losses) > 0 && !r.Force
 	if r.DryRun || refused {
 		return nil
@@ -119,13 +119,13 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 
 	// Store the handover on this host under a new version number. awaitHosts announces that number, which makes the other hosts fetch it.
 	currentHandover := k.layer.current.Load()
-	p.handover.Number = group.NextVersion(currentHandover.Number, time.Now())
-	p.handover.To = r.Cluster
-	k.layer.current.Adopt(p.handover)
+	previewed.handover.Number = group.NextVersion(currentHandover.Number, time.Now())
+	previewed.handover.To = r.Cluster
+	k.layer.current.Adopt(previewed.handover)
 	if err := k.layer.save(); err != nil {
 		return err
 	}
-	lacking := k.awaitHosts(ctx, spreadTimeout, func(response hostResponse) bool { return response.Number == p.handover.Number })
+	lacking := k.awaitHosts(ctx, spreadTimeout, func(response hostResponse) bool { return response.Number == previewed.handover.Number })
 	if len(lacking) > 0 && !r.Force {
 		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
 	}

@@ -87,7 +87,7 @@ func reloadError(before, next *config.Config, record clusters.Record, isHome fun
 	// The reload would change the home. Choose the message that fits the mistake.
 	homePath := homeKubeconfig(before, chosen)
 	home := "the cluster of " + homePath
-	if name := nameOf(before, homePath); name != "" {
+	if name := clusterNameOf(before, homePath); name != "" {
 		home = fmt.Sprintf("cluster %s (%s)", name, homePath)
 	}
 	const advice = "to move the routes to another cluster, run `headgate clusters home NAME` before you edit the file"
@@ -126,8 +126,8 @@ func clusterNamed(c *config.Config, name string) *config.Cluster {
 	return nil
 }
 
-// nameOf returns the name of the cluster whose kubeconfig has the given absolute path, or "".
-func nameOf(c *config.Config, kubeconfig string) string {
+// clusterNameOf returns the name of the cluster whose kubeconfig has the given absolute path, or "".
+func clusterNameOf(c *config.Config, kubeconfig string) string {
 	for _, cluster := range c.Clusters {
 		if absolute(cluster.Kubeconfig) == kubeconfig {
 			return cluster.Name

@@ -35,8 +35,8 @@ import (
 )
 
 const (
-	followPeriod   = time.Second     // between two checks of which cluster is the home
-	exchangePeriod = 5 * time.Second // between two syncs of the handover with the other hosts
+	followPeriod       = time.Second     // between two checks of which cluster is the home
+	handoverSyncPeriod = 5 * time.Second // between two syncs of the handover with the other hosts
 )
 
 // Daemon holds the dependencies beyond component.Host. This component needs them because it redirects the daemon's main watch.
@@ -51,16 +51,16 @@ type Daemon struct {
 	CurrentBaseline func(context.Context) (Baseline, error)
 	// PreviewAbove applies to a snapshot all layers that come after the given layer. A layer adds or changes objects, such as certificates.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
-	// Pointers returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
-	Pointers func() (pointers map[string]string, known bool)
+	// ProxyObjectHashes returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
+	ProxyObjectHashes func() (pointers map[string]string, known bool)
 }
 
 // Baseline is the state that the proxy serves. The preview of a new home cluster is compared with it.
 type Baseline struct {
-	// Ways says for each node how its pods are reached, for example directly or through a NodePort.
-	Ways *reach.Table
+	// Reachability says for each node how its pods are reached, for example directly or through a NodePort.
+	Reachability *reach.Table
 	// Compare builds the objects of another cluster, given how its nodes are reached, and reports what would change in the proxy.
-	Compare func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error)
+	Compare func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error)
 }
 
 // Coordinator makes this host follow the home of its group. Its methods may be called from any goroutine.
@@ -73,55 +73,55 @@ type Coordinator struct {
 	fallback *fallback // keeps the copy of the home's objects on disk
 
 	wake              chan struct{}          // wakes follow
-	behind            atomic.Bool            // another host has a newer handover
+	handoverOutdated  atomic.Bool            // another host has a newer handover
 	appliedKubeconfig atomic.Pointer[string] // the kubeconfig from which the proxy's current routes were read
 	changing          sync.Mutex             // held during a change that this host leads
 }
 
 // Component connects the feature to the daemon. Its layer must be applied first. The Coordinator is nil unless the home is a cluster.
 func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) {
-	k := &Coordinator{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
+	coordinator := &Coordinator{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
 	c := component.Component{
 		Name: "home",
 		Operations: []api.Operation{api.Write("changeHome", "POST /clusters/home",
 			"Make another cluster the home, on all hosts of the group. If something would be lost, changed is false, and losses says what.",
 			func(ctx context.Context, in struct{ Body Request }) (Change, error) {
-				return k.changeHome(ctx, in.Body)
+				return coordinator.changeHome(ctx, in.Body)
 			})},
 	}
 	if d.Watch == nil {
 		return c, nil
 	}
 	d.Watch.SetKubeconfigValidator(func(path, server string) error { return d.Clusters.VetKubeconfig(path, server) })
-	k.channel = h.Channel(topic)
-	k.layer = newLayer(h.Paths.Handover, k.log)
-	k.fallback = newFallback(fallbackConfig{
+	coordinator.channel = h.Channel(topic)
+	coordinator.layer = newLayer(h.Paths.Handover, coordinator.log)
+	coordinator.fallback = newFallback(fallbackConfig{
 		source: d.Guarded,
 		file:   h.Paths.HomeCopy,
 		// a copy is valid only for these
-		scope:    fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
-		secrets:  assemble.Secrets(h.Config),
-		enabled:  func() bool { return len(h.CurrentConfig().Clusters) > 1 },
-		listed:   func(kubeconfig string) bool { return nameOf(h.CurrentConfig(), kubeconfig) != "" },
-		failing:  func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
-		pointers: d.Pointers,
-		log:      k.log,
+		scope:             fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
+		secrets:           assemble.Secrets(h.Config),
+		enabled:           func() bool { return len(h.CurrentConfig().Clusters) > 1 },
+		listed:            func(kubeconfig string) bool { return clusterNameOf(h.CurrentConfig(), kubeconfig) != "" },
+		failing:           func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
+		proxyObjectHashes: d.ProxyObjectHashes,
+		log:               coordinator.log,
 	})
-	c.Tasks = []component.Task{{Start: k.layer.load}, {Run: k.follow}, {Run: k.fallback.forward}, {Run: k.fallback.run}}
+	c.Tasks = []component.Task{{Start: coordinator.layer.load}, {Run: coordinator.follow}, {Run: coordinator.fallback.forward}, {Run: coordinator.fallback.run}}
 	c.Stop = component.StopWithSources
-	c.Layer = k.layer
+	c.Layer = coordinator.layer
 	c.AfterBuild = func(r *compose.Result) *compose.Result {
-		k.wakeUp() // every change of the record causes a build, so check whether the home has changed
+		coordinator.wakeUp() // every change of the record causes a build, so check whether the home has changed
 		return r
 	}
-	c.AfterSync = func(run component.Sync) {
-		k.appliedKubeconfig.Store(new(run.Objects.Kubeconfig))
-		k.fallback.afterSync(run.Result)
+	c.AfterSync = func(synced component.Sync) {
+		coordinator.appliedKubeconfig.Store(new(synced.Objects.Kubeconfig))
+		coordinator.fallback.afterSync(synced.Result)
 	}
-	c.Reconfigure = func(*config.Config) { k.wakeUp() }
-	c.Status = k.addToStatus
-	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.handleRequest)}
-	return c, k
+	c.Reconfigure = func(*config.Config) { coordinator.wakeUp() }
+	c.Status = coordinator.addToStatus
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(coordinator.handleRequest)}
+	return c, coordinator
 }
 
 // Source provides the home's objects to the reconcile loop: those of Daemon.Guarded, or else the stored copy.
@@ -149,7 +149,7 @@ func (k *Coordinator) addToStatus(s *admin.Status) {
 // servedHome is the name of the cluster whose routes the proxy has. It is "" before the first sync run.
 func (k *Coordinator) servedHome() string {
 	if kubeconfig := k.appliedKubeconfig.Load(); kubeconfig != nil {
-		return nameOf(k.host.CurrentConfig(), *kubeconfig)
+		return clusterNameOf(k.host.CurrentConfig(), *kubeconfig)
 	}
 	return ""
 }
@@ -179,7 +179,7 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 // the group does not fall back to the configured home without any checks.
 func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
-	name := nameOf(k.host.CurrentConfig(), watched)
+	name := clusterNameOf(k.host.CurrentConfig(), watched)
 	// The watch is about to leave a cluster that the last handover made the home, although the record names no other home.
 	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.layer.current.Load().To == name {
 		return name
@@ -190,7 +190,7 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 // follow keeps the handover equal on all hosts, and points the watch at the group's home, until ctx ends. With one cluster and no
 // handover, it sets no timer and sends no message.
 func (k *Coordinator) follow(ctx context.Context) error {
-	var lastExchange time.Time
+	var lastSync time.Time
 	for {
 		// wanted and watched are paths of kubeconfigs.
 		wanted := k.wantedKubeconfig()
@@ -200,32 +200,32 @@ func (k *Coordinator) follow(ctx context.Context) error {
 			}
 			continue
 		}
-		name := nameOf(k.host.CurrentConfig(), wanted) // "" if the configuration lists no clusters
+		homeName := clusterNameOf(k.host.CurrentConfig(), wanted) // "" if the configuration lists no clusters
 		watched, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
-		switching := wanted != watched && name != ""
-		lacksHandover := func() bool { return switching && k.layer.current.Load().To != name }
-		needsPeriodicSync := name != "" || !k.layer.current.Load().empty()
-		syncIsDue := needsPeriodicSync && time.Since(lastExchange) >= exchangePeriod
-		outdated := k.behind.Swap(false)
+		switching := wanted != watched && homeName != ""
+		lacksHandover := func() bool { return switching && k.layer.current.Load().To != homeName }
+		needsPeriodicSync := homeName != "" || !k.layer.current.Load().empty()
+		syncIsDue := needsPeriodicSync && time.Since(lastSync) >= handoverSyncPeriod
+		outdated := k.handoverOutdated.Swap(false)
 
 		var err error
 		if outdated || lacksHandover() || syncIsDue {
 			err = k.syncHandover(ctx)
-			lastExchange = time.Now()
+			lastSync = time.Now()
 		}
 		if err != nil && lacksHandover() {
-			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", name, err)
+			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", homeName, err)
 		}
 		k.daemon.Watch.UseKubeconfig(wanted) // does nothing if the watch already uses it
 		if err := k.layer.save(); err != nil {
 			return err
 		}
 		var nextCheck <-chan time.Time // nil never fires
-		if name != "" {
+		if homeName != "" {
 			nextCheck = tick.After(followPeriod)
 		} else if needsPeriodicSync {
-			nextCheck = tick.After(exchangePeriod)
+			nextCheck = tick.After(handoverSyncPeriod)
 		}
 		select {
 		case <-ctx.Done():

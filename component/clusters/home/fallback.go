@@ -63,8 +63,8 @@ type fallbackConfig struct {
 	failing func() bool
 	// proxyObjectHashes returns the hash of each configuration object in the proxy, by name. known is false if the proxy's state is
 	// uncertain.
-	pointers func() (hashes map[string]string, known bool)
-	log      *slog.Logger
+	proxyObjectHashes func() (hashes map[string]string, known bool)
+	log               *slog.Logger
 }
 
 func newFallback(c fallbackConfig) *fallback {
@@ -185,7 +185,7 @@ func (f *fallback) restore() (decided bool) {
 	if !f.failing() { // The first attempt to read the home is still running.
 		return false
 	}
-	hashes, known := f.pointers()
+	hashes, known := f.proxyObjectHashes()
 	if !known {
 		return false
 	}
@@ -226,8 +226,8 @@ func (f *fallback) save() error {
 	if pending == nil {
 		return nil
 	}
-	hashes, _ := f.pointers() // if this list is wrong, the digest will not match, and the copy will be rejected
-	stored := storedHome{Scope: f.scope, Rules: rulesDigest(hashes), ReadAt: readAt, Objects: withSecretsInUse(*pending, f.secrets)}
+	hashes, _ := f.proxyObjectHashes() // if this list is wrong, the digest will not match, and the copy will be rejected
+	stored := storedHome{Scope: f.scope, RulesDigest: rulesDigest(hashes), ReadAt: readAt, Objects: withSecretsInUse(*pending, f.secrets)}
 	if err := stored.write(f.stagingFile()); err != nil {
 		return err
 	}

@@ -31,10 +31,10 @@ func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	h := &fakeHome{objects: s.objects, pointers: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
 	h.config = fallbackConfig{
 		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
-		enabled:  func() bool { return !h.singleCluster },
-		listed:   func(string) bool { return true },
-		failing:  func() bool { return h.objects == nil },
-		pointers: func() (map[string]string, bool) { return h.pointers, h.pointers != nil },
+		enabled:           func() bool { return !h.singleCluster },
+		listed:            func(string) bool { return true },
+		failing:           func() bool { return h.objects == nil },
+		proxyObjectHashes: func() (map[string]string, bool) { return h.pointers, h.pointers != nil },
 	}
 	f := newFallback(h.config)
 	f.Snapshot()

@@ -48,7 +48,7 @@ func (k *Coordinator) handleRequest(ctx context.Context, in group.Message[hostRe
 	request := in.Head
 	current := k.layer.current.Load()
 	if request.Number > current.Number { // the sender has a newer handover, so have the background loop fetch it
-		k.behind.Store(true)
+		k.handoverOutdated.Store(true)
 		k.wakeUp()
 	}
 	out := group.Message[hostResponse]{Head: hostResponse{Number: current.Number, Home: k.servedHome()}}

@@ -42,7 +42,7 @@ func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 	late.layer.current.Adopt(&handover{Number: 3, To: "blue"})
 
 	must(t, leader.syncHandover(t.Context()))
-	if !late.behind.Load() || leader.layer.current.Load() != want {
+	if !late.handoverOutdated.Load() || leader.layer.current.Load() != want {
 		t.Fatal("the late host has not noticed the newer handover, or its older one has won")
 	}
 	must(t, late.syncHandover(t.Context()))

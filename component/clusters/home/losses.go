@@ -242,16 +242,16 @@ func (c *comparison) compareDefaultCertificates() {
 	}
 }
 
-func portOf(s *model.Stream) string {
+func streamKeyOf(s *model.Stream) string {
 	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, string(s.ServerName)))
 }
 
 // compareStreams compares the TCP, UDP and TLS passthrough routes.
 func (c *comparison) compareStreams() {
-	streams := indexBy(c.next.result.Model.Streams, portOf)
+	streams := indexBy(c.next.result.Model.Streams, streamKeyOf)
 	for _, old := range c.old.result.Model.Streams {
-		name := fmt.Sprintf("%s of %s %s/%s", portOf(old), old.Kind, old.Namespace, old.Name)
-		switch next := streams[portOf(old)]; {
+		name := fmt.Sprintf("%s of %s %s/%s", streamKeyOf(old), old.Kind, old.Namespace, old.Name)
+		switch next := streams[streamKeyOf(old)]; {
 		case next == nil:
 			c.addLoss("route", "%s would disappear", name)
 		case next.Kind != old.Kind || next.Namespace != old.Namespace || next.Name != old.Name:

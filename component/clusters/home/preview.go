@@ -123,8 +123,8 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)
-	oldHome := nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig)
-	reachability := withHome(baseline.Ways, oldHome, name)
+	oldHome := clusterNameOf(k.host.CurrentConfig(), current.objects.Kubeconfig)
+	reachability := withHome(baseline.Reachability, oldHome, name)
 	p.report, p.result, err = baseline.Compare(ctx, objects, reachability)
 	if err != nil {
 		return nil, err

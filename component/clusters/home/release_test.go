@@ -40,10 +40,10 @@ func TestTheCopyOfRelease04IsServed(t *testing.T) {
 	// A copy is only valid for its scope, which consists of the format, the namespaces, the optional features and the ConfigMaps.
 	const kinds = " [NamedConfigMaps NodeAddresses GatewayClasses EdgePolicies PodBlocks] []"
 	listed := func(string) bool { return true }
-	if err := stored.validate(copyFormat+"[]"+kinds, stored.Rules, listed); err != nil {
+	if err := stored.validate(copyFormat+"[]"+kinds, stored.RulesDigest, listed); err != nil {
 		t.Errorf("the copy is refused: %v", err)
 	}
-	if err := stored.validate(copyFormat+"[shop]"+kinds, stored.Rules, listed); err == nil {
+	if err := stored.validate(copyFormat+"[shop]"+kinds, stored.RulesDigest, listed); err == nil {
 		t.Error("the copy is served although it was made for other namespaces")
 	}
 }

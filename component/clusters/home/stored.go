@@ -29,9 +29,9 @@ var versionOfRelease04 = regexp.MustCompile(`^0\.4\.[^[]*`)
 type storedHome struct {
 	Scope string `json:"scope"` // the format, and which namespaces and kinds were read
 	// RulesDigest is a hash of the proxy's routes and other rules at the time when the copy was written.
-	Rules   string             `json:"rules"`
-	ReadAt  time.Time          `json:"readAt"`
-	Objects *snapshot.Snapshot `json:"objects"`
+	RulesDigest string             `json:"rules"`
+	ReadAt      time.Time          `json:"readAt"`
+	Objects     *snapshot.Snapshot `json:"objects"`
 	// Secrets and PeerPasswords are stored separately, because a snapshot omits secret data from its JSON. The passwords are in the order
 	// of Objects.BGPPeers.
 	Secrets       []storedSecret      `json:"secrets,omitempty"`
@@ -100,7 +100,7 @@ func (s storedHome) validate(scope, rules string, listed func(kubeconfig string)
 		return errors.New("the copy was made by a newer version of headgate, or for other namespaces or kinds of objects")
 	case !listed(s.Objects.Kubeconfig):
 		return fmt.Errorf("the copy was read with %s, which the configuration no longer lists", s.Objects.Kubeconfig)
-	case s.Rules != rules:
+	case s.RulesDigest != rules:
 		return errors.New("the copy does not match the routes that the proxy serves")
 	}
 	return nil
@@ -110,9 +110,9 @@ func (s storedHome) validate(scope, rules string, listed func(kubeconfig string)
 // with every pod.
 func rulesDigest(proxyObjects map[string]string) string {
 	hash := sha256.New()
-	for _, pointer := range slices.Sorted(maps.Keys(proxyObjects)) {
-		if !strings.HasPrefix(pointer, "upstream/") {
-			_, _ = fmt.Fprintln(hash, pointer, proxyObjects[pointer]) // writing to a hash cannot fail
+	for _, name := range slices.Sorted(maps.Keys(proxyObjects)) {
+		if !strings.HasPrefix(name, "upstream/") {
+			_, _ = fmt.Fprintln(hash, name, proxyObjects[name]) // writing to a hash cannot fail
 		}
 	}
 	return fmt.Sprintf("%x", hash.Sum(nil))

@@ -49,19 +49,19 @@ type Step struct {
 
 // settings is the file options.yaml of a case.
 type settings struct {
-	TakeOver           bool              `json:"takeOver"`
-	WatchWithoutClass  bool              `json:"watchWithoutClass"`
-	NoSSLRedirect      bool              `json:"noSSLRedirect"`
-	AllowLoopback      bool              `json:"allowLoopback"`
-	MaxBodySize        *int64            `json:"maxBodySize"`
-	AnnotationPrefix   string            `json:"annotationPrefix"`
-	DefaultCertificate string            `json:"defaultCertificate"`
-	ServiceUpstream    bool              `json:"serviceUpstream"`
-	Verdicts           map[string]string `json:"verdicts"`
-	AllowedHeaders     []string          `json:"allowedHeaders"`
-	Hold               bool              `json:"hold"`
-	Listeners          []model.Listener  `json:"listeners"`
-	ACME               claim.ACME        `json:"acme"`
+	TakeOver            bool              `json:"takeOver"`
+	WatchWithoutClass   bool              `json:"watchWithoutClass"`
+	NoSSLRedirect       bool              `json:"noSSLRedirect"`
+	AllowLoopback       bool              `json:"allowLoopback"`
+	MaxBodySize         *int64            `json:"maxBodySize"`
+	AnnotationPrefix    string            `json:"annotationPrefix"`
+	DefaultCertificate  string            `json:"defaultCertificate"`
+	ServiceUpstream     bool              `json:"serviceUpstream"`
+	RegexErrors         map[string]string `json:"verdicts"`
+	AllowedHeaders      []string          `json:"allowedHeaders"`
+	SkipRegexValidation bool              `json:"hold"`
+	Listeners           []model.Listener  `json:"listeners"`
+	ACME                claim.ACME        `json:"acme"`
 }
 
 // Load reads a case.
@@ -76,8 +76,8 @@ func Load(files fs.FS, name string) (*Case, error) {
 		return nil, fmt.Errorf("reading options.yaml of %s: %w", name, err)
 	}
 	c.Options = s.options()
-	c.RegexErrors = s.Verdicts
-	c.SkipRegexValidation = s.Hold
+	c.RegexErrors = s.RegexErrors
+	c.SkipRegexValidation = s.SkipRegexValidation
 	// Read the steps from in.yaml, 2/in.yaml, 3/in.yaml and so on, until a file is missing.
 	for n := 1; ; n++ {
 		dir := ""

@@ -58,7 +58,7 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 	type node struct {
 		Type                        string
 		Nullable                    bool
-		Preserves                   bool `json:"x-kubernetes-preserve-unknown-fields"`
+		PreservesUnknown            bool `json:"x-kubernetes-preserve-unknown-fields"`
 		Properties                  map[string]*node
 		Items, AdditionalProperties *node
 	}
@@ -79,7 +79,7 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 		}
 		prunesNull := !n.Nullable && path != "spec"
 		canHaveFields := n.Type == objectType || n.Type == anyType
-		prunesUnknownFields := canHaveFields && !n.Preserves && n.AdditionalProperties == nil
+		prunesUnknownFields := canHaveFields && !n.PreservesUnknown && n.AdditionalProperties == nil
 		if prunesNull || prunesUnknownFields {
 			t.Errorf("the API server would prune values at %s: %+v", path, n)
 		}
@@ -92,7 +92,7 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 	root := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
 	spec := root.Properties["spec"]
 	check("spec", spec)
-	if !root.Preserves {
+	if !root.PreservesUnknown {
 		t.Error("the top level must preserve unknown fields")
 	}
 	if got, want := len(spec.Properties), len(fieldsOfSpec()); got != want {

@@ -117,7 +117,7 @@ func Annotations() []annotations.Annotation {
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
 			// If an annotation that restricts access is invalid, its paths must fail closed (Guards). A Lenient one uses its default instead.
-			a.Guards = kind.Access == filter.Restricts && !a.Lenient
+			a.RestrictsAccess = kind.Access == filter.Restricts && !a.DefaultIfInvalid
 			list = append(list, a)
 		}
 	}

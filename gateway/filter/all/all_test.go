@@ -80,9 +80,9 @@ func TestEachKindFollowsTheConventions(t *testing.T) {
 
 // An annotation with Guards makes its paths fail closed if its value is invalid. For filters, Guards is derived from Kind.Access.
 func TestWhichAnnotationsFailClosed(t *testing.T) {
-	guards := map[string]bool{}
+	failsClosed := map[string]bool{}
 	for _, a := range Annotations() {
-		guards[a.Name] = a.Guards
+		failsClosed[a.Name] = a.RestrictsAccess
 	}
 	for name, want := range map[string]bool{
 		"auth-type": true, "auth-realm": true, "auth-url": true, "auth-snippet": true, "auth-cache-duration": true, "auth-tls-secret": true,
@@ -90,8 +90,8 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 		"allowlist-source-range": true, "auth-signin": false, "satisfy": false, "limit-rps": false, "enable-modsecurity": false,
 		"permanent-redirect": false,
 	} {
-		if guards[name] != want {
-			t.Errorf("%s fails closed: %t, want %t", name, guards[name], want)
+		if failsClosed[name] != want {
+			t.Errorf("%s fails closed: %t, want %t", name, failsClosed[name], want)
 		}
 	}
 }

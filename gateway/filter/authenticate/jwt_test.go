@@ -54,7 +54,7 @@ func TestJWTWithAProvider(t *testing.T) {
 
 	// The daemon has fetched keys earlier, but the latest fetch has failed. The fake World forbids connections to refused.test.
 	w = &blocktest.World{Fetched: &snapshot.Provider{
-		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"},
+		Endpoints: snapshot.ProviderEndpoints{JWKS: "http://keys.auth.svc/a?b"},
 		Keys:      []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
 		Origins:   []string{"https://refused.test:443"}, Err: "it is down",
 	}}

@@ -99,8 +99,8 @@ func declareAnnotations() []annotations.Annotation {
 			"or any one of them. With any, clients in " +
 			"allowlist-source-range need not sign in, and all others may, including those in denylist-source-range.",
 		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low,
-		Lenient: true, // An invalid value means the default and a warning.
-		Parse:   annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),
+		DefaultIfInvalid: true, // An invalid value means the default and a warning.
+		Parse:            annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),
 	}})
 	return slices.Concat(passwordFamily, satisfyFamily)
 }

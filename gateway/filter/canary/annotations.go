@@ -52,21 +52,21 @@ func declareAnnotations() []annotations.Annotation {
 		Name:   "canary-weight",
 		Doc:    "Share of the requests that go to the canary at random, out of canary-weight-total. A larger value means all requests.",
 		Values: annotations.NumberValues(0, maxWeight), Default: "0", Example: "10", Risk: annotations.Low,
-		Lenient: true, NoEffectReason: requiresCanary,
+		DefaultIfInvalid: true, NoEffectReason: requiresCanary,
 		Parse: annotations.Number(0, maxWeight, func(v *settings, n int) { v.Weight = n }),
 	}, {
 		Name:   "canary-weight-total",
 		Doc:    "The canary-weight that stands for all requests.",
 		Values: annotations.NumberValues(defaultWeightTotal, maxWeight), Default: "100", Example: "1000", Risk: annotations.Low,
-		Lenient: true, NoEffectReason: requiresCanary,
+		DefaultIfInvalid: true, NoEffectReason: requiresCanary,
 		Parse: annotations.Number(defaultWeightTotal, maxWeight, func(v *settings, n int) { v.Total = n }),
 	}, {
 		Name:   "canary-by-header",
 		Doc:    `Request header that selects the canary with "always" and excludes it with "never". With other values, cookie and weight decide.`,
 		Values: "a header name", Default: "none", Example: "X-Canary", Risk: annotations.Medium,
-		Lenient:        true,
-		NoEffectReason: requiresCanary,
-		Parse:          annotations.CheckedText(checkHeaderName, func(v *settings, name string) { v.Header = name }),
+		DefaultIfInvalid: true,
+		NoEffectReason:   requiresCanary,
+		Parse:            annotations.CheckedText(checkHeaderName, func(v *settings, name string) { v.Header = name }),
 	}, {
 		Name:   "canary-by-header-value",
 		Doc:    `Value of canary-by-header that selects the canary. "always" and "never" then have no special meaning.`,
@@ -89,16 +89,16 @@ func declareAnnotations() []annotations.Annotation {
 		Name:   "canary-by-cookie",
 		Doc:    `Cookie that selects the canary with "always" and excludes it with "never". With other values, the weight decides.`,
 		Values: "a cookie name", Default: "none", Example: "canary", Risk: annotations.Medium,
-		Lenient:        true,
-		NoEffectReason: requiresCanary,
-		Parse:          annotations.CheckedText(annotations.CheckCookieName, func(v *settings, name string) { v.Cookie = name }),
+		DefaultIfInvalid: true,
+		NoEffectReason:   requiresCanary,
+		Parse:            annotations.CheckedText(annotations.CheckCookieName, func(v *settings, name string) { v.Cookie = name }),
 	}, {
 		Name: "affinity-canary-behavior",
 		Doc: `With "sticky", a canary inherits the affinity of its main Ingress, and a session that began on the canary stays there. ` +
 			`With "legacy", neither holds. Write it on the canary.`,
 		Values: annotations.WordValues(words), Default: "sticky", Example: "legacy", Risk: annotations.Low,
-		Lenient: true,
-		Parse:   annotations.Word(words, func(v *settings, word string) { v.IgnoreSessions = word == "legacy" }),
+		DefaultIfInvalid: true,
+		Parse:            annotations.Word(words, func(v *settings, word string) { v.IgnoreSessions = word == "legacy" }),
 	}})
 }
 

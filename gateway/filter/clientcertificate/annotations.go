@@ -28,14 +28,14 @@ func fromIngress(in *filter.Ingress) {
 	config := annotations.Get[claim.ClientCertificates](in.Values)
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
 	config.Depth = max(config.Depth, 1)
-	off := config.Verify == model.VerifyNothing
+	verificationOff := config.Verify == model.VerifyNothing
 	_, hasMatchCN := in.Written(matchCNAnnotation)
-	cannotMatchSubject := config.Subject == "" || off
+	cannotMatchSubject := config.Subject == "" || verificationOff
 	if hasMatchCN && cannotMatchSubject {
 		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate without
 		// naming a CA, so that the host's other paths fail closed too.
 		config = claim.ClientCertificates{Verify: model.VerifyAlways}
-	} else if off {
+	} else if verificationOff {
 		return
 	}
 	in.Listener.ClientCertificates = &config
@@ -68,7 +68,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
 			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
 		Values: annotations.WordValues(words), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
-		Lenient: true, NoEffectReason: missingCAReason, // Falling back is safe, because the default is the strictest value.
+		DefaultIfInvalid: true, NoEffectReason: missingCAReason, // Falling back is safe, because the default is the strictest value.
 		// An explicit "on" without a CA shows that access was meant to be restricted, so the paths fail closed.
 		Incomplete: func(v *settings) bool {
 			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""
@@ -78,8 +78,8 @@ func declareAnnotations() []annotations.Annotation {
 		Name:   "auth-tls-verify-depth",
 		Doc:    "Maximum number of intermediate authorities between a client certificate and the root in ca.crt.",
 		Values: annotations.NumberValues(1, annotations.MaxVerifyDepth), Default: "1", Example: "2", Risk: annotations.Low,
-		Scope:   annotations.Host,
-		Lenient: true, NoEffectReason: missingCAReason,
+		Scope:            annotations.Host,
+		DefaultIfInvalid: true, NoEffectReason: missingCAReason,
 		Parse: annotations.Number(1, annotations.MaxVerifyDepth, func(v *settings, n int) { v.Depth = n }),
 	}, {
 		Name: matchCNAnnotation,
@@ -100,14 +100,14 @@ func declareAnnotations() []annotations.Annotation {
 		Name:   "auth-tls-error-page",
 		Doc:    "Redirects clients without a valid certificate to this URL (302). The page must be reachable without a certificate.",
 		Values: "an http or https URL, or a path", Default: "400", Example: "https://help.example.com/certificates", Risk: annotations.High,
-		Scope:   annotations.Host,
-		Lenient: true, NoEffectReason: missingCAReason,
+		Scope:            annotations.Host,
+		DefaultIfInvalid: true, NoEffectReason: missingCAReason,
 		Parse: annotations.CheckedText(checkErrorPage, func(v *settings, url string) { v.ErrorPage = url }),
 	}, {
 		Name:   "auth-tls-pass-certificate-to-upstream",
 		Doc:    "Sends the client certificate to the backend in the header ssl-client-cert, as URL-encoded PEM.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Scope: annotations.Host,
-		Lenient: true, NoEffectReason: missingCAReason,
+		DefaultIfInvalid: true, NoEffectReason: missingCAReason,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.Pass = on }),
 	}})
 }

@@ -108,7 +108,7 @@ func declareAnnotations() []annotations.Annotation {
 		Parse: annotations.Number(0, math.MaxInt32, func(v *settings, n int) { v.MaxAge = n }),
 	}}
 	for i := range list {
-		list[i].Lenient = true // an invalid value means the default and a warning
+		list[i].DefaultIfInvalid = true // an invalid value means the default and a warning
 		list[i].NoEffectReason = annotations.NoEffectIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })
 	}
 	defaults := settings{Filter: Filter{Methods: defaultMethods, Headers: defaultHeaders, Credentials: true, MaxAge: defaultMaxAge}}
@@ -116,7 +116,7 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "enable-cors",
 		Doc: "Adds the CORS headers to all responses for an allowed origin, including errors, and answers its OPTIONS requests with 204, " +
 			"before redirects, limits and authentication.",
-		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.Enabled = on }),
 	}))
 }

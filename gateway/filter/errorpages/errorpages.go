@@ -118,13 +118,13 @@ func declareAnnotations() []annotations.Annotation {
 			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, " +
 			"the gateway sends a plain page with the original status.",
 		Values: "statuses from 400 to 599 except 499, separated by commas", Default: "none", Example: "404,503",
-		Risk: annotations.Low, Lenient: true,
+		Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: parseStatuses,
 	}, {
 		Name: "default-backend",
 		Doc: "Service whose first port answers while the Service of a path is missing or has no endpoints. It gets the request as it is, with " +
 			"X-Code: 503 and the other headers of custom-http-errors, whose pages it also serves.",
-		Values: "the name of a Service in the namespace of the Ingress", Default: "none", Example: "sorry", Risk: annotations.Low, Lenient: true,
+		Values: "the name of a Service in the namespace of the Ingress", Default: "none", Example: "sorry", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: func(value string, into *Filter) error {
 			if !annotations.IsObjectName(value) {
 				return fmt.Errorf("%s is not the name of a Service; write it without a namespace or port", model.QuoteWord(value))
@@ -134,7 +134,7 @@ func declareAnnotations() []annotations.Annotation {
 		},
 	}, {
 		Name: "disable-proxy-intercept-errors", Doc: "Limits custom-http-errors to errors of the gateway: responses of endpoints pass unchanged.",
-		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *Filter, on bool) { v.GatewayErrorsOnly = on }),
 	}})
 }

@@ -44,29 +44,29 @@ func Proofs() []filter.Proof {
 // FromIngress returns the authentication server for an Ingress: its own auth-url, or else the administrator's globalAuth.
 // It returns nil if neither applies. If globalAuth applies but is invalid, the Ingress fails closed.
 func FromIngress(in *filter.Ingress) *Server {
-	s := ServerOf(in.Values)
+	server := ServerOf(in.Values)
 	setting := in.Setting(authURLName)
 	optedOut := annotations.Get[settings](in.Values).NoGlobal
-	if s == nil && in.GlobalAuth != nil && !optedOut {
-		s = ServerOf(in.GlobalAuth)
+	if server == nil && in.GlobalAuth != nil && !optedOut {
+		server = ServerOf(in.GlobalAuth)
 		setting = claim.Setting{Title: "setting globalAuth.url"}
 		in.Guards += " global" // Guards is a fingerprint of the Ingress's access checks
-		if s == nil {
+		if server == nil {
 			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid") // a reason in Withheld makes the paths return 503
 		}
 	}
-	if s == nil {
+	if server == nil {
 		return nil
 	}
 	// Record where the values were written, for later error messages.
-	s.URLSetting = setting
-	s.HeadersSetting = in.Setting("auth-proxy-set-headers")
+	server.URLSetting = setting
+	server.HeadersSetting = in.Setting("auth-proxy-set-headers")
 	// Account for the memory that the URL and the ConfigMap with headers take in the proxy.
 	in.Filters.Bytes += filter.URLBytes
-	if s.HeadersFrom.Name != "" {
+	if server.HeadersFrom.Name != "" {
 		in.Filters.Bytes += claim.MaxConfigMapBytes
 	}
-	return s
+	return server
 }
 
 // ServerOf builds a Server from the parsed annotations. It returns nil if auth-url is not set.
@@ -75,23 +75,23 @@ func ServerOf(v *annotations.Values) *Server {
 	if parsed.URL == nil {
 		return nil
 	}
-	s := parsed.Server
-	s.TLS = s.URL.TLS
-	s.Target = s.URL.Target
-	s.SignIn = withReturnAddress(s.SignIn, parsed.RedirectParam)
+	server := parsed.Server
+	server.TLS = server.URL.TLS
+	server.Target = server.URL.Target
+	server.SignIn = withReturnAddress(server.SignIn, parsed.RedirectParam)
 	if parsed.RequestRedirect != "" {
-		s.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, s.Headers...)
+		server.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, server.Headers...)
 	}
 	// Keepalive holds the number of idle connections, the requests per connection and the idle timeout. Any zero disables it.
-	if slices.Contains(s.Keepalive[:], 0) {
-		s.Keepalive = [3]int64{}
+	if slices.Contains(server.Keepalive[:], 0) {
+		server.Keepalive = [3]int64{}
 	}
-	if s.Cache.Key == "" {
-		s.Cache = Cache{}
-	} else if s.Cache.Times == nil {
-		s.Cache.Times, _ = parseCacheTimes(defaultCacheTimes)
+	if server.Cache.Key == "" {
+		server.Cache = Cache{}
+	} else if server.Cache.Times == nil {
+		server.Cache.Times, _ = parseCacheTimes(defaultCacheTimes)
 	}
-	return &s
+	return &server
 }
 
 // Annotations declares auth-url and the related annotations. An invalid value of a Lenient annotation only causes a warning, and the
@@ -100,7 +100,7 @@ func Annotations() []annotations.Annotation {
 	const maxIdleConnections = 1024
 	const maxRequests = 1_000_000
 	methods := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
-	list := []annotations.Of[settings]{{
+	dependent := []annotations.Of[settings]{{
 		Name: "auth-method", Doc: "The method of the request to auth-url.",
 		Values: annotations.WordValues(methods), Default: "GET", Example: "POST", Risk: annotations.Low,
 		Parse: annotations.Word(methods, func(v *settings, word string) { v.Method = word }),
@@ -109,11 +109,11 @@ func Annotations() []annotations.Annotation {
 		Doc: "Redirects clients here (302) instead of answering 401. The URL that they asked for is added as the parameter rd, " +
 			"unless the value has it.",
 		Values: "a URL or a path, which may contain variables", Default: "no redirect",
-		Example: "https://$host/oauth2/start?rd=$escaped_request_uri", Risk: annotations.High, Lenient: true,
+		Example: "https://$host/oauth2/start?rd=$escaped_request_uri", Risk: annotations.High, DefaultIfInvalid: true,
 		Parse: annotations.ParsedBy(parseSignIn, func(v *settings, t model.Template) { v.SignIn = t }),
 	}, {
 		Name: "auth-signin-redirect-param", Doc: "The parameter of auth-signin that holds the URL that the client asked for.",
-		Values: "the name of a query parameter", Default: "rd", Example: "next", Risk: annotations.Medium, Lenient: true,
+		Values: "the name of a query parameter", Default: "rd", Example: "next", Risk: annotations.Medium, DefaultIfInvalid: true,
 		Parse: func(value string, into *settings) error {
 			if !parameterName.MatchString(value) {
 				return fmt.Errorf("%s is not the name of a parameter; write up to 64 letters, digits and characters of \"._~-\"",
@@ -150,25 +150,25 @@ func Annotations() []annotations.Annotation {
 	}, {
 		Name:   "auth-always-set-cookie",
 		Doc:    "Passes the cookies that auth-url sets to the client with every response, not only with successes and redirects.",
-		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.AlwaysSetCookie = on }),
 	}, {
 		Name:   "auth-keepalive",
 		Doc:    "How many idle connections a worker keeps to each endpoint of auth-url. 0, the default of ingress-nginx, keeps none.",
-		Values: annotations.NumberValues(0, maxIdleConnections), Default: "128", Example: "64", Risk: annotations.Low, Lenient: true,
+		Values: annotations.NumberValues(0, maxIdleConnections), Default: "128", Example: "64", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Number(0, maxIdleConnections, func(v *settings, n int) { v.Keepalive[idleConnections] = int64(n) }),
 	}, {
 		Name: "auth-keepalive-requests", Doc: "How many requests are sent over one connection to auth-url.",
-		Values: annotations.NumberValues(0, maxRequests), Default: "1000", Example: "100", Risk: annotations.Low, Lenient: true,
+		Values: annotations.NumberValues(0, maxRequests), Default: "1000", Example: "100", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Number(0, maxRequests, func(v *settings, n int) { v.Keepalive[requestsPerConnection] = int64(n) }),
 	}, {
 		Name: "auth-keepalive-timeout", Doc: "How long an idle connection to auth-url is kept.",
-		Values: annotations.TimeValues(0, time.Hour), Default: "60", Example: "30", Risk: annotations.Low, Lenient: true,
+		Values: annotations.TimeValues(0, time.Hour), Default: "60", Example: "30", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Seconds(0, time.Hour, func(v *settings, d time.Duration) { v.Keepalive[idleTimeoutMs] = d.Milliseconds() }),
 	}, {
 		Name:   "auth-keepalive-share-vars",
 		Doc:    "Not needed: the request to auth-url always has the variables of the client's request, and the same X-Request-ID.",
-		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(*settings, bool) {}),
 	}, {
 		Name: "auth-cache-key",
@@ -176,7 +176,7 @@ func Annotations() []annotations.Annotation {
 			"client certificate, cookies and other headers that may hold credentials. " +
 			"A key that names a credential and not $request_uri lends the answer " +
 			"for one path to all others. Nothing is cached for a request that has none of the credentials in the key.",
-		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium, Lenient: true,
+		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium, DefaultIfInvalid: true,
 		Parse: annotations.ParsedBy(parseText, func(v *settings, t model.Template) { v.Cache.Key = t }),
 	}, {
 		Name:   "auth-cache-duration",
@@ -185,8 +185,8 @@ func Annotations() []annotations.Annotation {
 		Example: "200 202 10m, 401 30s", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times [][2]int64) { v.Cache.Times = times }),
 	}}
-	for i := range list {
-		list[i].Needs = authURLName // each of them is ignored without auth-url
+	for i := range dependent {
+		dependent[i].Needs = authURLName // each of them is ignored without auth-url
 	}
 	defaults := settings{Server: defaultServer(), RedirectParam: returnParam}
 	independent := []annotations.Of[settings]{{
@@ -199,8 +199,8 @@ func Annotations() []annotations.Annotation {
 		Parse: annotations.ParsedBy(annotations.ParseRemoteURL, func(v *settings, u *claim.URL) { v.URL = u }),
 	}, {
 		Name: "enable-global-auth", Doc: "Whether the setting globalAuth applies to the paths. An Ingress with auth-url uses that instead.",
-		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low, Lenient: true,
+		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.NoGlobal = !on }),
 	}}
-	return annotations.Family(defaults, append(list, independent...))
+	return annotations.Family(defaults, append(dependent, independent...))
 }

@@ -35,9 +35,9 @@ type Server struct {
 	// Copied lists the headers that are copied from the server's response to the backend request.
 	// The client's own headers of these names are removed.
 	Copied []string `json:"copied" show:"plain"`
-	// Kept lists the response headers that snippets read with auth_request_set (model.Program.FromAuth).
+	// SnippetHeaders lists the response headers that snippets read with auth_request_set (model.Program.FromAuth).
 	// The names are in lower case, with "_" instead of "-".
-	Kept []string `json:"kept,omitzero" show:"plain"`
+	SnippetHeaders []string `json:"kept,omitzero" show:"plain"`
 	// SignIn is where clients are redirected instead of getting 401.
 	SignIn model.Template `json:"signIn,omitzero" show:"url"`
 	// AlwaysSetCookie passes the server's cookies to the client with errors, too.
@@ -163,7 +163,7 @@ func (s Server) Describe() filter.Settings {
 		Add("auth-method", s.Method, "GET").
 		Secret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
 		Add("auth-response-headers", strings.Join(s.Copied, ", "), "").
-		Derived("headers for auth_request_set", strings.Join(s.Kept, ", ")).
+		Derived("headers for auth_request_set", strings.Join(s.SnippetHeaders, ", ")).
 		Add("auth-signin", string(s.SignIn), "").
 		Add("auth-always-set-cookie", filter.Either(s.AlwaysSetCookie, "true", "false"), "false").
 		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "128").

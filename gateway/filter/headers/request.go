@@ -40,19 +40,19 @@ func (Request) Kind() string { return "request_headers" }
 
 // Optional reports whether the route may be served without this filter. With edits it may not, because the backend
 // might trust a header that they set.
-func (f Request) Optional() bool { return len(f.List) == 0 }
+func (r Request) Optional() bool { return len(r.List) == 0 }
 
 // Behind implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
-func (f Request) Behind(before []model.Filter) filter.Filter {
+func (r Request) Behind(before []model.Filter) filter.Filter {
 	earlier, found := model.FilterOf[Request](before)
 	if !found {
-		return f
+		return r
 	}
-	return Request{Edits: NewEdits(slices.Concat(earlier.List, f.List))}
+	return Request{Edits: NewEdits(slices.Concat(earlier.List, r.List))}
 }
 
-func (f Request) Describe() filter.Settings {
-	return describe("request", f.Edits, f.Set).Add("connection-proxy-header", f.Connection, "")
+func (r Request) Describe() filter.Settings {
+	return describe("request", r.Edits, r.Set).Add("connection-proxy-header", r.Connection, "")
 }
 
 func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
@@ -94,13 +94,13 @@ func requestAnnotations() []annotations.Annotation {
 	list := annotations.Family(Request{}, []annotations.Of[Request]{{
 		Name: "x-forwarded-prefix", Doc: "Value of X-Forwarded-Prefix for requests that rewrite-target rewrites.",
 		Values: "a path; $1 to $9 stand for the groups of the rule's path", Default: "none", Example: "/shop",
-		Risk: annotations.Medium, Lenient: true,
+		Risk: annotations.Medium, DefaultIfInvalid: true,
 		Parse: annotations.Template(plainWord, "a path without spaces", func(v *Request, t model.Template) {
 			v.Set = [][2]string{{"X-Forwarded-Prefix", string(t)}}
 		}),
 	}, {
 		Name: "connection-proxy-header", Doc: "Connection header for endpoints that speak HTTP/1. WebSocket requests keep theirs.",
-		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
+		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
 	// list[0], x-forwarded-prefix, depends on rewrite-target, which is not parsed into Request. Its check is therefore added here, where

@@ -47,31 +47,31 @@ func (Response) Kind() string { return "response_headers" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Response) Optional() bool { return true }
 
-func (f Response) Describe() filter.Settings { return describe("response", f.Edits, f.Set) }
+func (r Response) Describe() filter.Settings { return describe("response", r.Edits, r.Set) }
 
 // Behind implements filter.Merger. It appends this filter's edits to those of an earlier Response filter.
-func (f Response) Behind(before []model.Filter) filter.Filter {
+func (r Response) Behind(before []model.Filter) filter.Filter {
 	earlier, found := model.FilterOf[Response](before)
 	if !found {
-		return f
+		return r
 	}
-	return Response{Edits: NewEdits(slices.Concat(earlier.List, f.List))}
+	return Response{Edits: NewEdits(slices.Concat(earlier.List, r.List))}
 }
 
 // Resolve reads the headers from the ConfigMap. It omits the filter if the ConfigMap is empty or may not be used.
-func (f configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
-	configMap, err := env.OptionalConfigMap(f.ConfigMap, f.Setting)
+func (h configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
+	configMap, err := env.OptionalConfigMap(h.ConfigMap, h.Setting)
 	if configMap == nil || len(configMap.Data) == 0 {
 		return nil, err
 	}
 	// Once caches the result, because many paths may use the same ConfigMap.
-	f.Set, err = filter.Once(env, configMap, f.Kind(), func() ([][2]string, error) {
+	h.Set, err = filter.Once(env, configMap, h.Kind(), func() ([][2]string, error) {
 		return parseHeaders(configMap.Data, env.AllowedResponseHeaders)
 	})
 	if err != nil {
-		return nil, env.RefuseConfigMap(configMap.Key, f.Setting, err.Error())
+		return nil, env.RefuseConfigMap(configMap.Key, h.Setting, err.Error())
 	}
-	return f.Response, nil
+	return h.Response, nil
 }
 
 func parseHeaders(data map[string]string, allowed []string) (set [][2]string, _ error) {

@@ -116,7 +116,7 @@ func declareAnnotations() []annotations.Annotation {
 			"$request_id ignores one that the client sent.",
 		Values:  "$request_id, $req_id or $http_x_request_id, optionally with $host, $remote_addr, letters, digits and _.:-",
 		Default: "an ID made by ModSecurity", Example: "$request_id", Risk: annotations.High,
-		Lenient: true, NoEffectReason: withoutModSecurity,
+		DefaultIfInvalid: true, NoEffectReason: withoutModSecurity,
 		Parse: func(value string, into *model.Firewall) (err error) {
 			into.TransactionID, err = model.ParseTransactionID(value)
 			return err

@@ -39,14 +39,14 @@ type Filter struct {
 // Entry is the maintenance block of one policy.
 type Entry struct {
 	filter.Origin
-	RetryAfter int64         `json:"retryAfter,omitzero"`
-	Bypass     *clients.List `json:"bypass,omitzero"`
+	RetryAfterSeconds int64         `json:"retryAfter,omitzero"`
+	Bypass            *clients.List `json:"bypass,omitzero"`
 }
 
 func readBlock(b *filter.Block, spec *Spec) {
 	wait := b.Duration(".retryAfter", spec.RetryAfter, time.Second, 7*24*time.Hour)
 	b.Add(Filter{
-		List: []Entry{{Origin: b.Origin, RetryAfter: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}},
+		List: []Entry{{Origin: b.Origin, RetryAfterSeconds: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}},
 	})
 }
 
@@ -71,7 +71,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 
 func (f Filter) Describe() (s filter.Settings) {
 	for _, e := range f.List {
-		s = s.Add("maintenance of "+e.Policy, "on", "").Add("maintenance.retryAfter of "+e.Policy, filter.Milliseconds(1000*e.RetryAfter), "0s")
+		s = s.Add("maintenance of "+e.Policy, "on", "").Add("maintenance.retryAfter of "+e.Policy, filter.Milliseconds(1000*e.RetryAfterSeconds), "0s")
 		s = e.Bypass.Describe(s, "maintenance.bypass of "+e.Policy)
 	}
 	return s

@@ -184,7 +184,7 @@ func declareAnnotations() []annotations.Annotation {
 			"the request: a copy has 10 s, and copies are dropped while too many are under way. The mirror's certificate is not verified.",
 		Values:  "an http or https URL; its path may contain variables such as $request_uri",
 		Default: "no mirror", Example: "http://shadow.shop.svc$request_uri", Risk: annotations.High,
-		Lenient: true,
+		DefaultIfInvalid: true,
 		Parse: func(value string, into *Filter) (err error) {
 			into.URL, err = annotations.ParseRemoteURL(value)
 			return err
@@ -193,8 +193,8 @@ func declareAnnotations() []annotations.Annotation {
 		Name:   "mirror-host",
 		Doc:    "Host header and TLS server name of the copies.",
 		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com",
-		Risk:    annotations.High,
-		Lenient: true, NoEffectReason: withoutMirror,
+		Risk:             annotations.High,
+		DefaultIfInvalid: true, NoEffectReason: withoutMirror,
 		Parse: func(value string, into *Filter) (err error) {
 			into.Host, err = model.ParsePeerHost(value)
 			return err
@@ -204,7 +204,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: "Includes the body in the copy. Requests with more than 32 MiB are then not copied. Bodies that are streamed (gRPC, " +
 			`proxy-request-buffering: "off") are always left out.`,
 		Values: annotations.OnOffValues, Default: "on", Example: "off", Risk: annotations.Low,
-		Lenient: true, NoEffectReason: withoutMirror,
+		DefaultIfInvalid: true, NoEffectReason: withoutMirror,
 		Parse: annotations.OnOff(func(v *Filter, on bool) { v.Body = on }),
 	}})
 }

@@ -53,20 +53,20 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: `Trace the requests, if tracing.endpoint is set. With "false", no span is exported, and the client's traceparent, tracestate and ` +
 			"baggage reach the backend unchanged.",
 		Values: annotations.BooleanValues, Default: "tracing.allRoutes", Example: "true", Risk: annotations.Low,
-		Lenient: true,
-		Parse:   annotations.Boolean(func(v *settings, on bool) { v.On, v.Off = on, !on }), // both stay false without the annotation
+		DefaultIfInvalid: true,
+		Parse:            annotations.Boolean(func(v *settings, on bool) { v.On, v.Off = on, !on }), // both stay false without the annotation
 	}, {
 		Name:   "opentelemetry-trust-incoming-span",
 		Doc:    `With "false", the client's traceparent and tracestate are removed, and a new trace begins.`,
 		Values: annotations.BooleanValues, Default: "tracing.trustIncoming", Example: "false", Risk: annotations.Low,
-		Lenient: true,
-		Parse:   annotations.Boolean(func(v *settings, on bool) { v.Distrust, v.Trust = !on, on }),
+		DefaultIfInvalid: true,
+		Parse:            annotations.Boolean(func(v *settings, on bool) { v.Distrust, v.Trust = !on, on }),
 	}, {
 		Name: "opentelemetry-operation-name",
 		Doc: "Name of the span of a request. $request_method, $scheme, $host, $uri, $location_path, $namespace, $ingress_name, $service_name " +
 			"and $service_port are replaced; other variables stay as they are.",
 		Values: "one line of text", Default: "tracing.operationName", Example: "checkout", Risk: annotations.Medium,
-		Lenient: true,
-		Parse:   annotations.CheckedText(annotations.CheckMatchText, func(v *settings, name string) { v.Name = name }),
+		DefaultIfInvalid: true,
+		Parse:            annotations.CheckedText(annotations.CheckMatchText, func(v *settings, name string) { v.Name = name }),
 	}})
 }

@@ -95,39 +95,39 @@ func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, sp
 }
 
 // lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives.
-func (c *useBuilder) lookUp(b *filter.Block, kind, text string) string {
+func (u *useBuilder) lookUp(b *filter.Block, kind, text string) string {
 	if kind == "secret" {
-		return c.readSecret(b, text)
+		return u.readSecret(b, text)
 	}
-	if !slices.ContainsFunc(c.use.Endpoints, func(e Endpoint) bool { return string(e.URL) == text }) {
-		c.addEndpoint(b, text)
+	if !slices.ContainsFunc(u.use.Endpoints, func(e Endpoint) bool { return string(e.URL) == text }) {
+		u.addEndpoint(b, text)
 	}
 	return text
 }
 
-func (c *useBuilder) readSecret(b *filter.Block, text string) string {
+func (u *useBuilder) readSecret(b *filter.Block, text string) string {
 	name, key, _ := strings.Cut(text, "/")
 	if !secretKey.MatchString(text) { // do not quote the text: a user may have pasted the secret itself
 		b.Refuse("", "write the name of a Secret in the namespace of the policy and one of its keys, as NAME/KEY")
 		return ""
 	}
-	secret, err := c.env.Secret(b.Ref(name), b.Setting(""), "the key "+key)
+	secret, err := u.env.Secret(b.Ref(name), b.Setting(""), "the key "+key)
 	if err != nil {
-		c.err = cmp.Or(c.err, err)
+		u.err = cmp.Or(u.err, err)
 		return ""
 	}
 	value := secret.Data[key]
 	if len(value) == 0 || len(value) > maxSecretBytes || !utf8.Valid(value) {
-		err = c.env.Refuse(b.Setting(""), problem.InvalidSecret,
+		err = u.env.Refuse(b.Setting(""), problem.InvalidSecret,
 			fmt.Sprintf("Secret %s has no valid key %s; write a text of 1 to %d bytes", secret.Key, key, maxSecretBytes))
-		c.err = cmp.Or(c.err, err)
+		u.err = cmp.Or(u.err, err)
 		return ""
 	}
 	return string(value)
 }
 
-func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
-	if len(c.use.Endpoints) == maxEndpoints {
+func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
+	if len(u.use.Endpoints) == maxEndpoints {
 		b.Refuse("", "the configuration has too many URLs; write at most %d", maxEndpoints)
 		return
 	}
@@ -136,20 +136,20 @@ func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
 		b.Refuse("", "%v", err)
 		return
 	}
-	id, problems := c.env.Server(server, b.Setting(""))
+	id, problems := u.env.Server(server, b.Setting(""))
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.
 		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName
-		c.env.Report(p)
+		u.env.Report(p)
 		if !p.Warning {
-			c.err = cmp.Or(c.err, errors.New(problem.Text(p.Field, p.Message)))
+			u.err = cmp.Or(u.err, errors.New(problem.Text(p.Field, p.Message)))
 		}
 	}
 	to := call.Target{Upstream: id}
 	if server.TLS {
-		to = call.Verified(c.env, id, server.Host, c.ca)
+		to = call.Verified(u.env, id, server.Host, u.ca)
 	}
-	c.use.Endpoints = append(c.use.Endpoints, Endpoint{
+	u.use.Endpoints = append(u.use.Endpoints, Endpoint{
 		URL: filter.Secret(text), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to,
 	})
 }

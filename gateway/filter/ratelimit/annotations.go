@@ -68,7 +68,7 @@ func numberAnnotation(name, doc, example string, set func(*settings, int)) annot
 	const maxValue = 10_000_000
 	return annotations.Of[settings]{
 		Name: name, Doc: doc, Values: annotations.NumberValues(0, maxValue), Default: "0 (none)", Example: example,
-		Risk: annotations.Low, Lenient: true,
+		Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Number(0, maxValue, set),
 	}
 }
@@ -76,7 +76,7 @@ func numberAnnotation(name, doc, example string, set func(*settings, int)) annot
 func allowlistAnnotation(name, doc string, set func(*settings, []netip.Prefix)) annotations.Of[settings] {
 	return annotations.Of[settings]{
 		Name: name, Doc: doc, Values: fmt.Sprintf("networks and addresses with commas between them, at most %d", annotations.MaxNetworks),
-		Default: "none", Example: "10.0.0.0/8, 192.0.2.7", Risk: annotations.Low, Lenient: true,
+		Default: "none", Example: "10.0.0.0/8, 192.0.2.7", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.ParsedBy(annotations.ParseNetworks, set),
 		NoEffectReason: annotations.NoEffectIf("there is no limit; add limit-rps, limit-rpm or limit-connections",
 			func(s *settings) bool { return !s.limitsRequests() }),

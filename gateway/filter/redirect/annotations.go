@@ -18,28 +18,28 @@ type settings struct {
 
 // fromIngress adds a redirect to all paths if an annotation asks for one. For app-root, it adds a separate path for "/".
 func fromIngress(in *filter.Ingress) {
-	s := annotations.Get[settings](in.Values)
-	v := in.Values
+	parsed := annotations.Get[settings](in.Values)
+	values := in.Values
 	switch {
-	case s.Temporal != "":
-		in.Add(Filter{Status: cmp.Or(s.TemporalCode, movedTemporarily), To: s.Temporal, Relative: v.RelativeRedirects})
-	case s.Permanent != "":
-		in.Add(Filter{Status: cmp.Or(s.PermanentCode, movedPermanently), To: s.Permanent, Relative: v.RelativeRedirects})
-	case v.RewriteURL != "": // rewrite-target is a URL with variables
-		in.Add(Filter{Status: movedTemporarily, To: v.RewriteURL})
+	case parsed.Temporal != "":
+		in.Add(Filter{Status: cmp.Or(parsed.TemporalCode, movedTemporarily), To: parsed.Temporal, Relative: values.RelativeRedirects})
+	case parsed.Permanent != "":
+		in.Add(Filter{Status: cmp.Or(parsed.PermanentCode, movedPermanently), To: parsed.Permanent, Relative: values.RelativeRedirects})
+	case values.RewriteURL != "": // rewrite-target is a URL with variables
+		in.Add(Filter{Status: movedTemporarily, To: values.RewriteURL})
 	}
 	// A redirect hides the backend. So after an invalid edit, in.Redirects prevents a fallback to an older version of the Ingress that
 	// has no redirect. It must therefore come from the raw annotations, valid or not.
 	permanent, _ := in.Written("permanent-redirect")
 	temporal, _ := in.Written("temporal-redirect")
-	rewritesToURL := v.RewriteURL != "" || v.RewriteTarget.Origin != "" // A rewrite-target such as https://example.com/ redirects too.
+	rewritesToURL := values.RewriteURL != "" || values.RewriteTarget.Origin != "" // A rewrite-target such as https://example.com/ redirects too.
 	in.Redirects = permanent != "" || temporal != "" || rewritesToURL
-	if s.AppRoot != "" {
+	if parsed.AppRoot != "" {
 		in.Root = &claim.Path{
 			Match: claim.Match{Value: "/", Exact: true}, Filters: &claim.Filters{}, Settings: in.Settings,
 			Backend: claim.Backend{Invalid: "a redirect has no backend"},
 		}
-		filter.Add(in.Root.Filters, Filter{Status: movedTemporarily, To: s.AppRoot, Relative: v.RelativeRedirects})
+		filter.Add(in.Root.Filters, Filter{Status: movedTemporarily, To: parsed.AppRoot, Relative: values.RelativeRedirects})
 	}
 }
 
@@ -60,7 +60,7 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "app-root",
 		Doc: "Redirects requests for \"/\" to this path (302), whichever paths the Ingress has. The oldest Ingress of a host that sets it " +
 			"wins. It does not take \"/\" from an older Ingress of another namespace.",
-		Values: root, Default: "no redirect", Example: "/app", Risk: annotations.Medium, Scope: annotations.Host, Lenient: true,
+		Values: root, Default: "no redirect", Example: "/app", Risk: annotations.Medium, Scope: annotations.Host, DefaultIfInvalid: true,
 		Parse: annotations.Template(pathBelowRoot, root, func(v *settings, t model.Template) { v.AppRoot = t }),
 	}, {
 		Name: "permanent-redirect",
@@ -71,7 +71,7 @@ func declareAnnotations() []annotations.Annotation {
 		NoEffectReason: annotations.NoEffectIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),
 	}, {
 		Name: "permanent-redirect-code", Doc: "Status of permanent-redirect.",
-		Values: annotations.NumberValues(300, 308), Default: "301", Example: "308", Risk: annotations.Low, Lenient: true,
+		Values: annotations.NumberValues(300, 308), Default: "301", Example: "308", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse:          annotations.Number(300, 308, func(v *settings, n int) { v.PermanentCode = n }),
 		NoEffectReason: annotations.NoEffectIf("permanent-redirect is not set", func(v *settings) bool { return v.Permanent == "" }),
 	}, {
@@ -80,7 +80,7 @@ func declareAnnotations() []annotations.Annotation {
 		Parse: annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Temporal = t }),
 	}, {
 		Name: "temporal-redirect-code", Doc: "Status of temporal-redirect.",
-		Values: annotations.NumberValues(300, 307), Default: "302", Example: "307", Risk: annotations.Low, Lenient: true,
+		Values: annotations.NumberValues(300, 307), Default: "302", Example: "307", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse:          annotations.Number(300, 307, func(v *settings, n int) { v.TemporalCode = n }),
 		NoEffectReason: annotations.NoEffectIf("temporal-redirect is not set", func(v *settings) bool { return v.Temporal == "" }),
 	}})

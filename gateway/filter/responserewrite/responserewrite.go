@@ -80,23 +80,23 @@ func declareAnnotations() []annotations.Annotation {
 	})
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that endpoints set. Case and a leading dot are ignored.",
-		Values: pairValues, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
+		Values: pairValues, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, DefaultIfInvalid: true,
 		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookieDomain }),
 	}, {
 		Name: "proxy-cookie-path",
 		Doc: "Replaces the beginning of the Path of cookies that endpoints set. Attributes in the new text, as in `/ \"/; " +
 			"Secure\"`, follow the whole path.",
-		Values: pairValues, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
+		Values: pairValues, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, DefaultIfInvalid: true,
 		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookiePath }),
 	}, {
 		Name: "proxy-redirect-from", Doc: "Beginning of the URL in an endpoint's Location or Refresh header that proxy-redirect-to replaces.",
 		Values:  `the beginning of a URL, in which variables such as $host are filled in; "off" and "default" replace nothing`,
-		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, Lenient: true, NoEffectReason: requiresBoth,
+		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, DefaultIfInvalid: true, NoEffectReason: requiresBoth,
 		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[0] }),
 	}, {
 		Name: "proxy-redirect-to", Doc: "Replacement for proxy-redirect-from.",
 		Values:  `"off", or the beginning of a URL or path, in which variables such as $host are filled in`,
-		Default: switchedOff, Example: "https://$host/shop/", Risk: annotations.Medium, Lenient: true, NoEffectReason: requiresBoth,
+		Default: switchedOff, Example: "https://$host/shop/", Risk: annotations.Medium, DefaultIfInvalid: true, NoEffectReason: requiresBoth,
 		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[1] }),
 	}})
 }

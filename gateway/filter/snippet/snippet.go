@@ -71,7 +71,7 @@ func New(result *snippet.Result) Filter {
 		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts,
 		Everywhere: rules.Everywhere, AffectsRouting: rules.Routes,
 		// Program.Paths holds the rules for each path, and Program.Server those of server-snippet. Send and Input both set request headers.
-		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.Statuses,
+		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.ErrorPageStatuses,
 		Intercept:      result.Intercept,
 		RequestHeaders: append(requestHeaders(&rules.Program.Server), requestHeaders(&rules.Program.Paths)...),
 	}

@@ -66,13 +66,13 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 }
 
 // onlyShadowed reports whether all Gateways of a route are shadowed. The route has one binding for each of its parents.
-func (t *route) onlyShadowed() bool {
-	for _, b := range t.bindings {
+func (r *route) onlyShadowed() bool {
+	for _, b := range r.bindings {
 		if b.controller != NoController {
 			return false
 		}
 	}
-	return len(t.bindings) > 0
+	return len(r.bindings) > 0
 }
 
 // configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object.
@@ -96,8 +96,8 @@ func (l *lookup) configuredSectionPolicies(object claim.Key, names ...string) []
 }
 
 // ruleSections lists the names and indexes by which headgate.yaml can select a rule of the route, such as "api" and "0".
-func (t *route) ruleSections() []string {
-	names := t.ruleNames()
+func (r *route) ruleSections() []string {
+	names := r.ruleNames()
 	for i := range len(names) {
 		names = append(names, strconv.Itoa(i))
 	}
@@ -106,7 +106,7 @@ func (t *route) ruleSections() []string {
 
 // replaceForeign replaces the settings of other gateway products (the findings) with the EdgePolicies that headgate.yaml maps them to.
 // It returns the findings that have no mapping, and the policies to attach.
-func (l *lookup) replaceForeign(findings []foreign.Finding, at foreign.Place) ([]foreign.Finding, []claim.PolicyRef) {
+func (l *lookup) replaceForeign(findings []foreign.Finding, at foreign.TargetAliases) ([]foreign.Finding, []claim.PolicyRef) {
 	if len(findings) == 0 {
 		return nil, nil
 	}

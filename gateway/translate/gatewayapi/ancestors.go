@@ -49,7 +49,7 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	}
 	// The policy is unused or deleted, so withdraw its problems and its status.
 	if len(ancestors) == 0 {
-		r.publish(deps.reader, nil)
+		r.publish(deps.dependent, nil)
 		r.statuses.policies.set(key, nil)
 		return
 	}
@@ -70,6 +70,6 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	policyClaim.Problems = problems
 	isControlledByHeadgate := func(a gatewayv1.PolicyAncestorStatus) bool { return a.ControllerName != NoController }
 	policyClaim.Shadow = !slices.ContainsFunc(status.Status.Ancestors, isControlledByHeadgate)
-	r.publish(deps.reader, policyClaim)
+	r.publish(deps.dependent, policyClaim)
 	r.statuses.policies.set(key, status)
 }

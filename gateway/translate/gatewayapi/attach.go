@@ -29,12 +29,12 @@ type binding struct {
 	gateway    *snapshot.Gateway
 	controller gatewayv1.GatewayController
 	// matched lists the listeners that accept the route. If there are none, matchFault says why.
-	offered   []attachment
-	unmatched *fault
+	matched    []attachment
+	matchFault *fault
 	// attached lists the matched listeners that remain after the size limits are applied. If there are none, attachFault says why.
-	attached   []attachment
-	refused    *fault
-	ruleFaults // the errors in the route's rules, as translated for this Gateway
+	attached    []attachment
+	attachFault *fault
+	ruleFaults  // the errors in the route's rules, as translated for this Gateway
 }
 
 // attachment is a listener together with the host names that it shares with a route. hosts is sorted and never empty.
@@ -62,10 +62,10 @@ func (r *reader) bindParents(rt *route) {
 	remainingHosts := maxHosts
 	newBinding := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
 		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
-		b.offered, b.unmatched = rt.matchListeners(&b, p, names)
-		if routeFault != nil && b.unmatched == nil {
-			b.offered = nil
-			b.unmatched = routeFault
+		b.matched, b.matchFault = rt.matchListeners(&b, p, names)
+		if routeFault != nil && b.matchFault == nil {
+			b.matched = nil
+			b.matchFault = routeFault
 		}
 		return b
 	}
@@ -75,13 +75,13 @@ func (r *reader) bindParents(rt *route) {
 		if len(rt.bindings) == maxParents || slices.ContainsFunc(rt.bindings, hasSameRef) {
 			return
 		}
-		if countHosts(b.offered) > remainingHosts {
-			b.offered = nil
-			b.unmatched = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
+		if countHosts(b.matched) > remainingHosts {
+			b.matched = nil
+			b.matchFault = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", maxHosts))
 		}
 		rt.bindings = append(rt.bindings, b)
-		remainingHosts -= countHosts(b.offered)
+		remainingHosts -= countHosts(b.matched)
 	}
 	if len(rt.common.ParentRefs) > maxParents {
 		routeFault = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
@@ -109,7 +109,7 @@ func (r *reader) bindParents(rt *route) {
 		}
 		// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
 		b := newBinding(field, ref, p)
-		listenersAccept := b.unmatched == nil || b.unmatched == routeFault
+		listenersAccept := b.matchFault == nil || b.matchFault == routeFault
 		if listenersAccept {
 			add(b)
 		}
@@ -157,8 +157,8 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 
 // matchListeners returns the listeners of a parent that accept the route. If there are none, the fault describes the check at which
 // the best candidate failed. The checks are, in order: section and port, route kind, namespace, and host name.
-func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
-	var offered []attachment
+func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
+	var matched []attachment
 	// Each flag records that at least one listener has passed that check.
 	var sectionMatched, kindAllowed, namespaceAllowed bool
 	for _, l := range p.listeners {
@@ -167,18 +167,18 @@ func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 			continue
 		}
 		sectionMatched = true
-		if !slices.Contains(l.kinds, t.kind) {
+		if !slices.Contains(l.kinds, r.kind) {
 			continue
 		}
 		kindAllowed = true
-		if !t.lookup.admits(l.namespaces, t.meta) {
+		if !r.lookup.admits(l.namespaces, r.meta) {
 			continue
 		}
 		namespaceAllowed = true
 		if hosts := intersectHostnames(l.host, names); len(hosts) > 0 {
-			offered = append(offered, attachment{listener: l, hosts: hosts})
+			matched = append(matched, attachment{listener: l, hosts: hosts})
 		}
-		if countHosts(offered) > maxTLSRouteHosts { // already over the limit of every route kind, so the caller will reject it
+		if countHosts(matched) > maxTLSRouteHosts { // already over the limit of every route kind, so the caller will reject it
 			break
 		}
 	}
@@ -186,17 +186,17 @@ func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 		return nil, newFault(b.field, reason, p.key().String()+fmt.Sprintf(format, more...))
 	}
 	switch {
-	case len(offered) > 0:
-		return offered, nil
+	case len(matched) > 0:
+		return matched, nil
 	case namespaceAllowed:
 		return fail(gatewayv1.RouteReasonNoMatchingListenerHostname,
 			" has no listener for any of spec.hostnames; write a name that the hostname of a listener covers")
 	case kindAllowed:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
-			" does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", t.meta.Namespace)
+			" does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", r.meta.Namespace)
 	case sectionMatched:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
-			" does not admit the kind %s there; name a listener that has it in supportedKinds", t.kind)
+			" does not admit the kind %s there; name a listener that has it in supportedKinds", r.kind)
 	case len(p.listeners) == 0:
 		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
 	}

@@ -44,7 +44,7 @@ type policyClient struct {
 
 // backendTLS returns the TLS settings for a backend, or nil if no BackendTLSPolicy applies.
 // A non-empty whyInvalid says why the policy cannot be enforced. The backend must then get no requests.
-func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, invalid string) {
+func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, whyInvalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	// The search also follows ExternalName Services that point to other Services.
 	policy := ctx.policyBehindAliases(service, port)
@@ -60,9 +60,9 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
 	// The Gateway may name a Secret with a client certificate for its backends. The key is empty if it does not.
-	secretKey, invalid := ctx.clientCertificate(ctx.gateway)
-	if invalid != "" {
-		return nil, invalid
+	secretKey, whyInvalid := ctx.clientCertificate(ctx.gateway)
+	if whyInvalid != "" {
+		return nil, whyInvalid
 	}
 	if secretKey.Name == "" {
 		return parsed.tls, ""
@@ -73,10 +73,10 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		parsed.clients[secretKey] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
 	if parsed.clients[secretKey].tls == nil {
-		invalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
+		whyInvalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
 			ctx.gateway.Key, maxClientChainBytes>>10)
 	}
-	return parsed.clients[secretKey].tls, invalid
+	return parsed.clients[secretKey].tls, whyInvalid
 }
 
 // oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".

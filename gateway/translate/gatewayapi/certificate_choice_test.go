@@ -33,25 +33,25 @@ func stagingCertificate(names ...string) *snapshot.Secret {
 //   - the reason of each problem.
 func (s scene) expectCertificates(want string) {
 	s.t.Helper()
-	r := s.Build()
-	l := r.Model.Gateways.Listeners[0]
+	result := s.Build()
+	listener := result.Model.Gateways.Listeners[0]
 	var got []string
-	if l.Closed {
+	if listener.Closed {
 		got = append(got, "closed")
 	}
-	for _, c := range l.Certificates {
+	for _, c := range listener.Certificates {
 		got = append(got, strings.TrimSuffix(fmt.Sprint(c.ID, " ", c.Names), " []"))
 	}
-	if l.Waiting != nil {
-		got = append(got, fmt.Sprint("placeholder ", l.Waiting))
+	if listener.Waiting != nil {
+		got = append(got, fmt.Sprint("placeholder ", listener.Waiting))
 	}
-	for _, p := range r.Problems {
+	for _, p := range result.Problems {
 		if p.Object.Namespace != claim.IssuedNamespace {
 			got = append(got, string(p.Reason))
 		}
 	}
 	if text := strings.Join(got, "; "); text != want {
-		s.t.Errorf("got  %s\nwant %s\n%s", text, want, composetest.Problems(r))
+		s.t.Errorf("got  %s\nwant %s\n%s", text, want, composetest.Problems(result))
 	}
 }
 

@@ -35,11 +35,11 @@ func (r *reader) readClass(key snapshot.Key) {
 		refused = newFault("spec.parametersRef", gatewayv1.GatewayClassReasonInvalidParameters, noParameters)
 	}
 	// A claim is the translated form of an object. For a class, it only carries the problems.
-	c := newClaim(KindGatewayClass, &class.Meta)
-	addProblems(c, refused)
-	r.publish(c.Key(), c)
-	accepted := conditionTrueUnless(c.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)
-	r.statuses.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: c.Meta, Status: gatewayv1.GatewayClassStatus{
+	classClaim := newClaim(KindGatewayClass, &class.Meta)
+	addProblems(classClaim, refused)
+	r.publish(classClaim.Key(), classClaim)
+	accepted := conditionTrueUnless(classClaim.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)
+	r.statuses.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: classClaim.Meta, Status: gatewayv1.GatewayClassStatus{
 		Conditions:        []metav1.Condition{accepted},
 		SupportedFeatures: supportedFeatures(),
 	}})

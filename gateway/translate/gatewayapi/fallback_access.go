@@ -18,17 +18,17 @@ type ruleAccess struct {
 // version. It is not safe if the newer version adds access checks, or if the old version would expose a rule that the author has
 // removed. For example, an edit adds a login to /admin and has a typo in another rule. The old version would serve /admin without the
 // login.
-func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
+func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// An unknown field in the newer version might be an access check.
 	if checkUnknownAccessFields(newer.meta, sectionAccessFields, "") != "" {
 		return false
 	}
 	// If the newer version attaches EdgePolicies by annotation, the old version must have the same list.
-	newPolicies := annotatedPolicies(t.key(), newer.object)
-	if newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(t.key(), t.object)) {
+	newPolicies := annotatedPolicies(r.key(), newer.object)
+	if newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(r.key(), r.object)) {
 		return false
 	}
-	oldRules := accessOf(t.object)
+	oldRules := accessOf(r.object)
 	newRules := accessOf(newer.object)
 	// Every new rule with access checks must already exist in the old version.
 	hasAccessChecks := false
@@ -40,7 +40,7 @@ func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 			}
 		}
 	}
-	moved := !equality.Semantic.DeepEqual(t.common, newer.common) || !slices.Equal(t.hostnames, newer.hostnames)
+	moved := !equality.Semantic.DeepEqual(r.common, newer.common) || !slices.Equal(r.hostnames, newer.hostnames)
 	invalid, _ := invalidRules(faults) // keyed by the rule's index
 	for i, rule := range oldRules {
 		// A removed rule must not appear on the other parents or host names to which the route has moved.

@@ -129,7 +129,7 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 	// Look for a mapping of the referenced object, for the whole route or for the current rule.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
 	finding := foreign.Finding{On: c.claim.Key(), Object: object}
-	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.Place{Sections: c.sections})
+	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.TargetAliases{Sections: c.sections})
 	if len(unmapped) == 0 {
 		r.Filters.Policies = replacements
 		return
@@ -165,27 +165,27 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 		return second
 	}
 	// Invalid is the reason why requests fail, Bytes estimates the memory in the proxy, and Callees are the backends that the filters call.
-	both := *first
-	both.Invalid = cmp.Or(first.Invalid, second.Invalid)
-	both.Bytes = first.Bytes + second.Bytes
-	both.List = slices.Clone(first.List)
-	both.Callees = slices.Concat(first.Callees, second.Callees)
-	both.Policies = slices.Concat(first.Policies, second.Policies)
+	merged := *first
+	merged.Invalid = cmp.Or(first.Invalid, second.Invalid)
+	merged.Bytes = first.Bytes + second.Bytes
+	merged.List = slices.Clone(first.List)
+	merged.Callees = slices.Concat(first.Callees, second.Callees)
+	merged.Policies = slices.Concat(first.Policies, second.Policies)
 	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
-		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each call stores its own copy of the rewritten path
+		merged.Bytes += len(second.Callees) * filter.Size(rewritten) // each call stores its own copy of the rewritten path
 	}
 	// The list has one filter of each kind. A later filter replaces an earlier one, but a Merger first combines itself with
 	// the earlier filters.
 	for _, f := range second.List {
-		if merger, is := f.(filter.Merger); is {
+		if merger, ok := f.(filter.Merger); ok {
 			f = merger.Behind(first.List)
 		}
 		hasSameKind := func(other model.Filter) bool { return other.Kind() == f.Kind() }
-		if at := slices.IndexFunc(both.List, hasSameKind); at >= 0 {
-			both.List[at] = f
+		if at := slices.IndexFunc(merged.List, hasSameKind); at >= 0 {
+			merged.List[at] = f
 		} else {
-			both.List = append(both.List, f)
+			merged.List = append(merged.List, f)
 		}
 	}
-	return &both
+	return &merged
 }

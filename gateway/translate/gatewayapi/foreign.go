@@ -31,28 +31,28 @@ type foreignIndex struct {
 	objects *foreign.Objects
 }
 
-func (x *index) updateForeignObjects(s *snapshot.Snapshot) {
-	if !x.foreign.mappings.Adopting {
+func (index *index) updateForeignObjects(s *snapshot.Snapshot) {
+	if !index.foreign.mappings.Adopting {
 		return
 	}
 	var changed bool
-	x.foreign.objects, changed = x.foreign.objects.Update(s)
+	index.foreign.objects, changed = index.foreign.objects.Update(s)
 	if changed {
-		x.markChanged(foreignObjects, snapshot.Key{})
+		index.markChanged(foreignObjects, snapshot.Key{})
 	}
 }
 
 // updateForeignPolicies updates the index from the previous and the new policies, both by kind. Objects in the namespace of a
 // changed policy are translated again.
-func (x *index) updateForeignPolicies(last, next map[string][]*snapshot.ForeignPolicy) {
+func (index *index) updateForeignPolicies(last, next map[string][]*snapshot.ForeignPolicy) {
 	update := func(key snapshot.Key, old, next *snapshot.ForeignPolicy) {
 		for _, target := range foreignTargets(old) {
-			x.foreign.policies.remove(target, old)
+			index.foreign.policies.remove(target, old)
 		}
 		for _, target := range foreignTargets(next) {
-			x.foreign.policies.add(target, next)
+			index.foreign.policies.add(target, next)
 		}
-		x.markChanged(foreignIn, snapshot.Key{Name: key.Namespace})
+		index.markChanged(foreignIn, snapshot.Key{Name: key.Namespace})
 	}
 	for kind, list := range next {
 		eachChange(last[kind], list, update)
@@ -81,16 +81,16 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 	// Look at the targets that name the object, and then at the targets with a label selector, which have no name.
 	for _, wanted := range []string{name, ""} {
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: wanted}] {
-			for _, t := range p.Targets {
+			for _, target := range p.Targets {
 				// A target without a kind matches every kind except Services and GatewayClasses.
-				matchesWithoutKind := t.Kind == "" && kind != kindService && kind != KindGatewayClass
-				kindMatches := t.Kind == kind || matchesWithoutKind
-				namespaceMatches := t.Namespace == "" || t.Namespace == affected.Namespace
-				if !kindMatches || !namespaceMatches || t.Name != wanted {
+				matchesWithoutKind := target.Kind == "" && kind != kindService && kind != KindGatewayClass
+				kindMatches := target.Kind == kind || matchesWithoutKind
+				namespaceMatches := target.Namespace == "" || target.Namespace == affected.Namespace
+				if !kindMatches || !namespaceMatches || target.Name != wanted {
 					continue
 				}
-				if t.Name != "" || t.Selects(labels) {
-					findings = append(findings, foreign.OfPolicy(p, affected, t.Section))
+				if target.Name != "" || target.Selects(labels) {
+					findings = append(findings, foreign.OfPolicy(p, affected, target.Section))
 				}
 			}
 		}
@@ -107,7 +107,7 @@ func (l *lookup) collectForeignFindings(
 ) (rest []foreign.Finding, replacements []claim.PolicyRef) {
 	findings = append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...)
 	findings = foreign.RemoveReplaced(findings, marks.Annotations[snapshot.Replaces])
-	findings, replacements = l.replaceForeign(findings, foreign.Place{Class: class})
+	findings, replacements = l.replaceForeign(findings, foreign.TargetAliases{Class: class})
 	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
@@ -128,24 +128,24 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 
 // readForeign finds the foreign setting, if any, that closes each listener. A setting for the whole Gateway also covers its ListenerSets.
 func (g *gateway) readForeign(l *lookup) {
-	o := g.gateway
-	read := l.index.foreign.annotations.Read
+	obj := g.gateway
+	findInAnnotations := l.index.foreign.annotations.Read
 	// A Gateway has three more sources besides its own policies: spec.infrastructure, the policies of its class, and its annotations.
-	infrastructureFindings := read(g.key(), infrastructureOf(o).Annotations)
+	infrastructureFindings := findInAnnotations(g.key(), infrastructureOf(obj).Annotations)
 	for i := range infrastructureFindings {
 		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
 	}
-	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(o.Spec.GatewayClassName), nil)
-	marks := marksOf(o)
-	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(o), marks,
-		slices.Concat(read(g.key(), marks.Annotations), infrastructureFindings, classFindings))
+	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(obj.Spec.GatewayClassName), nil)
+	marks := marksOf(obj)
+	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(obj), marks,
+		slices.Concat(findInAnnotations(g.key(), marks.Annotations), infrastructureFindings, classFindings))
 	g.replacements = replacements
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, p := range g.members {
 		memberFindings := gatewayFindings
 		if p != g.parent {
 			marks := marksOf(find(l.index.last.ListenerSets, p.key().Key))
-			memberFindings, p.replacements = l.collectForeignFindings(p.key(), claim.Key{}, marks, read(p.key(), marks.Annotations))
+			memberFindings, p.replacements = l.collectForeignFindings(p.key(), claim.Key{}, marks, findInAnnotations(p.key(), marks.Annotations))
 		}
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
@@ -213,21 +213,21 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 
 // foreignOnRules returns the findings for the rules of one version of the route. A policy that names an unknown rule applies to all
 // rules, because the name may be mistyped, and because older CRDs drop rule names.
-func (t *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
-	marks := marksOf(t.object)
-	ofAnnotations := t.lookup.index.foreign.annotations.Read(t.key(), marks.Annotations)
-	findings, replacements := t.lookup.collectForeignFindings(t.key(), claim.Key{}, marks, ofAnnotations)
+func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
+	marks := marksOf(r.object)
+	ofAnnotations := r.lookup.index.foreign.annotations.Read(r.key(), marks.Annotations)
+	findings, replacements := r.lookup.collectForeignFindings(r.key(), claim.Key{}, marks, ofAnnotations)
 	for i := range findings {
-		// An empty Section means all rules. t.paths is nil for TCP, UDP and TLS routes, which are always affected as a whole.
-		if t.paths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
+		// An empty Section means all rules. r.paths is nil for TCP, UDP and TLS routes, which are always affected as a whole.
+		if r.paths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
 			findings[i].Section = ""
 		}
 	}
 	return findings, replacements
 }
 
-func (t *route) ruleNames() (names []string) {
-	switch o := t.object.(type) {
+func (r *route) ruleNames() (names []string) {
+	switch o := r.object.(type) {
 	case *snapshot.HTTPRoute:
 		for _, rule := range o.Spec.Rules {
 			names = append(names, string(valueOr(rule.Name, "")))

@@ -291,7 +291,7 @@ func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 }
 
 func TestForeignAnnotationsOnIngresses(t *testing.T) {
-	const nginx, old = "nginx.ingress.kubernetes.io/", "ingress.kubernetes.io/"
+	const nginx, legacyPrefix = "nginx.ingress.kubernetes.io/", "ingress.kubernetes.io/"
 	write := func(s scene, annotations string) {
 		s.Apply("Ingress a/shop", "{metadata: {annotations: {"+annotations+"}}, spec: {ingressClassName: headgate, rules: [{host: x.example, "+
 			"http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}")
@@ -320,11 +320,11 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		"nginx.org/location-snippets: 'deny all;'":                      "shop",
 		"haproxy.org/allow-list: 198.51.100.0/24":                       "shop",
 		"haproxy-ingress.github.io/oauth: oauth2_proxy":                 "shop",
-		old + "whitelist-source-range: 198.51.100.0/24":                 "shop",
-		old + "whitelist-source-range: '0.0.0.0/0,::/0'":                "",
+		legacyPrefix + "whitelist-source-range: 198.51.100.0/24":        "shop",
+		legacyPrefix + "whitelist-source-range: '0.0.0.0/0,::/0'":       "",
 		nginx + "whitelist-source-range: 198.51.100.0/24":               "",
 
-		old + "whitelist-source-range: 198.51.100.0/24, " + nginx + "allowlist-source-range: 198.51.100.0/24": "",
+		legacyPrefix + "whitelist-source-range: 198.51.100.0/24, " + nginx + "allowlist-source-range: 198.51.100.0/24": "",
 	} {
 		t.Run(annotations, func(t *testing.T) {
 			s := start(t)

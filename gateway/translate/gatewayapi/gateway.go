@@ -52,10 +52,10 @@ type gateway struct {
 	// members lists the Gateway and then its ListenerSets, in order of precedence.
 	members []*parent
 	// clientCertFault is set if the client certificate for connections to backends cannot be used.
-	unresolved         *fault
+	clientCertFault    *fault
 	requestedAddresses []addressRequest                           // the entries of spec.addresses
 	acme               claim.ACMEPreference                       // the ACME settings, which also apply to the ListenerSets
-	frontends          map[gatewayv1.PortNumber]*clientValidation // the client certificate validation of each port
+	clientValidations  map[gatewayv1.PortNumber]*clientValidation // the client certificate validation of each port
 }
 
 // readGateways translates all Gateways that have changed, and marks the affected routes for translation.
@@ -146,7 +146,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
 	gatewayClaim.Shadow = adopted != nil && adopted.Shadow // The other controller still writes the status.
 	g = &gateway{parent: &parent{claim: gatewayClaim, gateway: obj, controller: r.controllerOf(class, adopted)}}
-	g.frontends = map[gatewayv1.PortNumber]*clientValidation{}
+	g.clientValidations = map[gatewayv1.PortNumber]*clientValidation{}
 	g.members = []*parent{g.parent}
 	var addresses *claim.Addresses
 	// An adopted Gateway was taken over from another controller. Its addresses and parameters were meant for that controller, so skip them.
@@ -167,8 +167,8 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 			g.refused.stillServed = true
 		}
 	}
-	_, g.unresolved = objects.checkClientCertificate(obj)
-	addProblems(gatewayClaim, g.unresolved)
+	_, g.clientCertFault = objects.checkClientCertificate(obj)
+	addProblems(gatewayClaim, g.clientCertFault)
 	// Translate all listeners. If a newer but invalid version of the Gateway allows fewer namespaces, that restriction applies too.
 	g.readListeners(objects, g.parent, listenersWithinDraft(obj))
 	g.readListenerSets(objects)
@@ -181,8 +181,8 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
 			addProblems(p.claim, lis.refused, lis.conflict)
-			if gatewayClaim.Gateway != nil && lis.port != nil {
-				gatewayClaim.Gateway.Listeners = append(gatewayClaim.Gateway.Listeners, *lis.port)
+			if gatewayClaim.Gateway != nil && lis.translated != nil {
+				gatewayClaim.Gateway.Listeners = append(gatewayClaim.Gateway.Listeners, *lis.translated)
 			}
 		}
 	}
@@ -221,25 +221,25 @@ func (g *gateway) readListenerSets(l *lookup) {
 	oldestFirst := func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }
 	sets := slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), oldestFirst)
 	for _, set := range sets {
-		p := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
-		p.claim.Shadow = g.claim.Shadow
-		g.members = append(g.members, p)
+		member := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
+		member.claim.Shadow = g.claim.Shadow
+		g.members = append(g.members, member)
 		specs := listenersOfSet(set)
 		switch {
 		case !l.admits(allowed, &set.Meta):
-			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
+			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
 				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
 		case g.claim.Gateway == nil: // The Gateway itself is not served.
-			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted, g.key().String()+" is not accepted; see its status")
+			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted, g.key().String()+" is not accepted; see its status")
 		case listenersByNamespace[set.Namespace]+len(specs) > maxSetListeners:
-			p.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(
+			member.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(
 				"the ListenerSets of a namespace may add %d listeners to a Gateway; use wildcards, or another Gateway", maxSetListeners))
 		default:
-			p.refused = checkListenerCount(specs)
+			member.refused = checkListenerCount(specs)
 		}
-		if p.refused == nil {
+		if member.refused == nil {
 			listenersByNamespace[set.Namespace] += len(specs)
-			g.readListeners(l, p, specs)
+			g.readListeners(l, member, specs)
 		}
 	}
 }

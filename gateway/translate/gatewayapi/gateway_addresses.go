@@ -110,9 +110,9 @@ func addressSetting(obj *snapshot.Gateway, name string) (field, text string) {
 		locations = append(locations, location{"spec.infrastructure.labels", infrastructure.Labels}, location{"metadata.labels", obj.Labels})
 	}
 	for _, annotation := range names {
-		for _, p := range locations {
-			if text := p.values[annotation]; text != "" {
-				return p.field + "[" + annotation + "]", text
+		for _, place := range locations {
+			if text := place.values[annotation]; text != "" {
+				return place.field + "[" + annotation + "]", text
 			}
 		}
 	}

@@ -14,12 +14,12 @@ import (
 // A relation maps a key to a set of values.
 type index struct {
 	dependencies
-	acme         claim.ACME // the settings for automatic certificates
-	last         *snapshot.Snapshot
-	grants       relation[string, *snapshot.ReferenceGrant]         // by namespace
-	tlsPolicies  relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
-	listenerSets relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
-	keyPairs     map[snapshot.Key]error                             // by Secret: the cached result of parsing its certificate and key
+	acme          claim.ACME // the settings for automatic certificates
+	last          *snapshot.Snapshot
+	grants        relation[string, *snapshot.ReferenceGrant]         // by namespace
+	tlsPolicies   relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
+	listenerSets  relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
+	keyPairErrors map[snapshot.Key]error                             // by Secret: the cached result of parsing its certificate and key
 
 	parsedTLSPolicies map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy
 	foreign           foreignIndex // policies and annotations for other gateway products
@@ -32,7 +32,7 @@ func newIndex(s Source) *index {
 			annotations: foreign.NewReader(s.AnnotationPrefix), ignore: s.IgnoreForeign, mappings: s.Mappings,
 			policies: relation[snapshot.Key, *snapshot.ForeignPolicy]{},
 		},
-		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairs: map[snapshot.Key]error{},
+		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairErrors: map[snapshot.Key]error{},
 		parsedTLSPolicies: map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy{},
 		grants:            relation[string, *snapshot.ReferenceGrant]{},
 		tlsPolicies:       relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},
@@ -65,58 +65,58 @@ func eachChangedKey[T any, P objectPointer[T]](kind string, old, next []*T, chan
 }
 
 // applySnapshot replaces the snapshot, and marks as stale all objects that have changed or that depend on a changed object.
-func (x *index) applySnapshot(s *snapshot.Snapshot) {
-	last := x.last
-	x.last = s
+func (index *index) applySnapshot(s *snapshot.Snapshot) {
+	last := index.last
+	index.last = s
 	// Objects of Gateway API are translated again when they change.
-	eachChangedKey(KindGatewayClass, last.GatewayClasses, s.GatewayClasses, x.stale.add)
-	eachChangedKey(KindGateway, last.Gateways, s.Gateways, x.stale.add)
-	eachChangedKey(KindHTTPRoute, last.HTTPRoutes, s.HTTPRoutes, x.stale.add)
-	eachChangedKey(KindGRPCRoute, last.GRPCRoutes, s.GRPCRoutes, x.stale.add)
-	eachChangedKey(KindTLSRoute, last.TLSRoutes, s.TLSRoutes, x.stale.add)
-	eachChangedKey(KindTCPRoute, last.TCPRoutes, s.TCPRoutes, x.stale.add)
-	eachChangedKey(KindUDPRoute, last.UDPRoutes, s.UDPRoutes, x.stale.add)
-	eachChange(last.ListenerSets, s.ListenerSets, x.updateListenerSet)
-	eachChange(last.ReferenceGrants, s.ReferenceGrants, x.updateReferenceGrant)
-	eachChange(last.BackendTLSPolicies, s.BackendTLSPolicies, x.updateBackendTLSPolicy)
-	x.updateForeignPolicies(last.ForeignPolicies, s.ForeignPolicies)
-	x.updateForeignObjects(s)
-	if len(x.reads) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
-		clear(x.keyPairs)
+	eachChangedKey(KindGatewayClass, last.GatewayClasses, s.GatewayClasses, index.stale.add)
+	eachChangedKey(KindGateway, last.Gateways, s.Gateways, index.stale.add)
+	eachChangedKey(KindHTTPRoute, last.HTTPRoutes, s.HTTPRoutes, index.stale.add)
+	eachChangedKey(KindGRPCRoute, last.GRPCRoutes, s.GRPCRoutes, index.stale.add)
+	eachChangedKey(KindTLSRoute, last.TLSRoutes, s.TLSRoutes, index.stale.add)
+	eachChangedKey(KindTCPRoute, last.TCPRoutes, s.TCPRoutes, index.stale.add)
+	eachChangedKey(KindUDPRoute, last.UDPRoutes, s.UDPRoutes, index.stale.add)
+	eachChange(last.ListenerSets, s.ListenerSets, index.updateListenerSet)
+	eachChange(last.ReferenceGrants, s.ReferenceGrants, index.updateReferenceGrant)
+	eachChange(last.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
+	index.updateForeignPolicies(last.ForeignPolicies, s.ForeignPolicies)
+	index.updateForeignObjects(s)
+	if len(index.reads) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
+		clear(index.keyPairErrors)
 		return
 	}
 	// The following objects are only read by the translation of other objects.
-	eachChangedKey(kindService, last.Services, s.Services, x.markChanged)
+	eachChangedKey(kindService, last.Services, s.Services, index.markChanged)
 	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
-		x.markChanged(resolutionOf, key)
+		index.markChanged(resolutionOf, key)
 	})
-	eachChangedKey(kindConfigMap, last.ConfigMaps, s.ConfigMaps, x.markChanged)
-	eachChangedKey(kindNamespace, last.Namespaces, s.Namespaces, x.markChanged)
+	eachChangedKey(kindConfigMap, last.ConfigMaps, s.ConfigMaps, index.markChanged)
+	eachChangedKey(kindNamespace, last.Namespaces, s.Namespaces, index.markChanged)
 	eachChange(last.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
-		delete(x.keyPairs, key)
-		x.markChanged(kindSecret, key)
-		x.markChanged(listedSecret, key) // for readers that use the Secret only if it is already loaded
+		delete(index.keyPairErrors, key)
+		index.markChanged(kindSecret, key)
+		index.markChanged(listedSecret, key) // for readers that use the Secret only if it is already loaded
 		addedOrRemoved := old == nil || next == nil
 		if key.Namespace == claim.IssuedNamespace && addedOrRemoved { // This namespace holds the ACME certificates.
-			x.markChanged(storedNames, snapshot.Key{})
+			index.markChanged(storedNames, snapshot.Key{})
 		}
 	})
 	// Something has changed in what headgate can read: the unreadable kinds, or the namespaces whose Secrets it may access.
 	if !slices.Equal(last.Unread, s.Unread) || last.SecretGrants != s.SecretGrants {
-		x.markChanged(unreadKinds, snapshot.Key{})
+		index.markChanged(unreadKinds, snapshot.Key{})
 	}
 }
 
-func (x *index) updateListenerSet(key snapshot.Key, old, next *snapshot.ListenerSet) {
+func (index *index) updateListenerSet(key snapshot.Key, old, next *snapshot.ListenerSet) {
 	if gateway, ok := gatewayOfSet(old); ok {
-		x.listenerSets.remove(gateway, old)
-		x.stale.add(KindGateway, gateway)
+		index.listenerSets.remove(gateway, old)
+		index.stale.add(KindGateway, gateway)
 	}
 	if gateway, ok := gatewayOfSet(next); ok {
-		x.listenerSets.add(gateway, next)
-		x.stale.add(KindGateway, gateway)
+		index.listenerSets.add(gateway, next)
+		index.stale.add(KindGateway, gateway)
 	}
-	x.markChanged(KindListenerSet, key)
+	index.markChanged(KindListenerSet, key)
 }
 
 // gatewayOfSet returns the Gateway that a ListenerSet extends. It returns false for nil, and for a parent of another kind.
@@ -129,25 +129,25 @@ func gatewayOfSet(set *snapshot.ListenerSet) (snapshot.Key, bool) {
 	return refKey(set.Namespace, ref.Namespace, ref.Name), isGateway
 }
 
-func (x *index) updateReferenceGrant(key snapshot.Key, old, next *snapshot.ReferenceGrant) {
-	x.grants.remove(key.Namespace, old)
+func (index *index) updateReferenceGrant(key snapshot.Key, old, next *snapshot.ReferenceGrant) {
+	index.grants.remove(key.Namespace, old)
 	if next != nil {
-		x.grants.add(key.Namespace, next)
+		index.grants.add(key.Namespace, next)
 	}
-	x.markChanged(grantsIn, snapshot.Key{Name: key.Namespace})
+	index.markChanged(grantsIn, snapshot.Key{Name: key.Namespace})
 }
 
-func (x *index) updateBackendTLSPolicy(key snapshot.Key, old, next *snapshot.BackendTLSPolicy) {
-	delete(x.parsedTLSPolicies, old)
+func (index *index) updateBackendTLSPolicy(key snapshot.Key, old, next *snapshot.BackendTLSPolicy) {
+	delete(index.parsedTLSPolicies, old)
 	for _, service := range targetedServices(old) {
-		x.tlsPolicies.remove(service, old)
-		x.markChanged(policiesOf, service)
+		index.tlsPolicies.remove(service, old)
+		index.markChanged(policiesOf, service)
 	}
 	for _, service := range targetedServices(next) {
-		x.tlsPolicies.add(service, next)
-		x.markChanged(policiesOf, service)
+		index.tlsPolicies.add(service, next)
+		index.markChanged(policiesOf, service)
 	}
-	x.stale.add(KindBackendTLSPolicy, key)
+	index.stale.add(KindBackendTLSPolicy, key)
 }
 
 func targetedServices(p *snapshot.BackendTLSPolicy) []snapshot.Key {

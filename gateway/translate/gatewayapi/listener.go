@@ -38,7 +38,7 @@ type listener struct {
 
 	field string // such as "spec.listeners[0]"
 	// translated is nil if the listener is invalid or conflicts with another listener.
-	port *claim.PortListener
+	translated *claim.PortListener
 	// The errors for the conditions Accepted, ResolvedRefs, Conflicted and OverlappingTLSConfig.
 	refused, unresolved, conflict, overlap *fault
 	// waitsForACME is set until the listener has its first certificate. It does not count as programmed until then.
@@ -75,7 +75,7 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 		l.refused = l.validateIdentity(p.listeners)
 		if l.refused == nil {
 			l.id = model.NewListenerID(parentClaim.Kind, parentClaim.Meta.Namespace, parentClaim.Meta.Name, string(spec.Name))
-			l.port = &claim.PortListener{
+			l.translated = &claim.PortListener{
 				ID: l.id, Owner: problem.ObjectOf(parentClaim.Kind, parentClaim.Meta), Field: l.field, Port: uint16(spec.Port),
 				Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
 			}
@@ -86,7 +86,7 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 			l.refused = cmp.Or(l.refused, g.checkUnknownListenerFields(p, l))
 			// A closed listener serves nothing, but keeps its host name, so that no less specific listener gets its requests.
 			if l.refused != nil {
-				l.port.Closed = true
+				l.translated.Closed = true
 			}
 		}
 		p.listeners = append(p.listeners, l)

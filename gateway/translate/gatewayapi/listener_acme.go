@@ -38,21 +38,21 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		return false
 	}
 	if l.servesManyNames() {
-		l.port.OrdersForRoutes = true
-		l.port.OnlyListed = preference != claim.ACMEWanted
+		l.translated.OrdersForRoutes = true
+		l.translated.OnlyListed = preference != claim.ACMEWanted
 	}
 	if preference == claim.ACMEWanted || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, why := acme.NameFor(l.host)
-		l.port.Order = name
-		if why != "" && !l.port.OrdersForRoutes {
+		l.translated.Order = name
+		if why != "" && !l.translated.OrdersForRoutes {
 			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, why))
 		}
 	}
-	if l.port.OrdersForRoutes && l.port.Order == "" {
+	if l.translated.OrdersForRoutes && l.translated.Order == "" {
 		return true // gateway/compose later finds the stored certificates for each route
 	}
 	l.addStoredCertificates(objects)
-	return l.port.Order != "" || len(l.port.Stored) > 0
+	return l.translated.Order != "" || len(l.translated.Stored) > 0
 }
 
 // servesManyNames reports whether the routes of a listener can have host names that each need a certificate of their own.
@@ -65,11 +65,11 @@ func (l *listener) servesManyNames() bool {
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
 		// Together with OnlyStored, this flag orders nothing. It only makes each route look for a stored certificate.
-		l.port.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
+		l.translated.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)
 	}
-	l.port.OnlyStored = l.port.OrdersForRoutes || len(l.port.Stored) > 0
+	l.translated.OnlyStored = l.translated.OrdersForRoutes || len(l.translated.Stored) > 0
 }
 
 // hasStoredCertificateUnder reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
@@ -96,7 +96,7 @@ func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
 		objects.dependOn(listedSecret, key)
 		if find(objects.index.last.Secrets, key) != nil {
-			l.port.Stored = append(l.port.Stored, key)
+			l.translated.Stored = append(l.translated.Stored, key)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func (l *listener) waitForACME(c *claim.Claim, field string) {
 	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, waits)
 	// This is only a warning: a Gateway that is rejected for an error could never get its certificate.
 	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, waits))
-	l.port.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
+	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
 }
 
 // lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for
@@ -118,7 +118,7 @@ func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true
 	}
-	return l.port.OnlyStored && l.port.OrdersForRoutes && len(l.port.Certificates) == 0
+	return l.translated.OnlyStored && l.translated.OrdersForRoutes && len(l.translated.Certificates) == 0
 }
 
 // hasSecret reports whether any reference to a certificate resolves.

@@ -30,7 +30,7 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 	if other == nil || other == l {
 		return nil
 	}
-	otherIsDisabled := other.port == nil
+	otherIsDisabled := other.translated == nil
 	if otherIsDisabled || l.portKey() != other.portKey() {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (g *gateway) resolveListenerConflicts() {
 			return nil
 		})
 		for _, l := range p.listeners {
-			if l.port != nil {
+			if l.translated != nil {
 				ports[l.portKey()] = l
 				hosts[l.keyFor(l.host)] = l
 			}
@@ -81,13 +81,13 @@ func (g *gateway) resolveListenerConflicts() {
 // so that both sides of a conflict are found before either is disabled.
 func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	for _, l := range p.listeners {
-		if l.port != nil {
+		if l.translated != nil {
 			l.conflict = conflict(l)
 		}
 	}
 	for _, l := range p.listeners {
 		if l.conflict != nil {
-			l.port = nil
+			l.translated = nil
 		}
 	}
 }
@@ -97,7 +97,7 @@ func (g *gateway) findOverlaps() {
 	hosts := map[listenerKey]*listener{}
 	for _, p := range g.members {
 		for _, l := range p.listeners {
-			if l.port != nil && l.usesTLS() {
+			if l.translated != nil && l.usesTLS() {
 				hosts[l.keyFor(l.host)] = l
 			}
 		}

@@ -44,33 +44,33 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 			problem.Quote(string(mode))+" is not supported here; write Terminate, or Passthrough with the protocol TLS")
 		return
 	}
-	const invalid = string(gatewayv1.ListenerReasonInvalidCertificateRef)
+	const invalidRefReason = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
 	// Without a usable Secret, a listener can rely on automatic certificates (ACME) alone. If it has ordered a certificate but
 	// none is stored yet, it has to wait.
 	coveredByACME := l.useACME(objects, c, acme)
 	if coveredByACME && !l.hasSecret(objects, c) {
-		if l.port.Order != "" && len(l.port.Stored) == 0 {
+		if l.translated.Order != "" && len(l.translated.Stored) == 0 {
 			l.waitForACME(c, field)
 		}
 		return
 	}
 	if len(tls.CertificateRefs) == 0 {
-		l.reportUnresolved(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
+		l.reportUnresolved(c, newFault(field, invalidRefReason, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
 	// A missing Secret is an error unless the listener has a stored certificate that ACME keeps renewing.
 	// OnlyStored means that the listener can use stored certificates, but orders no new ones.
-	needsSecrets := len(l.port.Stored) == 0 || l.port.OnlyStored
+	needsSecrets := len(l.translated.Stored) == 0 || l.translated.OnlyStored
 	for i, ref := range tls.CertificateRefs {
-		key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid)
+		key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
 		switch {
 		case f != nil && needsSecrets:
 			l.reportUnresolved(c, f)
-		case f == nil && !slices.Contains(l.port.Certificates, key):
-			l.port.Certificates = append(l.port.Certificates, key)
+		case f == nil && !slices.Contains(l.translated.Certificates, key):
+			l.translated.Certificates = append(l.translated.Certificates, key)
 		}
 	}
-	l.port.Closed = len(l.port.Certificates) == 0 && !l.port.OnlyStored // A closed listener serves nothing.
+	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.OnlyStored // A closed listener serves nothing.
 }
 
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
@@ -116,19 +116,19 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 	}
 	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
 		// Warn only about a listener that terminates TLS, which is the case if it has certificates.
-		if len(l.port.Certificates)+len(l.port.Stored) > 0 {
+		if len(l.translated.Certificates)+len(l.translated.Stored) > 0 {
 			c.Problems = append(c.Problems, c.Warning(l.field, problem.Unsupported, "clients of this listener are not verified: "+
 				"spec.tls.frontend holds for HTTPS only; write the mode Passthrough and verify them in the backend, or exempt the port in perPort"))
 		}
 		return
 	}
 	// All listeners on a port share the result, so that each problem is reported once.
-	clients := g.frontends[l.spec.Port]
+	clients := g.clientValidations[l.spec.Port]
 	if clients == nil {
-		clients = g.readFrontend(objects, field, settings)
-		g.frontends[l.spec.Port] = clients
+		clients = g.readClientValidation(objects, field, settings)
+		g.clientValidations[l.spec.Port] = clients
 	}
-	l.port.Clients = &clients.ClientAuthorities
+	l.translated.Clients = &clients.ClientAuthorities
 	l.unresolved = cmp.Or(l.unresolved, clients.unresolved)
 	if len(clients.Bundles) == 0 {
 		l.refused = cmp.Or(l.refused, newFault(l.field, gatewayv1.ListenerReasonNoValidCACertificate,
@@ -136,7 +136,7 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 	}
 }
 
-func (g *gateway) readFrontend(objects *lookup, field string, settings *gatewayv1.FrontendTLSValidation) *clientValidation {
+func (g *gateway) readClientValidation(objects *lookup, field string, settings *gatewayv1.FrontendTLSValidation) *clientValidation {
 	clients := &clientValidation{}
 	clients.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
 	if !clients.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
@@ -170,12 +170,12 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 	var why string // stays empty if the object is missing or has no ca.crt
 	if key.Kind == kindSecret {
 		if secret := l.secret(key.Key); secret != nil && secret.Draft != nil {
-			why = snapshot.HasDraft
+			why = snapshot.DraftMessage
 		} else if secret != nil {
 			bundle.PEM = string(secret.Data["ca.crt"])
 		}
 	} else if configMap := l.configMap(key.Key); configMap != nil && configMap.Draft != nil {
-		why = snapshot.HasDraft
+		why = snapshot.DraftMessage
 	} else if configMap != nil {
 		bundle.PEM = configMap.Data["ca.crt"]
 		why = configMap.Unreadable // the error from reading the ConfigMap, or ""

@@ -18,18 +18,20 @@ import (
 // translated again when one of them changes. For example, an HTTPRoute that has looked up a Service is translated again when that
 // Service changes. The methods return nil for a missing object.
 type lookup struct {
-	index  *index
-	reader claim.Key
+	index     *index
+	dependent claim.Key
 }
 
 // newLookup starts a new translation of an object, and forgets its previous dependencies.
-func (x *index) newLookup(reader claim.Key) *lookup {
-	x.forget(reader)
-	return &lookup{index: x, reader: reader}
+func (index *index) newLookup(dependent claim.Key) *lookup {
+	index.forget(dependent)
+	return &lookup{index: index, dependent: dependent}
 }
 
 // dependOn records a dependency. kind is a Kubernetes kind or a query, such as grantsIn (all ReferenceGrants of a namespace).
-func (l *lookup) dependOn(kind string, key snapshot.Key) { l.index.record(l.reader, keyOf(kind, key)) }
+func (l *lookup) dependOn(kind string, key snapshot.Key) {
+	l.index.record(l.dependent, keyOf(kind, key))
+}
 
 func (l *lookup) service(key snapshot.Key) *snapshot.Service {
 	l.dependOn(kindService, key)
@@ -155,12 +157,12 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 		return key, f
 	}
 	// Parsing is slow, so its error is cached until the Secret changes.
-	if _, known := l.index.keyPairs[key]; !known {
+	if _, known := l.index.keyPairErrors[key]; !known {
 		secret := find(l.index.last.Secrets, key)
 		_, err := pki.ParseLenientPair(secret.Data)
-		l.index.keyPairs[key] = err
+		l.index.keyPairErrors[key] = err
 	}
-	if err := l.index.keyPairs[key]; err != nil {
+	if err := l.index.keyPairErrors[key]; err != nil {
 		return key, newFault(field, invalid, fmt.Sprintf("Secret %s cannot be used; %v", key, err))
 	}
 	return key, nil

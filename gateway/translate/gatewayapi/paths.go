@@ -23,16 +23,16 @@ const (
 // requestRule is the common form of an HTTPRoute rule and a GRPCRoute rule.
 // It is translated to one claim.Path for each combination of a match and a backend.
 type requestRule struct {
-	index    int
-	name     string
-	field    string // such as "spec.rules[0]"
-	matches  []claim.Match
-	filters  filterReader
-	backends []ruleBackend
-	timeouts *gatewayv1.HTTPRouteTimeouts
-	retry    *gatewayv1.HTTPRouteRetry
-	session  *gatewayv1.SessionPersistence
-	guards   string // identifies the rule's access checks
+	index             int
+	name              string
+	field             string // such as "spec.rules[0]"
+	matches           []claim.Match
+	filters           filterReader
+	backends          []ruleBackend
+	timeouts          *gatewayv1.HTTPRouteTimeouts
+	retry             *gatewayv1.HTTPRouteRetry
+	session           *gatewayv1.SessionPersistence
+	checksFingerprint string // identifies the rule's access checks
 }
 
 // filterReader translates a list of filters for one match. The match is needed because a rewrite can replace the matched prefix.
@@ -56,7 +56,7 @@ func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
 	for i, spec := range atLeastOne(route.Spec.Rules) {
 		r := requestRule{
 			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
-			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence, guards: httpGuards(&spec),
+			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence, checksFingerprint: httpGuards(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
 			r.matches = append(r.matches, httpMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
@@ -77,7 +77,7 @@ func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
 	for i, spec := range route.Spec.Rules {
 		r := requestRule{
 			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
-			session: spec.SessionPersistence, guards: grpcGuards(&spec),
+			session: spec.SessionPersistence, checksFingerprint: grpcGuards(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
 			r.matches = append(r.matches, grpcMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
@@ -125,12 +125,12 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		// The match must still exist, so that its requests get an error instead of reaching another rule.
 		if len(variants) == 0 || brokenReason != "" {
 			none := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
-			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, Broken: brokenReason}}
+			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, UnservableReason: brokenReason}}
 		}
 		for _, p := range variants {
 			p.Position = claim.Position{Rule: r.index, Index: i}
 			p.Match = match
-			p.Guards = r.guards
+			p.AccessFingerprint = r.checksFingerprint
 			paths = append(paths, p)
 		}
 	}

@@ -92,11 +92,11 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 
 // guardVerifiedHosts marks a route's paths as protected on listeners that require a client certificate. It is needed when no version
 // of the route is served, because an Ingress for the same host could otherwise receive those requests.
-func (t *route) guardVerifiedHosts(c *claim.Claim) {
+func (r *route) guardVerifiedHosts(c *claim.Claim) {
 	// Find the listeners that accept the route and require a valid client certificate.
 	verified := map[model.ListenerID]bool{}
-	for _, b := range t.bindings {
-		for _, a := range b.offered {
+	for _, b := range r.bindings {
+		for _, a := range b.matched {
 			_, settings := validationOf(newestOf(b.gateway), a.listener.spec.Port)
 			requiresCertificate := settings != nil && settings.Mode != gatewayv1.AllowInsecureFallback
 			verified[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
@@ -113,7 +113,7 @@ func (t *route) guardVerifiedHosts(c *claim.Claim) {
 		if guarded[first] == nil {
 			guarded[first] = slices.Clone(host.Paths)
 			for k := range guarded[first] {
-				guarded[first][k].Guards += "client certificate" // Any non-empty fingerprint marks a path as protected.
+				guarded[first][k].AccessFingerprint += "client certificate" // Any non-empty fingerprint marks a path as protected.
 			}
 		}
 		host.Paths = guarded[first]
@@ -166,11 +166,11 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 }
 
 // unattachedClaim returns the translation of a route that is not served: the optional warning, plus the draft if that protects any path.
-func (t *route) unattachedClaim(warning *claim.Claim) *claim.Claim {
-	if t.draft == nil || !t.draft.ProtectsAny() {
+func (r *route) unattachedClaim(warning *claim.Claim) *claim.Claim {
+	if r.draft == nil || !r.draft.ProtectsAny() {
 		return warning
 	}
-	c := cmp.Or(warning, newClaim(t.kind, t.meta))
-	c.Newest = t.draft // Later stages read the paths that must fail closed from Newest.
+	c := cmp.Or(warning, newClaim(r.kind, r.meta))
+	c.Newest = r.draft // Later stages read the paths that must fail closed from Newest.
 	return c
 }

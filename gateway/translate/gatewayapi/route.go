@@ -43,10 +43,10 @@ type route struct {
 // pathReader translates the rules of one version of a route.
 type pathReader func(*routeContext) []claim.Path
 
-func (t *route) key() claim.Key { return keyOf(t.kind, t.meta.Key) }
+func (r *route) key() claim.Key { return keyOf(r.kind, r.meta.Key) }
 
 // isStreamRoute reports whether this is a TLS, TCP or UDP route.
-func (t *route) isStreamRoute() bool { return t.paths == nil }
+func (r *route) isStreamRoute() bool { return r.paths == nil }
 
 // findRoute returns nil if the snapshot has no such route.
 func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
@@ -170,34 +170,34 @@ func (r *reader) translateRoute(rt *route) {
 
 // buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version.
 // It also returns the translated paths for one of the route's Gateways.
-func (t *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
-	t.uses = nil
-	c = newClaim(t.kind, t.meta)
-	c.Policies = annotatedPolicies(t.key(), version.object)
+func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
+	r.uses = nil
+	c = newClaim(r.kind, r.meta)
+	c.Policies = annotatedPolicies(r.key(), version.object)
 	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
-	if t.isStreamRoute() {
-		c.Policies = withDraftPolicies(t.key(), version.object)
+	if r.isStreamRoute() {
+		c.Policies = withDraftPolicies(r.key(), version.object)
 	}
 	// Add the policies that headgate.yaml attaches, directly or in place of another gateway product's access control.
-	if len(t.lookup.index.foreign.mappings.Entries) > 0 {
-		_, replacements := t.foreignOnRules(version)
-		c.Policies = slices.Concat(t.lookup.configuredPolicies(t.key(), version.ruleSections()), replacements, c.Policies)
+	if len(r.lookup.index.foreign.mappings.Entries) > 0 {
+		_, replacements := r.foreignOnRules(version)
+		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleSections()), replacements, c.Policies)
 	}
-	c.Shadow = t.onlyShadowed() // Another controller still writes the status of all its Gateways.
-	if warning := orphanWarning(t.kind, t.meta, t.missing); warning != nil {
+	c.Shadow = r.onlyShadowed() // Another controller still writes the status of all its Gateways.
+	if warning := orphanWarning(r.kind, r.meta, r.missing); warning != nil {
 		c.Problems = warning.Problems
 	}
 	// Several parents can belong to one Gateway, for example its ListenerSets. Translate them together.
 	byGateway := map[snapshot.Key][]*binding{}
-	for i := range t.bindings {
-		b := &t.bindings[i]
+	for i := range r.bindings {
+		b := &r.bindings[i]
 		byGateway[b.gateway.Key] = append(byGateway[b.gateway.Key], b)
 	}
 	var previous *translation
-	for i := range t.bindings {
-		b := &t.bindings[i]
+	for i := range r.bindings {
+		b := &r.bindings[i]
 		if group := byGateway[b.gateway.Key]; group[0] == b { // once for each Gateway
-			previous = t.translateForGateway(group, version, c, previous)
+			previous = r.translateForGateway(group, version, c, previous)
 			paths = previous.paths
 		}
 	}
@@ -224,13 +224,13 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 }
 
 // readRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
-func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
-	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
+func (r *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
+	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
 	// Find the "foreign" access control, which was written for other gateway products, and the annotations that waive or replace it.
-	ctx.foreign, _ = t.foreignOnRules(version) // buildClaim has already attached the replacement policies
-	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(t.object).Annotations)
-	ctx.replaces = marksOf(t.object).Annotations[snapshot.Replaces]
-	if t.isStreamRoute() {
+	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
+	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(r.object).Annotations)
+	ctx.replaces = marksOf(r.object).Annotations[snapshot.Replaces]
+	if r.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}
 	return &translation{ctx, version.paths(ctx)}
@@ -239,10 +239,10 @@ func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 // translateForGateway adds the route's hosts or streams on one Gateway to the claim.
 // rules is the translation for the previous Gateway, or nil. The rules are translated again only if the result can differ and a
 // listener attaches. So a route that exceeds maxRoutePaths causes no further work.
-func (t *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
+func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
-	if rules == nil || t.isStreamRoute() {
-		rules = t.readRules(version, gateway, c)
+	if rules == nil || r.isStreamRoute() {
+		rules = r.readRules(version, gateway, c)
 	}
 	remainingPaths := maxRoutePaths
 	for i := range c.Hosts {
@@ -255,24 +255,24 @@ func (t *route) translateForGateway(bindings []*binding, version *route, c *clai
 		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
 	}
 	for _, b := range bindings {
-		b.attached = b.offered
-		b.refused = b.unmatched
+		b.attached = b.matched
+		b.attachFault = b.matchFault
 		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)
 		if needed := countHosts(newAttachments) * len(rules.paths); needed <= remainingPaths {
 			attachments = append(attachments, newAttachments...)
 			remainingPaths -= needed
 		} else {
 			b.attached = nil
-			b.refused = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
+			b.attachFault = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names × matches × backends of the route exceed %d; split it, or select listeners with sectionName", maxRoutePaths))
 		}
-		addProblems(c, b.refused)
+		addProblems(c, b.attachFault)
 	}
 	if len(attachments) > 0 && !rules.isReusableFor(gateway) {
-		rules = t.readRules(version, gateway, c)
+		rules = r.readRules(version, gateway, c)
 	}
 	// Add one stream for each listener, or one host for each listener and host name.
-	if t.isStreamRoute() {
+	if r.isStreamRoute() {
 		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, attachments)...)
 	} else {
 		for _, a := range attachments {
@@ -290,7 +290,7 @@ func (t *route) translateForGateway(bindings []*binding, version *route, c *clai
 	if len(attachments) > 0 {
 		reportForeign(c, rules.foreign, "")
 		for _, service := range rules.services {
-			t.uses = append(t.uses, serviceUse{service: service, gateway: gateway.Key})
+			r.uses = append(r.uses, serviceUse{service: service, gateway: gateway.Key})
 		}
 	}
 	return rules

@@ -89,10 +89,10 @@ func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Conditi
 //	upstreams = a/app/80         the Service ports that receive traffic
 func (s scene) expect(lines ...string) {
 	s.t.Helper()
-	r := s.Build()
+	result := s.Build()
 	got := map[string][]string{}
 	add := func(subject string, verdict ...any) { got[subject] = append(got[subject], fmt.Sprint(verdict...)) }
-	statuses := gatewayapi.StatusesOf(r.Report)
+	statuses := gatewayapi.StatusesOf(result.Report)
 	for _, o := range statuses.Classes {
 		add(o.Name, s.formatConditions(o.Meta, o.Status.Conditions))
 	}
@@ -124,20 +124,20 @@ func (s scene) expect(lines ...string) {
 			add(o.Name, a.AncestorRef.Name, " ", s.formatConditions(o.Meta, a.Conditions))
 		}
 	}
-	for _, h := range r.Model.Hosts {
+	for _, h := range result.Model.Hosts {
 		_, listener := h.Listener.Owner()
 		add("hosts", string(h.Name), "@", listener)
 	}
-	for u := range r.Model.Upstreams.All() {
+	for u := range result.Model.Upstreams.All() {
 		add("upstreams", u.ID)
 	}
-	for _, p := range r.Problems {
+	for _, p := range result.Problems {
 		add(p.Object.Name+" problems", p.Field)
 	}
 	for _, line := range lines {
 		subject, want, _ := strings.Cut(line, " =")
 		if have := strings.Join(got[subject], ", "); have != strings.TrimSpace(want) {
-			s.t.Errorf("%s = %s\nwant %s\n%s", subject, have, line, composetest.Problems(r))
+			s.t.Errorf("%s = %s\nwant %s\n%s", subject, have, line, composetest.Problems(result))
 		}
 	}
 }

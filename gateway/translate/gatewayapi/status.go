@@ -111,12 +111,12 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 
 // statusCache holds the current statuses and their inputs, so that only stale statuses have to be computed again.
 type statusCache struct {
-	last     *Statuses // the result of the previous Report
-	classes  statusList[gatewayv1.GatewayClassStatus]
-	gateways statusList[gatewayv1.GatewayStatus]
-	sets     statusList[gatewayv1.ListenerSetStatus]
-	routes   map[string]*statusList[gatewayv1.RouteStatus]
-	policies statusList[gatewayv1.PolicyStatus]
+	last         *Statuses // the result of the previous Report
+	classes      statusList[gatewayv1.GatewayClassStatus]
+	gateways     statusList[gatewayv1.GatewayStatus]
+	listenerSets statusList[gatewayv1.ListenerSetStatus]
+	routes       map[string]*statusList[gatewayv1.RouteStatus]
+	policies     statusList[gatewayv1.PolicyStatus]
 
 	staleGateways             map[snapshot.Key]struct{} // a stale Gateway makes all its ListenerSets stale too
 	staleParents, staleRoutes map[claim.Key]struct{}
@@ -151,7 +151,7 @@ func (r *reader) Report(found claim.Findings) claim.Report {
 	changed := false
 	next := Statuses{
 		Controllers: r.ControllerNames, Classes: cache.classes.commit(&changed), Gateways: cache.gateways.commit(&changed),
-		ListenerSets: cache.sets.commit(&changed), Policies: cache.policies.commit(&changed),
+		ListenerSets: cache.listenerSets.commit(&changed), Policies: cache.policies.commit(&changed),
 	}
 	for kind, routes := range cache.routes {
 		if list := routes.commit(&changed); list != nil {

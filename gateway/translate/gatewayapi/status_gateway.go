@@ -65,7 +65,7 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 		verdict.invalid = newFault(verdict.refused.field, gatewayv1.ListenerReasonInvalid, verdict.refused.message)
 	case verdict.unresolved != nil:
 		// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
-		if l.port.Closed || placementErrors.Closed || l.lacksCertificate() {
+		if l.translated.Closed || placementErrors.Closed || l.lacksCertificate() {
 			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
 		}
 	}
@@ -142,7 +142,7 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 		if key.Kind == KindGateway {
 			cache.gateways.set(key.Key, cache.gatewayStatus(r.gateways[key.Key]))
 		} else {
-			cache.sets.set(key.Key, cache.listenerSetStatus(r.parents[key]))
+			cache.listenerSets.set(key.Key, cache.listenerSetStatus(r.parents[key]))
 		}
 	}
 	clear(cache.staleParents)
@@ -157,12 +157,12 @@ func acceptedCondition(meta *snapshot.Meta, refused, invalid *fault) metav1.Cond
 	return conditionTrueUnless(meta, gatewayv1.GatewayConditionAccepted, refused)
 }
 
-func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
+func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
 	if g == nil {
 		return nil
 	}
 	meta := g.claim.Meta
-	outcome := b.outcomes[g.gateway.Key]
+	outcome := c.outcomes[g.gateway.Key]
 	summary := outcome.summarize(g.parent)
 	refused := g.refused
 	unprogrammed := outcome.addressProblem
@@ -176,7 +176,7 @@ func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	conditions := []metav1.Condition{
 		acceptedCondition(meta, refused, summary.invalid),
 		conditionTrueUnless(meta, gatewayv1.GatewayConditionProgrammed, unprogrammed),
-		conditionTrueUnless(meta, gatewayv1.GatewayConditionResolvedRefs, cmp.Or(g.unresolved, summary.unresolved)),
+		conditionTrueUnless(meta, gatewayv1.GatewayConditionResolvedRefs, cmp.Or(g.clientCertFault, summary.unresolved)),
 	}
 	if g.allowsInsecureFallback() {
 		conditions = append(conditions, conditionTrue(meta, gatewayv1.GatewayConditionInsecureFrontendValidationMode,
@@ -196,17 +196,17 @@ func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	}
 	for _, l := range g.listeners {
 		s.Listeners = append(s.Listeners, l.spec)
-		s.Status.Listeners = append(s.Status.Listeners, b.listenerStatus(meta, l, outcome))
+		s.Status.Listeners = append(s.Status.Listeners, c.listenerStatus(meta, l, outcome))
 	}
 	return s
 }
 
-func (b *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSetStatus] {
+func (c *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSetStatus] {
 	if p == nil {
 		return nil
 	}
 	meta := p.claim.Meta
-	outcome := b.outcomes[p.gateway.Key]
+	outcome := c.outcomes[p.gateway.Key]
 	summary := outcome.summarize(p)
 	refused := p.refused
 	if summary.valid == 0 {
@@ -219,13 +219,13 @@ func (b *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 	}
 	for _, l := range p.listeners {
 		s.Listeners = append(s.Listeners, l.spec)
-		entry := gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, outcome))
+		entry := gatewayv1.ListenerEntryStatus(c.listenerStatus(meta, l, outcome))
 		s.Status.Listeners = append(s.Status.Listeners, entry)
 	}
 	return s
 }
 
-func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *gatewayOutcome) gatewayv1.ListenerStatus {
+func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *gatewayOutcome) gatewayv1.ListenerStatus {
 	verdict := outcome.evaluateListener(l)
 	// Conflicted is a negative condition: it is normally False, with the reason NoConflicts.
 	conflicted := conditionTrueUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
@@ -233,7 +233,7 @@ func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)
 	}
 	s := gatewayv1.ListenerStatus{
-		Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
+		Name: l.spec.Name, AttachedRoutes: c.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
 			// If the port is unavailable on only some addresses (PortOnSomeAddresses), the listener stays accepted.
 			acceptedCondition(meta, verdict.refused,
 				faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)),

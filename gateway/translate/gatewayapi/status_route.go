@@ -22,8 +22,8 @@ import (
 
 // recordRouteProblems records the errors that later stages found in routes, such as an invalid regex or a missing policy.
 // It marks the status of a route as stale if its errors have changed.
-func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
-	if sorted.SameSlice(problems, b.problems) {
+func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
+	if sorted.SameSlice(problems, c.problems) {
 		return
 	}
 	rejectionReasons := []problem.Reason{
@@ -33,7 +33,7 @@ func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 	unresolved := map[claim.Key][]*fault{}
 	for i := range problems {
 		p := &problems[i]
-		isRoute := b.routes[p.Object.Kind] != nil
+		isRoute := c.routes[p.Object.Kind] != nil
 		if p.Warning || !isRoute {
 			continue
 		}
@@ -46,16 +46,16 @@ func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 		}
 	}
 	// Compare the new errors with the old errors, for every route that appears in either.
-	for _, keys := range []map[claim.Key][]*fault{rejected, b.rejected, unresolved, b.unresolved} {
+	for _, keys := range []map[claim.Key][]*fault{rejected, c.rejected, unresolved, c.unresolved} {
 		for key := range keys {
-			if !reflect.DeepEqual(rejected[key], b.rejected[key]) || !reflect.DeepEqual(unresolved[key], b.unresolved[key]) {
-				b.staleRoutes[key] = struct{}{}
+			if !reflect.DeepEqual(rejected[key], c.rejected[key]) || !reflect.DeepEqual(unresolved[key], c.unresolved[key]) {
+				c.staleRoutes[key] = struct{}{}
 			}
 		}
 	}
-	b.problems = problems
-	b.rejected = rejected
-	b.unresolved = unresolved
+	c.problems = problems
+	c.rejected = rejected
+	c.unresolved = unresolved
 }
 
 // updateRouteStatuses recomputes the stale route statuses, and updates the number of attached routes of each listener.
@@ -66,9 +66,9 @@ func (r *reader) updateRouteStatuses() {
 	}
 	attachedDelta := map[model.ListenerID]int32{}
 	for key := range cache.staleRoutes {
-		list := cache.routes[key.Kind]
+		statusesOfKind := cache.routes[key.Kind]
 		// On lists the listeners that a route is attached to. Subtract the old list, and add the new list.
-		if old := find(list.list, key.Key); old != nil {
+		if old := find(statusesOfKind.list, key.Key); old != nil {
 			for _, id := range old.On {
 				attachedDelta[id]--
 			}
@@ -81,7 +81,7 @@ func (r *reader) updateRouteStatuses() {
 				attachedDelta[id]++
 			}
 		}
-		list.set(key.Key, status)
+		statusesOfKind.set(key.Key, status)
 	}
 	cache.staleRoutes = map[claim.Key]struct{}{} // clear() would keep the memory of the first build, when all routes are stale
 	for id, delta := range attachedDelta {
@@ -98,25 +98,25 @@ func (r *reader) updateRouteStatuses() {
 }
 
 // status builds the status of a route, with one entry for each parent. The arguments are the errors from later stages.
-func (t *route) status(rejected []*fault, policyFault *fault) *Status[gatewayv1.RouteStatus] {
-	s := &Status[gatewayv1.RouteStatus]{Meta: t.meta}
-	for i := range t.bindings {
-		b := &t.bindings[i]
-		refused, dropped := t.classifyRuleFaults(slices.Concat(b.invalid, rejected))
-		accepted := conditionTrueUnless(t.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.refused, refused))
+func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gatewayv1.RouteStatus] {
+	s := &Status[gatewayv1.RouteStatus]{Meta: r.meta}
+	for i := range r.bindings {
+		b := &r.bindings[i]
+		routeFault, partialFault := r.classifyRuleFaults(slices.Concat(b.invalid, laterFaults))
+		accepted := conditionTrueUnless(r.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.attachFault, routeFault))
 		// If the last valid version is served instead, report that, unless the parent or a later stage rejects the whole route.
-		_, routeWideFault := invalidRules(rejected)
-		if t.fallback != nil && b.refused == nil && routeWideFault == nil {
-			s.Fallback = t.fallback.served
-			accepted, dropped = t.fallbackConditions()
+		_, routeWideFault := invalidRules(laterFaults)
+		if r.fallback != nil && b.attachFault == nil && routeWideFault == nil {
+			s.Fallback = r.fallback.served
+			accepted, partialFault = r.fallbackConditions()
 		}
 		conditions := []metav1.Condition{
-			accepted, conditionTrueUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault)),
+			accepted, conditionTrueUnless(r.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault)),
 		}
 		if accepted.Status == metav1.ConditionTrue {
 			s.On = b.addListeners(s.On)
-			if dropped != nil {
-				conditions = append(conditions, conditionTrue(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
+			if partialFault != nil {
+				conditions = append(conditions, conditionTrue(r.meta, gatewayv1.RouteConditionPartiallyInvalid, partialFault))
 			}
 		}
 		s.Status.Parents = append(s.Status.Parents, gatewayv1.RouteParentStatus{
@@ -137,7 +137,7 @@ func (b *binding) addListeners(ids []model.ListenerID) []model.ListenerID {
 
 // classifyRuleFaults returns routeFault if the whole route is invalid, or partialFault if only some of its rules are.
 // A fault outside the rules makes the whole route invalid.
-func (t *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *fault) {
+func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *fault) {
 	if len(faults) == 0 {
 		return nil, nil
 	}
@@ -145,7 +145,7 @@ func (t *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	if outside != nil {
 		return outside, nil
 	}
-	if len(invalid) >= t.ruleCount {
+	if len(invalid) >= r.ruleCount {
 		return faults[0], nil
 	}
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
@@ -154,11 +154,11 @@ func (t *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 // fallbackConditions returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid
 // rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid,
 // the specification forbids PartiallyInvalid, so the Accepted condition carries the message.
-func (t *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
-	first := t.fallback.faults[0]
-	served := t.fallback.served.Metadata()
-	message := fmt.Sprintf("Fall Back: %s: %s", t.fallback, first)
-	if routeFault, _ := t.classifyRuleFaults(t.fallback.faults); routeFault != nil {
+func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
+	first := r.fallback.faults[0]
+	served := r.fallback.served.Metadata()
+	message := fmt.Sprintf("Fall Back: %s: %s", r.fallback, first)
+	if routeFault, _ := r.classifyRuleFaults(r.fallback.faults); routeFault != nil {
 		return conditionTrue(served, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
 	}
 	return conditionTrueUnless(served, gatewayv1.RouteConditionAccepted, nil), newFault("", first.reason, message)

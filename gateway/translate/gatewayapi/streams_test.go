@@ -114,11 +114,11 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 	const partlyAvailable = "Accepted:PortUnavailable"
 	for name, c := range map[string]struct {
 		vip, requestedAddress string
-		inPart                bool
+		takenOnSomeAddresses  bool
 		want                  string
 	}{
 		"no VIP":                 {want: unavailable},
-		"one address of several": {inPart: true, want: partlyAvailable},
+		"one address of several": {takenOnSomeAddresses: true, want: partlyAvailable},
 		"beside a VIP":           {vip: "198.51.100.1", want: partlyAvailable},
 		"VIP of another family":  {vip: "2001:db8::1", want: unavailable},
 		"only on a VIP":          {vip: "198.51.100.1", requestedAddress: "{value: 198.51.100.1}", want: "ok"},
@@ -136,7 +136,7 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 			s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
 			taken := map[netip.AddrPort]compose.TakenPort{}
 			for _, a := range s.Build().UDPPorts {
-				taken[a] = compose.TakenPort{Why: "taken", InPart: c.inPart}
+				taken[a] = compose.TakenPort{Why: "taken", InPart: c.takenOnSomeAddresses}
 			}
 			s.ReportTakenUDP(taken)
 			s.expect("edge.udp = 1 "+c.want, "edge.tcp = 0 ok")

@@ -22,7 +22,7 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 		in.StringPrefixes = mapper.Following && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
 	// Policies in headgate.yaml can replace the access rules that were found. Attach those policies, and all that target this Ingress.
-	findings, replacements := mapper.Replace(findings, foreign.Place{})
+	findings, replacements := mapper.Replace(findings, foreign.TargetAliases{})
 	in.Policies = edgepolicy.Targeting(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
 	in.Policies = append(in.Policies, replacements...)
 	// The administrator or the author may accept that the remaining annotations are not enforced.

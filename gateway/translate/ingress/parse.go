@@ -57,7 +57,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	// Handle the access control annotations of other ingress controllers.
 	p.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
 	p.Policies = append(p.Policies, edgepolicy.RefsFromAnnotations(p.Key(), src.Annotations)...)
-	if src.PolicyLabel { // the policy annotation was written as a label by mistake
+	if src.PoliciesWrittenAsLabel { // the policy annotation was written as a label by mistake
 		p.Policies = append(p.Policies, edgepolicy.MisplacedRef(p.Key(), "metadata.labels"))
 	}
 	p.readRules()

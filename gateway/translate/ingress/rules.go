@@ -112,7 +112,7 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 // differs from the path. If those annotations are invalid, a path that looks like a regex is treated as one.
 // As a literal it would match nothing, and another path would serve its requests.
 func (in *parser) isRegexPath(m *claim.Match) bool {
-	if in.perhapsRegex && !m.Plain() {
+	if in.perhapsRegex && !m.HasOnlyPlainCharacters() {
 		return true
 	}
 	target := in.values.RewriteTarget.Text

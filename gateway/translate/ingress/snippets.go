@@ -102,7 +102,7 @@ func (in *parser) literalPaths() []string {
 		}
 		for i := range rule.HTTP.Paths {
 			m := claim.Match{Value: rule.HTTP.Paths[i].Path}
-			if !m.Plain() { // The path may be a regular expression.
+			if !m.HasOnlyPlainCharacters() { // The path may be a regular expression.
 				return nil
 			}
 			paths = append(paths, m.Value)
@@ -247,7 +247,7 @@ func (in *parser) addSnippets() {
 	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory. One filter
 	// holds both basic and external authentication.
 	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
-		auth.External.Kept = snippets.AuthHeaders
+		auth.External.SnippetHeaders = snippets.AuthHeaders
 		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders))
 	}
 }

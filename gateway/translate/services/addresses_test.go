@@ -237,19 +237,19 @@ func TestHostsAgree(t *testing.T) {
 				t.Fatalf("one host serves %+v, another %+v", got, want)
 			}
 			holders := map[netip.Addr]string{}
-			for _, l := range r.Leases {
-				addressChanges := len(l.Served) > 0 && !slices.Equal(l.Served, l.Assigned)
-				if addressChanges && l.Assigned[0].Address.String() != requestedIPs[l.Owner.Name] {
-					t.Fatalf("an address is taken away: %v", l)
+			for _, lease := range r.Leases {
+				addressChanges := len(lease.Served) > 0 && !slices.Equal(lease.Served, lease.Assigned)
+				if addressChanges && lease.Assigned[0].Address.String() != requestedIPs[lease.Owner.Name] {
+					t.Fatalf("an address is taken away: %v", lease)
 				}
-				for _, a := range slices.Concat(l.Assigned, l.Served) {
-					if key, taken := holders[a.Address]; taken && key != sharingKeys[l.Owner.Name] {
+				for _, a := range slices.Concat(lease.Assigned, lease.Served) {
+					if key, taken := holders[a.Address]; taken && key != sharingKeys[lease.Owner.Name] {
 						t.Fatalf("%s is given twice: %v", a.Address, r.Leases)
 					}
-					holders[a.Address] = sharingKeys[l.Owner.Name]
+					holders[a.Address] = sharingKeys[lease.Owner.Name]
 				}
 				if rapid.Bool().Draw(t, "written") {
-					c.writeAssignedAddresses(l)
+					c.writeAssignedAddresses(lease)
 				}
 			}
 		}

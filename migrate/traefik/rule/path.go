@@ -31,10 +31,10 @@ type pathMatcher struct {
 	re            *regexp.Regexp // set only for the kind Pattern
 }
 
-func (a pathMatcher) matches(path string) bool {
-	rest, hasPrefix := strings.CutPrefix(path, a.text)
+func (m pathMatcher) matches(path string) bool {
+	rest, hasPrefix := strings.CutPrefix(path, m.text)
 	endsSegment := rest == "" || rest[0] == '/'
-	switch a.kind {
+	switch m.kind {
 	case StringPrefix:
 		return hasPrefix
 	case SegmentPrefix:
@@ -42,56 +42,56 @@ func (a pathMatcher) matches(path string) bool {
 	case PartialSegment:
 		return hasPrefix && !endsSegment
 	case Exact:
-		return path == a.text
+		return path == m.text
 	default:
-		return a.re.MatchString(path)
+		return m.re.MatchString(path)
 	}
 }
 
 // contains reports whether a matches every path that b matches. In doubt it returns false.
-func (a pathMatcher) contains(b pathMatcher) bool {
+func (m pathMatcher) contains(b pathMatcher) bool {
 	switch {
 	case b.kind == Exact:
-		return a.matches(b.text)
-	case a.kind == b.kind && a.text == b.text:
+		return m.matches(b.text)
+	case m.kind == b.kind && m.text == b.text:
 		return true
-	case a.kind == Exact || a.kind == Pattern:
+	case m.kind == Exact || m.kind == Pattern:
 		return false
 	}
 	// a is some kind of prefix. If it depends on the character after its text, b's literal prefix must include that character.
-	prefixDecides := a.kind == StringPrefix || len(b.literalPrefix) > len(a.text)
-	return prefixDecides && a.matches(b.literalPrefix)
+	prefixDecides := m.kind == StringPrefix || len(b.literalPrefix) > len(m.text)
+	return prefixDecides && m.matches(b.literalPrefix)
 }
 
 // isDisjoint reports whether no path matches both a and b. In doubt it returns false.
-func (a pathMatcher) isDisjoint(b pathMatcher) bool {
-	if a.contains(b) || b.contains(a) {
+func (m pathMatcher) isDisjoint(b pathMatcher) bool {
+	if m.contains(b) || b.contains(m) {
 		return false
 	}
 	// Neither contains the other, so they can only overlap partly. That needs a pattern, and is impossible with an exact path.
-	hasPattern := a.kind == Pattern || b.kind == Pattern
-	if a.kind == Exact || b.kind == Exact || !hasPattern {
+	hasPattern := m.kind == Pattern || b.kind == Pattern
+	if m.kind == Exact || b.kind == Exact || !hasPattern {
 		return true
 	}
-	return !strings.HasPrefix(a.literalPrefix, b.literalPrefix) && !strings.HasPrefix(b.literalPrefix, a.literalPrefix)
+	return !strings.HasPrefix(m.literalPrefix, b.literalPrefix) && !strings.HasPrefix(b.literalPrefix, m.literalPrefix)
 }
 
 // pattern returns the matcher as a regular expression that is applied to the whole path.
-func (a pathMatcher) pattern() string {
-	if a.kind == Pattern {
-		return a.text
+func (m pathMatcher) pattern() string {
+	if m.kind == Pattern {
+		return m.text
 	}
 	suffixByKind := [...]string{StringPrefix: ".*", SegmentPrefix: "(/.*)?", PartialSegment: "[^/].*", Exact: ""}
-	return regexp.QuoteMeta(a.text) + suffixByKind[a.kind]
+	return regexp.QuoteMeta(m.text) + suffixByKind[m.kind]
 }
 
 // lookahead returns the matcher as a regular expression for use inside (?=...) or (?!...).
-func (a pathMatcher) lookahead() string {
-	if a.kind == Pattern {
-		return "(?:" + a.text + ")$"
+func (m pathMatcher) lookahead() string {
+	if m.kind == Pattern {
+		return "(?:" + m.text + ")$"
 	}
 	suffixByKind := [...]string{StringPrefix: "", SegmentPrefix: "(/|$)", PartialSegment: "[^/]", Exact: "$"}
-	return regexp.QuoteMeta(a.text) + suffixByKind[a.kind]
+	return regexp.QuoteMeta(m.text) + suffixByKind[m.kind]
 }
 
 // Path is a set of request paths. A path is in the set if it satisfies all required matchers and no excluded matcher. The zero value

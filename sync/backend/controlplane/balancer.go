@@ -115,7 +115,7 @@ func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 // An unready server is better than none: kubeadm talks to the first API server while it starts, and an administrator needs one to
 // repair the cluster.
 func (b *Balancer) selectPeers(port uint16) []forward.Peer {
-	var healthy, alive, listening, all []forward.Peer
+	var healthy, slowOrRecovering, listening, all []forward.Peer
 	for _, endpoint := range b.endpoints {
 		if endpoint.Port() != port {
 			continue
@@ -127,7 +127,7 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		case !b.isDown(endpoint):
 			healthy = append(healthy, peer)
 		case last.alive(): // the last check succeeded, or was merely late
-			alive = append(alive, peer)
+			slowOrRecovering = append(slowOrRecovering, peer)
 		case last.connected:
 			listening = append(listening, peer)
 		}
@@ -135,8 +135,8 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 	switch {
 	case len(healthy) > 0:
 		return healthy
-	case len(alive) > 0:
-		return alive
+	case len(slowOrRecovering) > 0:
+		return slowOrRecovering
 	case len(listening) > 0:
 		return listening
 	}
@@ -189,16 +189,16 @@ func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	start := time.Now()
-	r := b.check(ctx, endpoint)
-	if r.err == nil && time.Since(start) > timeout {
-		r.err = errSlow
+	result := b.check(ctx, endpoint)
+	if result.err == nil && time.Since(start) > timeout {
+		result.err = errSlow
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// The checker signals only changes between healthy and down. Signal the finer changes that selectPeers depends on.
-	if last := b.results[endpoint]; last.connected != r.connected || last.alive() != r.alive() {
+	if last := b.results[endpoint]; last.connected != result.connected || last.alive() != result.alive() {
 		wakeup.Send(b.changed)
 	}
-	b.results[endpoint] = r
-	return r.err
+	b.results[endpoint] = result
+	return result.err
 }

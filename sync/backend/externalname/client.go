@@ -111,7 +111,7 @@ func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) fa
 		if err != nil {
 			return familyResult{err: err}
 		}
-		end, addresses, chainTTL, err := followCNAMEs(reply, name, qtype, seen)
+		chainEnd, addresses, chainTTL, err := followCNAMEs(reply, name, qtype, seen)
 		if err != nil {
 			return familyResult{err: err}
 		}
@@ -121,11 +121,11 @@ func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) fa
 			return familyResult{addresses: addresses, ttl: time.Duration(ttl) * time.Second}
 		case reply.Rcode == dns.RcodeNameError:
 			return familyResult{err: errNoSuchName}
-		case dns.CanonicalName(end) == dns.CanonicalName(name), hasSOA(reply):
+		case dns.CanonicalName(chainEnd) == dns.CanonicalName(name), hasSOA(reply):
 			// The name exists, but has no record of this type (NODATA, RFC 2308 section 2.2). After a CNAME, an SOA record signals that.
 			return familyResult{}
 		}
-		name = end
+		name = chainEnd
 	}
 	return familyResult{err: errCNAMEChain}
 }

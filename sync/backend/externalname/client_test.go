@@ -34,13 +34,13 @@ type fakeDNSServer struct {
 
 func startDNSServer(t *testing.T, records ...string) *fakeDNSServer {
 	t.Helper()
-	z := &fakeDNSServer{rcode: map[string]int{}, stopAtCNAME: map[string]bool{}, truncate: map[string]bool{}}
-	z.setRecords(t, records...)
+	fake := &fakeDNSServer{rcode: map[string]int{}, stopAtCNAME: map[string]bool{}, truncate: map[string]bool{}}
+	fake.setRecords(t, records...)
 	listener, packets := listenBoth(t)
-	z.address = netip.MustParseAddrPort(listener.Addr().String())
+	fake.address = netip.MustParseAddrPort(listener.Addr().String())
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	for _, server := range []*dns.Server{{Listener: listener, Handler: z}, {PacketConn: packets, Handler: z}} {
+	for _, server := range []*dns.Server{{Listener: listener, Handler: fake}, {PacketConn: packets, Handler: fake}} {
 		started := make(chan struct{})
 		server.NotifyStartedFunc = func() { close(started) }
 		running.Go(func() { _ = server.ActivateAndServe() })
@@ -48,7 +48,7 @@ func startDNSServer(t *testing.T, records ...string) *fakeDNSServer {
 		// Cleanups run in reverse order, so both servers are shut down before running.Wait.
 		t.Cleanup(func() { _ = server.Shutdown() })
 	}
-	return z
+	return fake
 }
 
 // listenBoth finds a port that is free for UDP and TCP.
@@ -69,7 +69,7 @@ func listenBoth(t *testing.T) (net.Listener, net.PacketConn) {
 	return nil, nil
 }
 
-func (z *fakeDNSServer) setRecords(t *testing.T, records ...string) {
+func (d *fakeDNSServer) setRecords(t *testing.T, records ...string) {
 	t.Helper()
 	var parsed []dns.RR
 	for _, record := range records {
@@ -79,53 +79,53 @@ func (z *fakeDNSServer) setRecords(t *testing.T, records ...string) {
 		}
 		parsed = append(parsed, rr)
 	}
-	z.mu.Lock()
-	defer z.mu.Unlock()
-	z.records = parsed
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.records = parsed
 }
 
 // configure calls change under the server's lock.
-func (z *fakeDNSServer) configure(change func(z *fakeDNSServer)) {
-	z.mu.Lock()
-	defer z.mu.Unlock()
-	change(z)
+func (d *fakeDNSServer) configure(change func(fake *fakeDNSServer)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change(d)
 }
 
 // ServeDNS follows CNAMEs like a recursive resolver, except for the names in stopAtCNAME.
-func (z *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
-	if z.silent.Load() {
+func (d *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
+	if d.silent.Load() {
 		return
 	}
 	udp := strings.HasPrefix(w.RemoteAddr().Network(), "udp")
 	if udp {
-		z.udp.Add(1)
+		d.udp.Add(1)
 	} else {
-		z.tcp.Add(1)
+		d.tcp.Add(1)
 	}
-	z.mu.Lock()
-	defer z.mu.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	reply := new(dns.Msg).SetReply(question)
 	name := dns.CanonicalName(question.Question[0].Name)
 	switch {
-	case z.noEDNS && question.IsEdns0() != nil:
+	case d.noEDNS && question.IsEdns0() != nil:
 		reply.Rcode = dns.RcodeFormatError
-	case z.rcode[name] != 0:
-		reply.Rcode = z.rcode[name]
-	case udp && z.truncate[name]:
+	case d.rcode[name] != 0:
+		reply.Rcode = d.rcode[name]
+	case udp && d.truncate[name]:
 		reply.Truncated = true
 	default:
-		z.fillAnswer(reply, name, question.Question[0].Qtype)
+		d.fillAnswer(reply, name, question.Question[0].Qtype)
 	}
 	_ = w.WriteMsg(reply)
 }
 
-func (z *fakeDNSServer) fillAnswer(reply *dns.Msg, name string, qtype uint16) {
+func (d *fakeDNSServer) fillAnswer(reply *dns.Msg, name string, qtype uint16) {
 	seen := map[string]bool{} // detects CNAME loops
 	for !seen[name] {
 		seen[name] = true
 		exists := false
 		alias := ""
-		for _, record := range z.records {
+		for _, record := range d.records {
 			if dns.CanonicalName(record.Header().Name) != name {
 				continue
 			}
@@ -143,15 +143,15 @@ func (z *fakeDNSServer) fillAnswer(reply *dns.Msg, name string, qtype uint16) {
 			}
 			return
 		}
-		if z.stopAtCNAME[name] {
+		if d.stopAtCNAME[name] {
 			return
 		}
 		name = alias
 	}
 }
 
-func (z *fakeDNSServer) client() *client {
-	return newClient(Config{Servers: []netip.AddrPort{z.address}})
+func (d *fakeDNSServer) client() *client {
+	return newClient(Config{Servers: []netip.AddrPort{d.address}})
 }
 
 func sortedAddresses(f familyResult) []string {
@@ -164,7 +164,7 @@ func sortedAddresses(f familyResult) []string {
 }
 
 func TestLookup(t *testing.T) {
-	z := startDNSServer(t,
+	fake := startDNSServer(t,
 		"both.test. 30 A 10.0.0.1", "both.test. 20 A 10.0.0.2", "both.test. 40 AAAA fd00::1",
 		"alias.test. 9 CNAME middle.test.", "middle.test. 60 CNAME Both.Test.",
 		"lame.test. 50 CNAME next.test.", "next.test. 70 A 10.0.0.7",
@@ -172,10 +172,10 @@ func TestLookup(t *testing.T) {
 		"six.test. 5 AAAA fd00::6", "text.test. 5 TXT hello",
 		"dangling.test. 5 CNAME nowhere.test.", "_under.score.test. 5 A 10.0.0.8",
 		"big.test. 5 A 10.0.0.9")
-	z.configure(func(z *fakeDNSServer) {
-		z.stopAtCNAME["lame.test."] = true
-		z.truncate["big.test."] = true
-		z.rcode["broken.test."] = dns.RcodeServerFailure
+	fake.configure(func(fake *fakeDNSServer) {
+		fake.stopAtCNAME["lame.test."] = true
+		fake.truncate["big.test."] = true
+		fake.rcode["broken.test."] = dns.RcodeServerFailure
 	})
 	for _, c := range []struct {
 		name   string
@@ -194,7 +194,7 @@ func TestLookup(t *testing.T) {
 		{name: "circle.test", err: errCNAMEChain.Error()},
 		{name: "nowhere.test", err: errNoSuchName.Error()},
 		{name: "dangling.test", err: errNoSuchName.Error()},
-		{name: "broken.test", err: fmt.Sprintf("asking %s: the server answers SERVFAIL", z.address)},
+		{name: "broken.test", err: fmt.Sprintf("asking %s: the server answers SERVFAIL", fake.address)},
 		{name: "10.1.2.3", v4: []string{"10.1.2.3"}},
 		{name: "fd00::9", v6: []string{"fd00::9"}},
 		{name: "::ffff:10.1.2.3", v4: []string{"10.1.2.3"}},
@@ -206,7 +206,7 @@ func TestLookup(t *testing.T) {
 		{name: "http://x", err: `"http://x" is not a DNS name: write a name such as db.example.org`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got := z.client().lookup(t.Context(), c.name)
+			got := fake.client().lookup(t.Context(), c.name)
 			if !slices.Equal(sortedAddresses(got.v4), c.v4) || !slices.Equal(sortedAddresses(got.v6), c.v6) {
 				t.Errorf("got %v and %v, want %v and %v", got.v4.addresses, got.v6.addresses, c.v4, c.v6)
 			}
@@ -222,7 +222,7 @@ func TestLookup(t *testing.T) {
 			}
 		})
 	}
-	if z.tcp.Load() == 0 {
+	if fake.tcp.Load() == 0 {
 		t.Error("a query with a truncated reply must be repeated over TCP")
 	}
 }
@@ -232,11 +232,11 @@ func TestALongChainIsRefused(t *testing.T) {
 	for i := range 30 {
 		records = append(records, fmt.Sprintf("n%d.test. 5 CNAME n%d.test.", i, i+1))
 	}
-	z := startDNSServer(t, append(records, "n30.test. 5 A 10.0.0.1")...)
-	if got := z.client().lookup(t.Context(), "n0.test"); !errors.Is(got.v4.err, errCNAMEChain) {
+	fake := startDNSServer(t, append(records, "n30.test. 5 A 10.0.0.1")...)
+	if got := fake.client().lookup(t.Context(), "n0.test"); !errors.Is(got.v4.err, errCNAMEChain) {
 		t.Errorf("got %v", got.v4)
 	}
-	if got := z.client().lookup(t.Context(), "n20.test"); got.v4.err != nil {
+	if got := fake.client().lookup(t.Context(), "n20.test"); got.v4.err != nil {
 		t.Errorf("a chain of 10: %v", got.v4.err)
 	}
 }
@@ -246,7 +246,7 @@ func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
 	refusing := startDNSServer(t)
 	good := startDNSServer(t, "a.test. 5 A 10.0.0.1")
 	dead.silent.Store(true)
-	refusing.configure(func(z *fakeDNSServer) { z.rcode["a.test."] = dns.RcodeRefused })
+	refusing.configure(func(fake *fakeDNSServer) { fake.rcode["a.test."] = dns.RcodeRefused })
 	c := newClient(Config{Servers: []netip.AddrPort{refusing.address, good.address}})
 	if got := c.lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
@@ -260,9 +260,9 @@ func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
 }
 
 func TestAServerWithoutEDNS(t *testing.T) {
-	z := startDNSServer(t, "a.test. 5 A 10.0.0.1")
-	z.configure(func(z *fakeDNSServer) { z.noEDNS = true })
-	if got := z.client().lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
+	fake := startDNSServer(t, "a.test. 5 A 10.0.0.1")
+	fake.configure(func(fake *fakeDNSServer) { fake.noEDNS = true })
+	if got := fake.client().lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
 	}
 }
@@ -359,14 +359,14 @@ func TestServersOfResolvConfAreKeptWhenItCannotBeRead(t *testing.T) {
 
 // TestRunAgainstARealServer follows a record that changes, end to end.
 func TestRunAgainstARealServer(t *testing.T) {
-	z := startDNSServer(t, "db.test. 0 A 10.0.0.1")
-	r := New(Config{Servers: []netip.AddrPort{z.address}, MinTTL: 10 * time.Millisecond})
+	fake := startDNSServer(t, "db.test. 0 A 10.0.0.1")
+	r := New(Config{Servers: []netip.AddrPort{fake.address}, MinTTL: 10 * time.Millisecond})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(ctx) }()
 	r.Want([]string{"db.test.", "192.0.2.7"})
 	awaitResolutions(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.1")
-	z.setRecords(t, "db.test. 0 A 10.0.0.2", "db.test. 0 AAAA fd00::2")
+	fake.setRecords(t, "db.test. 0 A 10.0.0.2", "db.test. 0 AAAA fd00::2")
 	awaitResolutions(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.2 fd00::2")
 	cancel()
 	if err := <-ended; err != nil {

@@ -151,10 +151,10 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 		expectResolutions(t, r, "a 10.0.0.1 fd00::1")
 		lookups.Set("a", failedLookup("again"))
 		script.After(1500 * time.Millisecond)
-		n := len(lookups.Times("a"))
+		lookupsBefore := len(lookups.Times("a"))
 		script.After(time.Second)
-		if got := len(lookups.Times("a")); got != n+1 {
-			t.Errorf("after a success the back-off must start anew: %d lookups in a second", got-n)
+		if got := len(lookups.Times("a")); got != lookupsBefore+1 {
+			t.Errorf("after a success the back-off must start anew: %d lookups in a second", got-lookupsBefore)
 		}
 	})
 }

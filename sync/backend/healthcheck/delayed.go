@@ -21,16 +21,16 @@ const (
 func (c *Checker) Delayed() []string { return *c.delayed.Load() }
 
 // publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
-func (w *scheduler) publishDelayed(now time.Time) {
+func (scheduler *scheduler) publishDelayed(now time.Time) {
 	// A tenant is a namespace. Its waiting checks are in a heap, so the first one is the most overdue.
-	for name, t := range w.tenants {
+	for name, t := range scheduler.tenants {
 		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayReportThreshold {
-			w.delayedAt[name] = now
+			scheduler.delayedAt[name] = now
 		}
 	}
-	maps.DeleteFunc(w.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayReportDuration })
-	if names := slices.Sorted(maps.Keys(w.delayedAt)); !slices.Equal(names, w.Delayed()) {
-		w.delayed.Store(&names)
-		wakeup.Send(w.changed)
+	maps.DeleteFunc(scheduler.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayReportDuration })
+	if names := slices.Sorted(maps.Keys(scheduler.delayedAt)); !slices.Equal(names, scheduler.Delayed()) {
+		scheduler.delayed.Store(&names)
+		wakeup.Send(scheduler.changed)
 	}
 }

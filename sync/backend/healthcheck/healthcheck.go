@@ -32,7 +32,7 @@ const (
 	// maxFirstDelay limits the delay before the first check of a new peer, however long its interval is.
 	maxFirstDelay = 10 * time.Second
 	// inconclusiveRetryDelay is the longest delay before an inconclusive check is repeated.
-	voidRetryDelay = time.Second
+	inconclusiveRetryDelay = time.Second
 	// If this process was not running for more than longStall, the overdue checks are spread out again.
 	longStall = time.Second
 	// jitter is the fraction by which an interval varies, so that checks drift apart.
@@ -76,7 +76,7 @@ type Stats struct {
 	Late    time.Duration
 	// Succeeded, Failed and Inconclusive count checks since the start. A check is inconclusive if it failed while this process was
 	// stalled, or because this host lacked resources.
-	Succeeded, Failed, Void uint64
+	Succeeded, Failed, Inconclusive uint64
 	// WentDown and CameUp count changes of state.
 	WentDown, CameUp uint64
 }
@@ -168,85 +168,85 @@ type checkedUpstream struct {
 // Run checks until ctx ends, and then returns nil without waiting for timeouts. It must run at most once.
 func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &scheduler{
+	sched := &scheduler{
 		Checker: c, probes: map[probeKey]*probe{}, upstreams: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
 		tenants: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
-	defer w.tasks.Wait()
+	defer sched.tasks.Wait()
 	defer cancel()
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	for {
-		if len(w.probes) == 0 {
+		if len(sched.probes) == 0 {
 			ticker.Stop() // avoid wakeups while there is nothing to check
-			w.stalls.pause()
-			w.publishStats(time.Now()) // without ticks, checks that finish now would still be reported as running
+			sched.stalls.pause()
+			sched.publishStats(time.Now()) // without ticks, checks that finish now would still be reported as running
 		} else {
-			w.startDueChecks(ctx)
+			sched.startDueChecks(ctx)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-c.wake:
-			w.applyWantedChecks(ticker)
+			sched.applyWantedChecks(ticker)
 		case <-ticker.C:
-			w.tick()
-		case done := <-w.results:
-			w.releaseSlot(done.probe, time.Now())
-			w.handleOutcome(done)
+			sched.tick()
+		case done := <-sched.results:
+			sched.releaseSlot(done.probe, time.Now())
+			sched.handleOutcome(done)
 		}
 	}
 }
 
 // tick detects stalls of this process, and publishes changed verdicts and statistics.
-func (w *scheduler) tick() {
+func (scheduler *scheduler) tick() {
 	now := time.Now()
-	if missed := w.stalls.observe(now); missed > longStall {
-		w.log.Debug("this process did not run", "for", missed)
-		w.spreadOverdueChecks(now)
+	if missed := scheduler.stalls.observe(now); missed > longStall {
+		scheduler.log.Debug("this process did not run", "for", missed)
+		scheduler.spreadOverdueChecks(now)
 	}
-	w.changeLog.flushIfWindowEnded(now)
-	w.publishDelayed(now)
-	if w.verdictsChanged {
-		w.publish()
+	scheduler.changeLog.flushIfWindowEnded(now)
+	scheduler.publishDelayed(now)
+	if scheduler.verdictsChanged {
+		scheduler.publish()
 	}
-	w.publishStats(now)
+	scheduler.publishStats(now)
 }
 
-func (w *scheduler) publishStats(now time.Time) {
-	s := w.counters
-	s.Running = w.running
-	if due := w.earliestDue(); !due.IsZero() {
+func (scheduler *scheduler) publishStats(now time.Time) {
+	s := scheduler.counters
+	s.Running = scheduler.running
+	if due := scheduler.earliestDue(); !due.IsZero() {
 		s.Late = max(0, now.Sub(due))
 	}
-	w.stats.Store(&s)
+	scheduler.stats.Store(&s)
 }
 
 // spreadOverdueChecks reschedules the checks that became due during a stall, so that they do not all start at once.
-func (w *scheduler) spreadOverdueChecks(now time.Time) {
-	for p := w.queue.popDue(now); p != nil; p = w.queue.popDue(now) {
+func (scheduler *scheduler) spreadOverdueChecks(now time.Time) {
+	for p := scheduler.queue.popDue(now); p != nil; p = scheduler.queue.popDue(now) {
 		// Add 1 ns, so that the probe is no longer due and this loop does not pop it again.
 		p.due = now.Add(time.Nanosecond + randomDelay(min(p.policy.Interval, maxFirstDelay)))
-		w.queue.add(p)
+		scheduler.queue.add(p)
 	}
 }
 
 // startDueChecks begins the due checks for which there are free slots, the most overdue first.
-func (w *scheduler) startDueChecks(ctx context.Context) {
+func (scheduler *scheduler) startDueChecks(ctx context.Context) {
 	now := time.Now()
-	for w.running < w.totalSlots() {
-		p := w.queue.popDue(now)
+	for scheduler.running < scheduler.totalSlots() {
+		p := scheduler.queue.popDue(now)
 		if p == nil {
 			return
 		}
-		if !w.acquireSlot(p) { // its namespace is at its limit, so the probe now waits in that namespace's queue
+		if !scheduler.acquireSlot(p) { // its namespace is at its limit, so the probe now waits in that namespace's queue
 			continue
 		}
-		stallTotalAtStart := w.stalls.total
-		w.tasks.Go(func() {
-			failure := w.runCheck(ctx, p.address, p.policy)
+		stallTotalAtStart := scheduler.stalls.total
+		scheduler.tasks.Go(func() {
+			failure := scheduler.runCheck(ctx, p.address, p.policy)
 			select {
-			case w.results <- outcome{p, failure, stallTotalAtStart}:
+			case scheduler.results <- outcome{p, failure, stallTotalAtStart}:
 			case <-ctx.Done():
 			}
 		})
@@ -254,29 +254,29 @@ func (w *scheduler) startDueChecks(ctx context.Context) {
 }
 
 // handleOutcome records the outcome of a check, and schedules the next check.
-func (w *scheduler) handleOutcome(done outcome) {
+func (scheduler *scheduler) handleOutcome(done outcome) {
 	p := done.probe
 	if len(p.users) == 0 || errors.Is(done.failure, errShutdown) {
 		return // the probe was removed while it ran, or the checker is stopping
 	}
 	now := time.Now()
-	w.stalls.observe(now)
+	scheduler.stalls.observe(now)
 	switch {
 	case done.failure == nil:
-		w.counters.Succeeded++
-		w.applyResult(p, nil)
-	case w.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), w.lacksResources(done.failure):
+		scheduler.counters.Succeeded++
+		scheduler.applyResult(p, nil)
+	case scheduler.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), scheduler.lacksResources(done.failure):
 		// The failure may be this host's fault, so it does not count against the peer. Retry soon.
-		w.counters.Void++
-		p.due = now.Add(randomDelay(min(voidRetryDelay, p.policy.Interval)))
-		w.queue.add(p)
+		scheduler.counters.Inconclusive++
+		p.due = now.Add(randomDelay(min(inconclusiveRetryDelay, p.policy.Interval)))
+		scheduler.queue.add(p)
 		return
 	default:
-		w.counters.Failed++
-		w.applyResult(p, done.failure)
+		scheduler.counters.Failed++
+		scheduler.applyResult(p, done.failure)
 	}
 	p.due = now.Add(p.nextDelay())
-	w.queue.add(p)
+	scheduler.queue.add(p)
 }
 
 // nextDelay returns the time until the probe's next check. First checks all run within maxFirstDelay. If the interval is longer than
@@ -295,128 +295,128 @@ func randomDelay(limit time.Duration) time.Duration {
 }
 
 // lacksResources reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
-func (w *scheduler) lacksResources(failure error) bool {
+func (scheduler *scheduler) lacksResources(failure error) bool {
 	if !errors.Is(failure, errNoResources) {
 		return false
 	}
-	if !w.shortageLogged {
-		w.shortageLogged = true
-		w.log.Warn("a health check could not be made: the verdicts stay as they are", "err", failure)
+	if !scheduler.shortageLogged {
+		scheduler.shortageLogged = true
+		scheduler.log.Warn("a health check could not be made: the verdicts stay as they are", "err", failure)
 	}
 	return true
 }
 
 // applyResult updates a probe and the statistics with a conclusive result. failure is nil for a success.
-func (w *scheduler) applyResult(p *probe, failure error) {
-	w.shortageLogged = false
+func (scheduler *scheduler) applyResult(p *probe, failure error) {
+	scheduler.shortageLogged = false
 	before := p.state
 	changed := p.recordResult(failure)
-	w.adjustPeerCount(before, -1)
-	w.adjustPeerCount(p.state, 1)
+	scheduler.adjustPeerCount(before, -1)
+	scheduler.adjustPeerCount(p.state, 1)
 	if !changed {
 		return
 	}
-	w.verdictsChanged = true
+	scheduler.verdictsChanged = true
 	if p.state == down {
-		w.counters.WentDown++
+		scheduler.counters.WentDown++
 	} else {
-		w.counters.CameUp++
+		scheduler.counters.CameUp++
 	}
-	w.changeLog.record(p)
+	scheduler.changeLog.record(p)
 }
 
-func (w *scheduler) adjustPeerCount(s state, delta int) {
+func (scheduler *scheduler) adjustPeerCount(s state, delta int) {
 	switch s {
 	case up:
-		w.counters.Up += delta
+		scheduler.counters.Up += delta
 	case down:
-		w.counters.Down += delta
+		scheduler.counters.Down += delta
 	default:
-		w.counters.Unknown += delta
+		scheduler.counters.Unknown += delta
 	}
 }
 
 // applyWantedChecks creates and removes probes to match the last call of Want. It restarts the ticker if the checker was idle.
-func (w *scheduler) applyWantedChecks(ticker *time.Ticker) {
-	w.mu.Lock()
-	wanted := w.wanted
-	w.mu.Unlock()
-	idle := len(w.probes) == 0
+func (scheduler *scheduler) applyWantedChecks(ticker *time.Ticker) {
+	scheduler.mu.Lock()
+	wanted := scheduler.wanted
+	scheduler.mu.Unlock()
+	idle := len(scheduler.probes) == 0
 	var removed []model.UpstreamID
 	// Changes yields the old and the new version of each check that differs. The new version is nil if the check was removed.
-	for old, check := range w.applied.Changes(wanted) {
+	for old, check := range scheduler.applied.Changes(wanted) {
 		if check == nil {
 			removed = append(removed, old.Upstream)
 		} else {
-			w.applyCheck(*check)
+			scheduler.applyCheck(*check)
 		}
 	}
 	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
-		old := w.upstreams[id]
-		delete(w.upstreams, id)
-		w.releaseProbes(id, old.probes)
+		old := scheduler.upstreams[id]
+		delete(scheduler.upstreams, id)
+		scheduler.releaseProbes(id, old.probes)
 	}
-	w.applied = wanted
-	if idle && len(w.probes) > 0 {
-		w.stalls.observe(time.Now())
+	scheduler.applied = wanted
+	if idle && len(scheduler.probes) > 0 {
+		scheduler.stalls.observe(time.Now())
 		ticker.Reset(tickInterval)
 	}
-	if w.verdictsChanged {
-		w.publish()
+	if scheduler.verdictsChanged {
+		scheduler.publish()
 	}
-	w.publishStats(time.Now())
+	scheduler.publishStats(time.Now())
 }
 
 // applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
-func (w *scheduler) applyCheck(check compose.Check) {
-	old := w.upstreams[check.Upstream]
+func (scheduler *scheduler) applyCheck(check compose.Check) {
+	old := scheduler.upstreams[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
 		old.check = check
 		return
 	}
 	next := &checkedUpstream{check: check}
-	w.upstreams[check.Upstream] = next
+	scheduler.upstreams[check.Upstream] = next
 	if old != nil && sameCheck(old.check.Check, check.Check) {
 		next.policy = old.policy
 	} else {
 		var err error
 		next.policy, err = newPolicy(check.Check)
 		if err != nil {
-			w.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
+			scheduler.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
 		}
 	}
 	if next.policy != nil {
-		next.probes = w.acquireProbes(check, next.policy, old)
+		next.probes = scheduler.acquireProbes(check, next.policy, old)
 	}
 	if old != nil {
-		w.releaseUnused(check.Upstream, old.probes, next.probes)
+		scheduler.releaseUnused(check.Upstream, old.probes, next.probes)
 	}
 }
 
 // acquireProbes finds or creates a probe for each peer, in order, and registers the upstream as its user. If the check's settings have
 // changed, the new probe starts with the state of the old one.
-func (w *scheduler) acquireProbes(check compose.Check, p *policy, old *checkedUpstream) []*probe {
+func (scheduler *scheduler) acquireProbes(check compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
 	for i := range check.Peers {
-		k := probeKey{check.Peers[i].Address, p.fingerprint}
-		peerProbe := w.probes[k]
+		k := probeKey{check.Peers[i].Address, checkPolicy.fingerprint}
+		peerProbe := scheduler.probes[k]
 		if peerProbe == nil {
 			// A heapIndex of -1 means that the probe is in no queue yet.
-			peerProbe = &probe{address: k.address, policy: p, users: map[model.UpstreamID]struct{}{}, heapIndex: -1}
+			peerProbe = &probe{address: k.address, policy: checkPolicy, users: map[model.UpstreamID]struct{}{}, heapIndex: -1}
 			if old != nil {
 				peerProbe.inheritState(old.probes)
 			}
-			peerProbe.due = now.Add(randomDelay(min(p.Interval, maxFirstDelay)))
-			w.probes[k] = peerProbe
-			w.queue.add(peerProbe)
-			w.adjustPeerCount(peerProbe.state, 1)
+			peerProbe.due = now.Add(randomDelay(min(checkPolicy.Interval, maxFirstDelay)))
+			scheduler.probes[k] = peerProbe
+			scheduler.queue.add(peerProbe)
+			scheduler.adjustPeerCount(peerProbe.state, 1)
 		}
 		if _, known := peerProbe.users[check.Upstream]; !known {
 			peerProbe.users[check.Upstream] = struct{}{}
 			// Verdicts are listed per upstream, so a new user of a probe that is down adds one.
 			if peerProbe.state == down {
-				w.verdictsChanged = true
+				scheduler.verdictsChanged = true
 			}
 		}
 		probes = append(probes, peerProbe)
@@ -433,7 +433,7 @@ func (p *probe) inheritState(old []*probe) {
 }
 
 // releaseUnused releases the upstream's probes that are in before but not in after.
-func (w *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
+func (scheduler *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
 	kept := make(map[*probe]struct{}, len(after))
 	for _, p := range after {
 		kept[p] = struct{}{}
@@ -444,22 +444,22 @@ func (w *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
 			unused = append(unused, p)
 		}
 	}
-	w.releaseProbes(id, unused)
+	scheduler.releaseProbes(id, unused)
 }
 
 // releaseProbes removes an upstream from the users of the probes, and deletes each probe that has no user left.
-func (w *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
+func (scheduler *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.users, id)
 		if p.state == down {
-			w.verdictsChanged = true
+			scheduler.verdictsChanged = true
 		}
 		if len(p.users) > 0 {
 			continue
 		}
-		w.dequeue(p)
-		delete(w.probes, probeKey{p.address, p.policy.fingerprint})
-		w.adjustPeerCount(p.state, -1)
+		scheduler.dequeue(p)
+		delete(scheduler.probes, probeKey{p.address, p.policy.fingerprint})
+		scheduler.adjustPeerCount(p.state, -1)
 	}
 }
 
@@ -474,10 +474,10 @@ func samePeers(a, b []model.Peer) bool {
 func sameCheck(a, b model.HealthCheck) bool { return reflect.DeepEqual(a, b) }
 
 // publish stores the verdicts, and signals if they have changed.
-func (w *scheduler) publish() {
-	w.verdictsChanged = false
+func (scheduler *scheduler) publish() {
+	scheduler.verdictsChanged = false
 	verdicts := []snapshot.Verdict{}
-	for _, p := range w.probes {
+	for _, p := range scheduler.probes {
 		if p.state != down {
 			continue
 		}
@@ -488,9 +488,9 @@ func (w *scheduler) publish() {
 	slices.SortFunc(verdicts, func(a, b snapshot.Verdict) int {
 		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), a.Address.Compare(b.Address))
 	})
-	if slices.Equal(*w.published.Load(), verdicts) {
+	if slices.Equal(*scheduler.published.Load(), verdicts) {
 		return
 	}
-	w.published.Store(&verdicts)
-	wakeup.Send(w.changed)
+	scheduler.published.Store(&verdicts)
+	wakeup.Send(scheduler.changed)
 }

@@ -30,14 +30,14 @@ type fakePeers struct {
 
 func newFakePeers() fakePeers { return fakePeers{script.New[netip.AddrPort, error]()} }
 
-func (s fakePeers) set(address string, err error) { s.Set(netip.MustParseAddrPort(address), err) }
+func (p fakePeers) set(address string, err error) { p.Set(netip.MustParseAddrPort(address), err) }
 
-func (s fakePeers) times(address string) []time.Duration {
-	return s.Times(netip.MustParseAddrPort(address))
+func (p fakePeers) times(address string) []time.Duration {
+	return p.Times(netip.MustParseAddrPort(address))
 }
 
-func (s fakePeers) check(ctx context.Context, address netip.AddrPort, _ *policy) error {
-	return s.Call(ctx, address)
+func (p fakePeers) check(ctx context.Context, address netip.AddrPort, _ *policy) error {
+	return p.Call(ctx, address)
 }
 
 // withRunningChecker calls test while a Checker runs against fakePeers, on the fake clock of synctest.
@@ -378,7 +378,7 @@ func TestLocalResourceShortageDoesNotMarkPeersDown(t *testing.T) {
 		script.After(time.Hour)
 		expectDownPeers(t, c, "")
 		// A void check counts neither as a success nor as a failure.
-		if got := c.Stats(); got.Void < 100 || got.Failed != 0 || got.Unknown != 1 {
+		if got := c.Stats(); got.Inconclusive < 100 || got.Failed != 0 || got.Unknown != 1 {
 			t.Errorf("stats %+v", got)
 		}
 	})

@@ -23,16 +23,16 @@ type changeLog struct {
 }
 
 // record logs that the probe's endpoint has just changed its state, or only counts the change if the limit is reached.
-func (t *changeLog) record(p *probe) {
-	if t.changes == 0 {
-		t.windowStart = time.Now()
+func (l *changeLog) record(p *probe) {
+	if l.changes == 0 {
+		l.windowStart = time.Now()
 	}
-	t.changes++
-	if t.changes > linesPerWindow {
+	l.changes++
+	if l.changes > linesPerWindow {
 		if p.state == down {
-			t.suppressedDown++
+			l.suppressedDown++
 		} else {
-			t.suppressedUp++
+			l.suppressedUp++
 		}
 		return
 	}
@@ -44,19 +44,19 @@ func (t *changeLog) record(p *probe) {
 	}
 	// Fall and Rise are the numbers of consecutive results that have caused the change.
 	if p.state == down {
-		t.log.Info("endpoint is down: its health check fails", append(attrs, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
+		l.log.Info("endpoint is down: its health check fails", append(attrs, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
 		return
 	}
-	t.log.Info("endpoint is up again", append(attrs, "successes", p.policy.Rise)...)
+	l.log.Info("endpoint is up again", append(attrs, "successes", p.policy.Rise)...)
 }
 
 // flushIfWindowEnded logs the number of suppressed changes once the window is over, and resets the counts.
-func (t *changeLog) flushIfWindowEnded(now time.Time) {
-	if t.changes == 0 || now.Sub(t.windowStart) < lineWindow {
+func (l *changeLog) flushIfWindowEnded(now time.Time) {
+	if l.changes == 0 || now.Sub(l.windowStart) < lineWindow {
 		return
 	}
-	if t.suppressedDown+t.suppressedUp > 0 {
-		t.log.Info("more endpoints changed than are logged one by one", "down", t.suppressedDown, "upAgain", t.suppressedUp)
+	if l.suppressedDown+l.suppressedUp > 0 {
+		l.log.Info("more endpoints changed than are logged one by one", "down", l.suppressedDown, "upAgain", l.suppressedUp)
 	}
-	t.changes, t.suppressedDown, t.suppressedUp = 0, 0, 0
+	l.changes, l.suppressedDown, l.suppressedUp = 0, 0, 0
 }

@@ -46,19 +46,19 @@ func newCheckClient() *checkClient {
 
 // check returns nil if the endpoint is healthy. The policy holds the check's settings. check gives up at the policy's timeout, or when
 // ctx is cancelled.
-func (w *checkClient) check(ctx context.Context, address netip.AddrPort, p *policy) error {
+func (c *checkClient) check(ctx context.Context, address netip.AddrPort, p *policy) error {
 	if p.Port != 0 { // the check uses another port than the traffic
 		address = netip.AddrPortFrom(address.Addr(), p.Port)
 	}
 	deadline := time.Now().Add(p.Timeout)
-	err := w.connectAndCheck(ctx, address, p, deadline)
+	err := c.connectAndCheck(ctx, address, p, deadline)
 	if err != nil && ctx.Err() != nil {
 		return errShutdown
 	}
 	return err
 }
 
-func (w *checkClient) connectAndCheck(ctx context.Context, address netip.AddrPort, p *policy, deadline time.Time) error {
+func (c *checkClient) connectAndCheck(ctx context.Context, address netip.AddrPort, p *policy, deadline time.Time) error {
 	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, address)
 	if err != nil {
@@ -78,25 +78,25 @@ func (w *checkClient) connectAndCheck(ctx context.Context, address netip.AddrPor
 		return StableError(err)
 	}
 	if p.tls == nil {
-		return w.exchange(conn, address, p)
+		return c.exchange(conn, address, p)
 	}
 	secure := tls.Client(conn, p.tls)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return StableError(err)
 	}
-	return w.exchange(secure, address, p)
+	return c.exchange(secure, address, p)
 }
 
 // exchange sends the request and checks the status of the response. It does not follow redirects.
-func (w *checkClient) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
+func (c *checkClient) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
 	if _, err := io.WriteString(conn, p.request(address)); err != nil {
 		return StableError(err)
 	}
-	reader, _ := w.readers.Get().(*bufio.Reader)
+	reader, _ := c.readers.Get().(*bufio.Reader)
 	reader.Reset(conn)
 	status, err := readStatus(reader)
 	reader.Reset(nil)
-	w.readers.Put(reader)
+	c.readers.Put(reader)
 	if err != nil {
 		return StableError(err)
 	}

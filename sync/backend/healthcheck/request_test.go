@@ -187,10 +187,10 @@ func closedPort(t *testing.T) string {
 
 // An HTTPS check accepts any certificate. It sends the configured host as SNI, unless that host is an IP address.
 func TestHTTPS(t *testing.T) {
-	var name, host string
+	var serverName, host string
 	status := http.StatusOK
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		name, host = r.TLS.ServerName, r.Host
+		serverName, host = r.TLS.ServerName, r.Host
 		w.WriteHeader(status)
 	}))
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
@@ -209,8 +209,8 @@ func TestHTTPS(t *testing.T) {
 		if err := newCheckClient().check(t.Context(), address, p); err != nil {
 			t.Errorf("host %q: %v", c.host, err)
 		}
-		if name != c.wantName || host != c.wantHost {
-			t.Errorf("host %q: SNI %q and Host %q, want %q and %q", c.host, name, host, c.wantName, c.wantHost)
+		if serverName != c.wantName || host != c.wantHost {
+			t.Errorf("host %q: SNI %q and Host %q, want %q and %q", c.host, serverName, host, c.wantName, c.wantHost)
 		}
 	}
 	status = http.StatusInternalServerError

@@ -199,7 +199,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	window := time.Duration(b.N) * 10 * time.Second
 	b.ReportMetric(100*spent.Seconds()/window.Seconds(), "%core")
 	b.ReportMetric(float64(statsAfter.Succeeded-statsBefore.Succeeded)/window.Seconds(), "checks/s")
-	if failed := statsAfter.Failed + statsAfter.Void; failed > 0 {
+	if failed := statsAfter.Failed + statsAfter.Inconclusive; failed > 0 {
 		b.ReportMetric(float64(failed), "failed")
 	}
 }

@@ -22,11 +22,11 @@ func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 
 // tenantOf returns the namespace that a probe, the recurring check of one endpoint, counts against. If upstreams of several namespaces
 // share the probe, it picks the least busy namespace. So a namespace cannot delay another's check by configuring the same check.
-func (w *scheduler) tenantOf(p *probe) *tenant {
+func (scheduler *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.users { // the upstreams that share the probe
 		name := namespaceOf(id)
-		t := w.tenants[name]
+		t := scheduler.tenants[name]
 		if t == nil {
 			t = &tenant{name: name}
 		}
@@ -34,7 +34,7 @@ func (w *scheduler) tenantOf(p *probe) *tenant {
 			leastBusy = t
 		}
 	}
-	w.tenants[leastBusy.name] = leastBusy
+	scheduler.tenants[leastBusy.name] = leastBusy
 	return leastBusy
 }
 
@@ -53,28 +53,28 @@ func namespaceOf(id model.UpstreamID) string {
 
 // acquireSlot gives a due probe a slot. If its namespace has used up its share, it puts the probe on the namespace's waiting list and
 // returns false.
-func (w *scheduler) acquireSlot(p *probe) bool {
-	t := w.tenantOf(p)
-	freeSlots := w.totalSlots() - w.running
+func (scheduler *scheduler) acquireSlot(p *probe) bool {
+	t := scheduler.tenantOf(p)
+	freeSlots := scheduler.totalSlots() - scheduler.running
 	if t.running >= freeSlots {
 		t.waiting.add(p)
 		p.waitingIn = t
 		return false
 	}
 	t.running++
-	w.running++
+	scheduler.running++
 	p.tenant = t
 	return true
 }
 
 // releaseSlot frees the slot of a finished check. It moves waiting probes of the namespace back to the main queue, as far as its share
 // allows.
-func (w *scheduler) releaseSlot(p *probe, now time.Time) {
+func (scheduler *scheduler) releaseSlot(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
-	w.running--
+	scheduler.running--
 	p.tenant = nil
-	freeSlots := w.totalSlots() - w.running
+	freeSlots := scheduler.totalSlots() - scheduler.running
 	unusedShare := freeSlots - t.running
 	// If that was the namespace's last running check, move all of its waiting probes, because no later call would do it.
 	moveAll := t.running == 0
@@ -84,25 +84,25 @@ func (w *scheduler) releaseSlot(p *probe, now time.Time) {
 			break
 		}
 		next.waitingIn = nil
-		w.queue.add(next)
+		scheduler.queue.add(next)
 	}
 	if t.running == 0 && len(t.waiting) == 0 {
-		delete(w.tenants, t.name)
+		delete(scheduler.tenants, t.name)
 	}
 }
 
 // dequeue removes a probe from the main queue or from its namespace's waiting list.
-func (w *scheduler) dequeue(p *probe) {
+func (scheduler *scheduler) dequeue(p *probe) {
 	if p.waitingIn != nil {
 		p.waitingIn.waiting.remove(p)
 		p.waitingIn = nil
 		return
 	}
-	w.queue.remove(p)
+	scheduler.queue.remove(p)
 }
 
 // earliestDue returns the earliest due time of all checks that are not running, or the zero time if there is none.
-func (w *scheduler) earliestDue() time.Time {
+func (scheduler *scheduler) earliestDue() time.Time {
 	var due time.Time
 	consider := func(q queue) {
 		if len(q) == 0 {
@@ -113,8 +113,8 @@ func (w *scheduler) earliestDue() time.Time {
 			due = first.due
 		}
 	}
-	consider(w.queue)
-	for _, t := range w.tenants {
+	consider(scheduler.queue)
+	for _, t := range scheduler.tenants {
 		consider(t.waiting)
 	}
 	return due

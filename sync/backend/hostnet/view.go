@@ -28,7 +28,7 @@ func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuild
 	return builder
 }
 
-func (v *stateBuilder) addAddresses(addresses []netlink.Addr) {
+func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	const (
 		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // in IPv6 the first flag means "temporary"
@@ -37,36 +37,36 @@ func (v *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
 	for _, a := range addresses {
 		ip := Addr(a.IP)
-		if !ip.IsGlobalUnicast() || v.vips[ip] || isServiceVIP(a) {
+		if !ip.IsGlobalUnicast() || s.vips[ip] || isServiceVIP(a) {
 			continue
 		}
-		v.Addresses = append(v.Addresses, ip)
+		s.Addresses = append(s.Addresses, ip)
 		if a.Flags&unusable != 0 {
 			continue
 		}
-		v.sources[a.LinkIndex] = append(v.sources[a.LinkIndex], ip)
+		s.sources[a.LinkIndex] = append(s.sources[a.LinkIndex], ip)
 		if prefix := Prefix(a.IPNet); !prefix.IsSingleIP() {
-			v.addNetwork(prefix, a.LinkIndex, ip)
+			s.addNetwork(prefix, a.LinkIndex, ip)
 		}
 	}
 }
 
 // addNetwork records a directly connected network, unless it is on loopback or already known.
-func (v *stateBuilder) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
-	link := v.Links[index]
-	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || v.hasNetwork(prefix, link.Attrs().Name) {
+func (s *stateBuilder) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
+	link := s.Links[index]
+	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || s.hasNetwork(prefix, link.Attrs().Name) {
 		return
 	}
-	v.Networks = append(v.Networks, reach.Network{
+	s.Networks = append(s.Networks, reach.Network{
 		Prefix: prefix, Interface: link.Attrs().Name, Source: source, Down: link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0,
 	})
 }
 
-func (v *stateBuilder) hasNetwork(prefix netip.Prefix, iface string) bool {
-	return slices.ContainsFunc(v.Networks, func(n reach.Network) bool { return n.Prefix == prefix && n.Interface == iface })
+func (s *stateBuilder) hasNetwork(prefix netip.Prefix, iface string) bool {
+	return slices.ContainsFunc(s.Networks, func(n reach.Network) bool { return n.Prefix == prefix && n.Interface == iface })
 }
 
-func (v *stateBuilder) addRoute(r netlink.Route) {
+func (s *stateBuilder) addRoute(r netlink.Route) {
 	to := Prefix(r.Dst)
 	if !to.IsValid() {
 		return
@@ -80,17 +80,17 @@ func (v *stateBuilder) addRoute(r netlink.Route) {
 			r.LinkIndex = hop.LinkIndex
 			r.Gw = hop.Gw
 			r.Via = hop.Via
-			v.addForeignRoute(to, r)
+			s.addForeignRoute(to, r)
 		}
 	case r.Protocol == Protocol: // installed by headgate
-		v.OwnRoutes = append(v.OwnRoutes, r)
+		s.OwnRoutes = append(s.OwnRoutes, r)
 	default:
-		v.addForeignRoute(to, r)
+		s.addForeignRoute(to, r)
 	}
 }
 
 // addForeignRoute classifies a route that headgate has not installed: as a default route, a connected network, or an ordinary route.
-func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
+func (s *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 	// Discards is set for routes of types such as blackhole and unreachable.
 	foreign := reach.ForeignRoute{
 		To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST,
@@ -98,30 +98,30 @@ func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 	if via, ok := r.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
 		foreign.Via = Addr(via.Addr)
 	}
-	if link := v.Links[r.LinkIndex]; link != nil && !foreign.Discards {
+	if link := s.Links[r.LinkIndex]; link != nil && !foreign.Discards {
 		foreign.Interface = link.Attrs().Name
-		foreign.Source = v.sourceAddress(foreign, r)
+		foreign.Source = s.sourceAddress(foreign, r)
 	}
 	switch {
 	case to.Bits() == 0:
-		v.Defaults = append(v.Defaults, foreign)
+		s.Defaults = append(s.Defaults, foreign)
 	case foreign.Via.IsValid() || foreign.Discards:
-		v.Routes = append(v.Routes, foreign)
-	case v.hasNetwork(to, foreign.Interface): // already known as a connected network
+		s.Routes = append(s.Routes, foreign)
+	case s.hasNetwork(to, foreign.Interface): // already known as a connected network
 	case to.Contains(foreign.Source):
 		// This is a connected network that no address shows: DHCPv6 assigns a /128, and a router advertisement adds the network.
 		if !to.IsSingleIP() {
-			v.addNetwork(to, r.LinkIndex, foreign.Source)
+			s.addNetwork(to, r.LinkIndex, foreign.Source)
 		}
-	case !v.belongsToSkippedAddress(foreign, r):
-		v.Routes = append(v.Routes, foreign)
+	case !s.belongsToSkippedAddress(foreign, r):
+		s.Routes = append(s.Routes, foreign)
 	}
 }
 
 // belongsToSkippedAddress reports whether a route without a gateway leads to the network of a VIP, or of an address that is not usable
 // yet. Either the route names a VIP as its source, or the kernel has added it for an address that addAddresses has skipped.
-func (v *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r netlink.Route) bool {
-	if v.vips[Addr(r.Src)] {
+func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r netlink.Route) bool {
+	if s.vips[Addr(r.Src)] {
 		return true
 	}
 	if r.Protocol != unix.RTPROT_KERNEL {
@@ -132,17 +132,17 @@ func (v *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r net
 
 // sourceAddress returns the address from which this host would send over a route. It prefers the route's src attribute, then the
 // host's address in the gateway's network, then an address within the destination, and last any address of the link.
-func (v *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route) netip.Addr {
-	if own := Addr(r.Src); own.IsGlobalUnicast() && !v.vips[own] {
+func (s *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route) netip.Addr {
+	if own := Addr(r.Src); own.IsGlobalUnicast() && !s.vips[own] {
 		return own
 	}
-	for _, n := range v.Networks {
+	for _, n := range s.Networks {
 		if n.Interface == foreign.Interface && n.Prefix.Contains(foreign.Via) && n.Source.Is6() == foreign.To.Addr().Is6() {
 			return n.Source
 		}
 	}
 	var first netip.Addr
-	for _, a := range v.sources[r.LinkIndex] {
+	for _, a := range s.sources[r.LinkIndex] {
 		if foreign.To.Contains(a) {
 			return a
 		}
@@ -153,17 +153,17 @@ func (v *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route
 	return first
 }
 
-func (v *stateBuilder) sortedState() State {
-	slices.SortFunc(v.Addresses, netip.Addr.Compare)
-	v.Addresses = slices.Compact(v.Addresses)
-	slices.SortFunc(v.Networks, func(a, b reach.Network) int {
+func (s *stateBuilder) sortedState() State {
+	slices.SortFunc(s.Addresses, netip.Addr.Compare)
+	s.Addresses = slices.Compact(s.Addresses)
+	slices.SortFunc(s.Networks, func(a, b reach.Network) int {
 		return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Interface, b.Interface))
 	})
 	// Sort stably, because among equal routes the kernel prefers the one that it lists first.
 	order := func(a, b reach.ForeignRoute) int { return cmp.Or(a.To.Compare(b.To), cmp.Compare(a.Metric, b.Metric)) }
-	slices.SortStableFunc(v.Routes, order)
-	slices.SortStableFunc(v.Defaults, order)
-	return v.State
+	slices.SortStableFunc(s.Routes, order)
+	slices.SortStableFunc(s.Defaults, order)
+	return s.State
 }
 
 // isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in vips. headgate adds

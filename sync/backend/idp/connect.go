@@ -26,20 +26,20 @@ const (
 // newTransport returns a transport that connects only to the endpoints of this identity provider URL. The endpoints come from the
 // routing model, which has resolved the hostname and rejected forbidden addresses. It uses no HTTP proxy and no keepalive.
 func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.Transport, error) {
-	peers, err := a.awaitEndpoints(ctx, u.Origin())
+	endpoints, err := a.awaitEndpoints(ctx, u.Origin())
 	if err != nil {
 		return nil, err
 	}
 	// The server is normally the URL's own host, but the setting internalURL can replace it.
-	server := a.fetch.ServerOf(u)
+	server := a.settings.ServerOf(u)
 	tlsConfig := &tls.Config{ServerName: server.Host, MinVersion: tls.VersionTLS12}
-	if a.fetch.CA != nil {
+	if a.settings.CA != nil {
 		tlsConfig.RootCAs = x509.NewCertPool()
-		tlsConfig.RootCAs.AppendCertsFromPEM(a.fetch.CA)
+		tlsConfig.RootCAs.AppendCertsFromPEM(a.settings.CA)
 	}
 	transport := &http.Transport{
 		// Use our own ctx, because the context that net/http passes to a dial is not cancelled with the request.
-		DialContext:     func(context.Context, string, string) (net.Conn, error) { return dial(ctx, peers) },
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return dial(ctx, endpoints) },
 		TLSClientConfig: tlsConfig, TLSHandshakeTimeout: fetchTimeout, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes,
 	}
 	if !server.TLS {
@@ -55,17 +55,17 @@ func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.
 func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]model.Peer, error) {
 	cache := a.cache
 	a.origins = withOrigin(a.origins, origin)
-	cache.update(a.fetch.ID, func(p *snapshot.Provider) { p.Origins = withOrigin(p.Origins, origin) })
+	cache.update(a.settings.ID, func(p *snapshot.Provider) { p.Origins = withOrigin(p.Origins, origin) })
 	for {
 		// Read the results of the latest build. The channel built is closed when the next build has finished.
 		cache.mu.Lock()
-		fetch := cache.wanted[a.fetch.ID]
+		latestSettings := cache.wanted[a.settings.ID]
 		upstreams := cache.upstreams
 		built := cache.built
 		cache.mu.Unlock()
 		var server provider.Server
-		if fetch != nil {
-			server = fetch.Servers[origin]
+		if latestSettings != nil {
+			server = latestSettings.Servers[origin]
 		}
 		if server.RefusalReason != "" {
 			return nil, errors.New(server.RefusalReason)
@@ -90,10 +90,10 @@ func withOrigin(origins []string, origin string) []string {
 }
 
 // dial tries the endpoints in random order, the healthy ones first.
-func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err error) {
+func dial(ctx context.Context, endpoints []model.Peer) (connection net.Conn, err error) {
 	var healthy, others []model.Peer
-	for _, i := range rand.Perm(len(peers)) {
-		if p := peers[i]; p.Down || p.Draining {
+	for _, i := range rand.Perm(len(endpoints)) {
+		if p := endpoints[i]; p.Down || p.Draining {
 			others = append(others, p)
 		} else {
 			healthy = append(healthy, p)

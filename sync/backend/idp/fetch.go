@@ -31,9 +31,9 @@ const (
 
 // fetchAttempt is one attempt to fetch an identity provider's OpenID metadata and signing keys.
 type fetchAttempt struct {
-	cache   *Cache
-	fetch   *provider.Fetch // such as the provider's issuer and trusted CAs
-	origins []string        // the servers that this attempt has needed so far
+	cache    *Cache
+	settings *provider.Fetch // such as the provider's issuer and trusted CAs
+	origins  []string        // the servers that this attempt has needed so far
 }
 
 // fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
@@ -53,28 +53,28 @@ type document struct {
 
 // run fetches the keys, after discovering their URL if none is configured. Its errors are shown to the authors of policies, so they do
 // not quote response bodies, and they stay the same while a failure lasts.
-func (a *fetchAttempt) run(ctx context.Context) (r fetchResult, err error) {
+func (a *fetchAttempt) run(ctx context.Context) (result fetchResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	defer func() { r.origins = a.origins }()
-	r.endpoints.Keys = a.fetch.KeysURL
-	if r.endpoints.Keys == "" {
-		r.endpoints, err = a.discover(ctx)
+	defer func() { result.origins = a.origins }()
+	result.endpoints.JWKS = a.settings.KeysURL
+	if result.endpoints.JWKS == "" {
+		result.endpoints, err = a.discover(ctx)
 		if err != nil {
-			return r, err
+			return result, err
 		}
 	}
-	keySet, err := a.get(ctx, r.endpoints.Keys)
+	keySet, err := a.get(ctx, result.endpoints.JWKS)
 	if err != nil {
-		return r, err
+		return result, err
 	}
-	r.keys, err = jwk.FromProviderSet(keySet.body)
+	result.keys, err = jwk.FromProviderSet(keySet.body)
 	if err != nil {
-		return r, errorAtURL(keySet.url, err)
+		return result, errorAtURL(keySet.url, err)
 	}
-	r.endpoints.Keys = keySet.url // the final URL, after redirects
-	r.lifetime = cacheLifetime(keySet.header)
-	return r, nil
+	result.endpoints.JWKS = keySet.url // the final URL, after redirects
+	result.lifetime = cacheLifetime(keySet.header)
+	return result, nil
 }
 
 // metadata is the provider's discovery document (OpenID Connect Discovery, section 4.2).
@@ -92,17 +92,17 @@ type metadata struct {
 
 // discover fetches and validates the discovery document. It reads the endpoints for a browser login only if the policy uses one.
 func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.ProviderEndpoints, err error) {
-	found, err := a.get(ctx, strings.TrimSuffix(a.fetch.Issuer, "/")+"/.well-known/openid-configuration")
+	found, err := a.get(ctx, strings.TrimSuffix(a.settings.Issuer, "/")+"/.well-known/openid-configuration")
 	if err != nil {
 		return endpoints, err
 	}
-	var m metadata
-	parseErr := json.Unmarshal(found.body, &m)
-	if parseErr != nil || m.Issuer == "" {
+	var discovered metadata
+	parseErr := json.Unmarshal(found.body, &discovered)
+	if parseErr != nil || discovered.Issuer == "" {
 		return endpoints, errorAtURL(found.url, errors.New("it is not the metadata of an OpenID provider"))
 	}
-	if m.Issuer != a.fetch.Issuer {
-		return endpoints, errorAtURL(found.url, fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(m.Issuer)))
+	if discovered.Issuer != a.settings.Issuer {
+		return endpoints, errorAtURL(found.url, fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
 	}
 	// Both helpers validate a URL from the document. required stores the first failure in err, and optional drops an invalid URL.
 	required := func(name, url string) string {
@@ -117,16 +117,16 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		}
 		return url
 	}
-	endpoints.Keys = required("jwks_uri", m.Keys)
-	if a.fetch.Login {
-		endpoints.Authorization = required("authorization_endpoint", m.Authorization)
-		endpoints.Token = required("token_endpoint", m.Token)
-		endpoints.UserInfo = optional(m.UserInfo)
-		endpoints.Revocation = optional(m.Revocation)
-		endpoints.EndSession = optional(m.EndSession)
-		endpoints.Offline = slices.Contains(m.Scopes, "offline_access")
+	endpoints.JWKS = required("jwks_uri", discovered.Keys)
+	if a.settings.Login {
+		endpoints.Authorization = required("authorization_endpoint", discovered.Authorization)
+		endpoints.Token = required("token_endpoint", discovered.Token)
+		endpoints.UserInfo = optional(discovered.UserInfo)
+		endpoints.Revocation = optional(discovered.Revocation)
+		endpoints.EndSession = optional(discovered.EndSession)
+		endpoints.SupportsOfflineAccess = slices.Contains(discovered.Scopes, "offline_access")
 		for _, method := range []string{"client_secret_basic", "client_secret_post", "client_secret_jwt", "private_key_jwt", "none"} {
-			if slices.Contains(m.AuthMethods, method) {
+			if slices.Contains(discovered.AuthMethods, method) {
 				endpoints.AuthMethods = append(endpoints.AuthMethods, method)
 			}
 		}
@@ -135,12 +135,12 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 }
 
 // parseReferencedURL parses target, a URL that was found in the response from referrer. It rejects a downgrade from https to http.
-func parseReferencedURL(from, to string) (provider.URL, error) {
-	u, err := provider.ParseURL(to)
+func parseReferencedURL(referrer, target string) (provider.URL, error) {
+	u, err := provider.ParseURL(target)
 	switch {
-	case to == "":
+	case target == "":
 		return u, errors.New("it is missing")
-	case err == nil && !u.Server.TLS && strings.HasPrefix(strings.ToLower(from), "https:"):
+	case err == nil && !u.Server.TLS && strings.HasPrefix(strings.ToLower(referrer), "https:"):
 		return u, errors.New("it leads from https to http")
 	}
 	return u, err
@@ -148,11 +148,11 @@ func parseReferencedURL(from, to string) (provider.URL, error) {
 
 // get fetches a URL, following up to maxRedirects redirects.
 func (a *fetchAttempt) get(ctx context.Context, url string) (document, error) {
-	from := url
+	referrer := url
 	for range maxRedirects + 1 {
-		u, err := parseReferencedURL(from, url)
+		u, err := parseReferencedURL(referrer, url)
 		if err != nil {
-			return document{}, errorAtURL(from, fmt.Errorf("its redirect cannot be followed: %w", err))
+			return document{}, errorAtURL(referrer, fmt.Errorf("its redirect cannot be followed: %w", err))
 		}
 		found, next, err := a.getOnce(ctx, url, u)
 		if err != nil {
@@ -161,10 +161,10 @@ func (a *fetchAttempt) get(ctx context.Context, url string) (document, error) {
 		if next == "" {
 			return found, nil
 		}
-		from = url
+		referrer = url
 		url = next
 	}
-	return document{}, errorAtURL(from, fmt.Errorf("it is redirected more than %d times", maxRedirects))
+	return document{}, errorAtURL(referrer, fmt.Errorf("it is redirected more than %d times", maxRedirects))
 }
 
 // getOnce sends one request. It returns either the document, or the target of a redirect in next.
@@ -180,7 +180,7 @@ func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) 
 	request.Header = http.Header{"Accept": {"application/json"}, "User-Agent": {"headgate"}}
 	// With the setting internalURL, the request bypasses the provider's public address. Many providers build their issuer from Host and
 	// this header.
-	if a.fetch.IsInternal(u) {
+	if a.settings.IsInternal(u) {
 		request.Header.Set("X-Forwarded-Proto", "https")
 	}
 	response, err := transport.RoundTrip(request)

@@ -69,43 +69,43 @@ func New(file string, log *slog.Logger) *Cache {
 
 // Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build. Each element of
 // shared must wrap a provider.Provider. Want never blocks.
-func (k *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.upstreams = upstreams
-	close(k.built)
-	k.built = make(chan struct{})
-	if k.wanted != nil && slices.Equal(shared, k.shared) {
+func (c *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.upstreams = upstreams
+	close(c.built)
+	c.built = make(chan struct{})
+	if c.wanted != nil && slices.Equal(shared, c.shared) {
 		return
 	}
-	k.shared = shared
-	k.wanted = map[string]*provider.Fetch{}
+	c.shared = shared
+	c.wanted = map[string]*provider.Fetch{}
 	for _, s := range shared {
 		fetch := s.Value.(provider.Provider).Fetch
-		k.wanted[fetch.ID] = fetch
+		c.wanted[fetch.ID] = fetch
 	}
-	wakeup.Send(k.wake)
+	wakeup.Send(c.wake)
 }
 
 // Changed receives a value when a provider in the result of Known is added or updated.
-func (k *Cache) Changed() <-chan struct{} { return k.changed }
+func (c *Cache) Changed() <-chan struct{} { return c.changed }
 
 // Known returns the providers, sorted by ID. An unchanged provider keeps its pointer. The caller must not modify them.
-func (k *Cache) Known() []*snapshot.Provider {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.sorted == nil {
-		k.sorted = slices.SortedFunc(maps.Values(k.known), func(a, b *snapshot.Provider) int { return strings.Compare(a.ID, b.ID) })
+func (c *Cache) Known() []*snapshot.Provider {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.sorted == nil {
+		c.sorted = slices.SortedFunc(maps.Values(c.known), func(a, b *snapshot.Provider) int { return strings.Compare(a.ID, b.ID) })
 	}
-	return k.sorted
+	return c.sorted
 }
 
 // Run refreshes the providers until ctx is cancelled. It then saves any pending changes and returns nil.
-func (k *Cache) Run(ctx context.Context) error {
+func (c *Cache) Run(ctx context.Context) error {
 	defer func() {
 		select {
-		case <-k.unsaved:
-			k.save()
+		case <-c.unsaved:
+			c.save()
 		default:
 		}
 	}()
@@ -118,17 +118,17 @@ func (k *Cache) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-k.unsaved:
-			k.save()
+		case <-c.unsaved:
+			c.save()
 			continue
-		case <-k.wake:
+		case <-c.wake:
 		case <-sweep:
 		}
-		k.mu.Lock()
-		wanted := k.wanted
-		k.mu.Unlock()
-		k.syncJobs(ctx, &running, jobs, wanted)
-		k.evictUnused(wanted, unusedSince)
+		c.mu.Lock()
+		wanted := c.wanted
+		c.mu.Unlock()
+		c.syncJobs(ctx, &running, jobs, wanted)
+		c.evictUnused(wanted, unusedSince)
 		if len(unusedSince) > 0 {
 			sweep = time.After(unusedRetention)
 		}
@@ -143,7 +143,7 @@ type refreshJob struct {
 }
 
 // syncJobs starts and stops jobs, so that each wanted provider has one.
-func (k *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[string]refreshJob, wanted map[string]*provider.Fetch) {
+func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[string]refreshJob, wanted map[string]*provider.Fetch) {
 	for id, j := range jobs {
 		if wanted[id] == nil {
 			j.stop()
@@ -156,7 +156,7 @@ func (k *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 			jobCtx, stop := context.WithCancel(ctx)
 			refreshNow := make(chan struct{}, 1)
 			j = refreshJob{stop: stop, refreshNow: refreshNow}
-			running.Go(func() { k.refreshLoop(jobCtx, id, refreshNow) })
+			running.Go(func() { c.refreshLoop(jobCtx, id, refreshNow) })
 		} else if needsImmediateRefresh(j.fetch, fetch) {
 			wakeup.Send(j.refreshNow)
 		}
@@ -177,21 +177,21 @@ func needsImmediateRefresh(before, after *provider.Fetch) bool {
 }
 
 // evictUnused removes providers that no policy has used for unusedRetention. It removes an unused provider without keys at once.
-func (k *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[string]time.Time) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for id, p := range k.known {
+func (c *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[string]time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, p := range c.known {
 		since, noted := unusedSince[id]
 		expired := noted && time.Since(since) >= unusedRetention
 		switch {
 		case wanted[id] != nil:
 			delete(unusedSince, id)
 		case p.Keys == nil || expired:
-			delete(k.known, id)
+			delete(c.known, id)
 			delete(unusedSince, id)
-			k.sorted = nil
+			c.sorted = nil
 			if p.Keys != nil { // only providers with keys are in the file
-				wakeup.Send(k.unsaved)
+				wakeup.Send(c.unsaved)
 			}
 		case !noted:
 			unusedSince[id] = time.Now()
@@ -200,19 +200,19 @@ func (k *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[s
 }
 
 // refreshLoop fetches one provider whenever its keys expire, and retries failures with backoff.
-func (k *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan struct{}) {
+func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan struct{}) {
 	retryDelay := minRetry
 	for {
-		k.mu.Lock()
-		fetch := k.wanted[id]
-		k.mu.Unlock()
+		c.mu.Lock()
+		fetch := c.wanted[id]
+		c.mu.Unlock()
 		pause := minRetry
 		if fetch != nil { // if it is nil, this job is about to be stopped
-			found, err := (&fetchAttempt{cache: k, fetch: fetch}).run(ctx)
+			found, err := (&fetchAttempt{cache: c, settings: fetch}).run(ctx)
 			if ctx.Err() != nil {
 				return
 			}
-			k.recordResult(fetch, found, err)
+			c.recordResult(fetch, found, err)
 			if err == nil {
 				pause = found.lifetime
 				retryDelay = minRetry
@@ -231,8 +231,8 @@ func (k *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 }
 
 // recordResult stores and logs the outcome of a fetch. A failed fetch keeps the previous keys and endpoints.
-func (k *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error) {
-	before, after := k.update(fetch.ID, func(p *snapshot.Provider) {
+func (c *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error) {
+	before, after := c.update(fetch.ID, func(p *snapshot.Provider) {
 		p.Origins = found.origins // the servers that the builds must keep resolving
 		if err != nil {
 			p.Err = err.Error()
@@ -248,41 +248,41 @@ func (k *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error
 	renewed := !slices.Equal(before.Keys, after.Keys)
 	switch {
 	case after.Err != "" && before.Err == "":
-		k.log.Warn("identity provider is unavailable", "issuer", fetch.Issuer, "err", err, "kept", len(after.Keys))
+		c.log.Warn("identity provider is unavailable", "issuer", fetch.Issuer, "err", err, "kept", len(after.Keys))
 	case after.Err == "" && (before.Err != "" || renewed):
-		k.log.Info("keys of identity provider fetched", "issuer", fetch.Issuer, "keys", len(after.Keys))
+		c.log.Info("keys of identity provider fetched", "issuer", fetch.Issuer, "keys", len(after.Keys))
 	}
 	if renewed || !reflect.DeepEqual(before.Endpoints, after.Endpoints) {
-		wakeup.Send(k.unsaved)
+		wakeup.Send(c.unsaved)
 	}
 }
 
 // update applies change to a copy of a provider's entry. If the copy differs, it stores the copy and signals Changed.
-func (k *Cache) update(id string, change func(*snapshot.Provider)) (before, after snapshot.Provider) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (c *Cache) update(id string, change func(*snapshot.Provider)) (before, after snapshot.Provider) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	before.ID = id
-	if k.known[id] != nil {
-		before = *k.known[id]
+	if c.known[id] != nil {
+		before = *c.known[id]
 	}
 	after = before
 	change(&after)
 	if !reflect.DeepEqual(before, after) {
-		k.known[id] = new(after)
-		k.sorted = nil
-		wakeup.Send(k.changed)
+		c.known[id] = new(after)
+		c.sorted = nil
+		wakeup.Send(c.changed)
 	}
 	return before, after
 }
 
-func (k *Cache) save() {
+func (c *Cache) save() {
 	stored := []snapshot.Provider{}
-	for _, p := range k.Known() {
+	for _, p := range c.Known() {
 		if p.Keys != nil {
 			stored = append(stored, snapshot.Provider{ID: p.ID, Endpoints: p.Endpoints, Keys: p.Keys, KeysSince: p.KeysSince})
 		}
 	}
-	if err := statefile.Save(k.file, stored, 0o640); err != nil {
-		k.log.Error("last good keys of providers not saved", "err", err)
+	if err := statefile.Save(c.file, stored, 0o640); err != nil {
+		c.log.Error("last good keys of providers not saved", "err", err)
 	}
 }

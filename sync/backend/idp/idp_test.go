@@ -66,8 +66,8 @@ func startProvider(t *testing.T, handlers map[string]http.HandlerFunc) *fakeProv
 	return s
 }
 
-func (s *fakeProvider) ca() string {
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
+func (p *fakeProvider) ca() string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw}))
 }
 
 // buildModel imitates the build of the routing model, which tells the Cache the providers to fetch and their servers' addresses. Every
@@ -151,7 +151,7 @@ func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	s := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
 	p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
 	want := snapshot.ProviderEndpoints{
-		Keys: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, Offline: true,
+		JWKS: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, SupportsOfflineAccess: true,
 	}
 	if fmt.Sprint(p.Endpoints) != fmt.Sprint(want) || len(p.Keys) != 1 || p.Err != "" {
 		t.Errorf("got %+v, want one key and %+v", p, want)
@@ -212,8 +212,8 @@ func TestStoredKeysSurviveRestartDuringProviderOutage(t *testing.T) {
 	if len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) || p.KeysSince != first.KeysSince {
 		t.Errorf("after a restart: %+v, want the key and timestamp of %+v", p, first)
 	}
-	if p.Endpoints.Keys != s.URL+"/keys" {
-		t.Errorf("after a restart, the URL of the keys is %q", p.Endpoints.Keys)
+	if p.Endpoints.JWKS != s.URL+"/keys" {
+		t.Errorf("after a restart, the URL of the keys is %q", p.Endpoints.JWKS)
 	}
 }
 

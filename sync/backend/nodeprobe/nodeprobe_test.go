@@ -56,12 +56,12 @@ func withTestProber(t *testing.T, test func(*testing.T, *testProber)) {
 }
 
 // expectAfter advances the clock, and checks that the verdict for key is "up", "down" or "unknown".
-func (b *testProber) expectAfter(t *testing.T, d time.Duration, want string) {
+func (tp *testProber) expectAfter(t *testing.T, d time.Duration, want string) {
 	t.Helper()
 	<-time.After(d)
 	synctest.Wait()
 	got := "unknown"
-	if p, known := b.Results()[key]; known {
+	if p, known := tp.Results()[key]; known {
 		got = "down"
 		if p.Up {
 			got = "up"

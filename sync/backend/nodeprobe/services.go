@@ -224,7 +224,7 @@ func (s *Services) prepareRound(
 // runRound probes a path and schedules its next round. If the first target responds, that usually takes a single connection.
 // Otherwise it tries the other targets, and also an unused "control" port on each pod, so at most 2 × reach.MaxProbeTargets
 // connections. A reset from the control port shows that the pod is reachable, and only its application port is not responding.
-func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.ServiceRound, started time.Time) {
+func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.ServiceRound, started time.Time) {
 	var targets, controls []netip.AddrPort
 	for _, p := range round.Sample {
 		targets = append(targets, p.Address)
@@ -238,23 +238,23 @@ func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.Servi
 		otherTargets := targets[1:]
 		outcomes := s.connectAll(ctx, round.Source, slices.Concat(otherTargets, controls))
 		round.Outcomes = append(round.Outcomes, outcomes[:len(otherTargets)]...)
-		round.Controls = outcomes[len(otherTargets):]
-	case e.monitor.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
-		round.Controls = s.connectAll(ctx, round.Source, controls[:1])
+		round.ControlOutcomes = outcomes[len(otherTargets):]
+	case entry.monitor.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
+		round.ControlOutcomes = s.connectAll(ctx, round.Source, controls[:1])
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !slices.Contains(round.Outcomes, inconclusive) && !slices.Contains(round.Controls, inconclusive) {
-		e.monitor.RecordRound(e.path, round)
+	if !slices.Contains(round.Outcomes, inconclusive) && !slices.Contains(round.ControlOutcomes, inconclusive) {
+		entry.monitor.RecordRound(entry.path, round)
 	}
 	switch {
-	case e.monitor.Verdict.Failing():
-		e.due = started.Add(s.config.Interval)
-	case e.monitor.Suspicious(): // a failure is not confirmed yet, so probe again in the next batch
-		e.due = started
+	case entry.monitor.Verdict.Failing():
+		entry.due = started.Add(s.config.Interval)
+	case entry.monitor.Suspicious(): // a failure is not confirmed yet, so probe again in the next batch
+		entry.due = started
 	default:
-		e.due = started.Add(healthyIntervals * s.config.Interval)
+		entry.due = started.Add(healthyIntervals * s.config.Interval)
 	}
 }
 

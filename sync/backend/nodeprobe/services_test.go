@@ -225,7 +225,7 @@ func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 		c.expectVerdicts(t, "10.50.0.101 open")
 
 		// With SNAT.Never, both paths are probed from the host's own address.
-		c.probes.SNAT.Never = true
+		c.probes.SNAT.NeverVIP = true
 		c.setPaths(paths...)
 		c.expectVerdicts(t, "10.50.0.101 open, 10.50.0.101 open")
 		c.setPaths()

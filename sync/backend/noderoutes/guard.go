@@ -63,14 +63,14 @@ func linksByName(s hostnet.State) map[string]*netlink.LinkAttrs {
 
 // validate returns the route's interface, or an error if the route is unsafe or cannot be installed. r.To is a node's pod network, and
 // r.Via is the node's address.
-func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
+func (v *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 	if err := checkWellFormed(r); err != nil {
 		return nil, err
 	}
-	if err := g.checkNoConflict(r); err != nil {
+	if err := v.checkNoConflict(r); err != nil {
 		return nil, err
 	}
-	link := g.links[r.Interface]
+	link := v.links[r.Interface]
 	onLink := func(n reach.Network) bool { return n.Interface == r.Interface && n.Prefix.Contains(r.Via) }
 	usesTunnel := r.Tunnel != reach.Tunnel{}
 	switch {
@@ -78,25 +78,25 @@ func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 		return nil, fmt.Errorf("this host has no interface %q", r.Interface)
 	case link.Flags&net.FlagUp == 0:
 		return nil, fmt.Errorf("%s is down", r.Interface)
-	case !slices.Contains(g.host.Addresses, r.Source):
+	case !slices.Contains(v.host.Addresses, r.Source):
 		return nil, fmt.Errorf("the source %s is not a fixed address of this host", r.Source)
-	case !usesTunnel && !slices.ContainsFunc(g.host.Networks, onLink): // without a tunnel, the node must be directly connected
+	case !usesTunnel && !slices.ContainsFunc(v.host.Networks, onLink): // without a tunnel, the node must be directly connected
 		return nil, fmt.Errorf("the node %s is not on a network of %s", r.Via, r.Interface)
 	}
 	return link, nil
 }
 
 // checkNoConflict rejects a route that leads to this host itself, or that covers a protected address or a connected network.
-func (g *routeValidator) checkNoConflict(r reach.Route) error {
-	if g.own[r.Via] {
+func (v *routeValidator) checkNoConflict(r reach.Route) error {
+	if v.own[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
 	}
 	// It is enough to check the first protected address at or after the start of the network.
-	at, _ := slices.BinarySearchFunc(g.protected, r.To.Addr(), func(p protectedAddress, a netip.Addr) int { return p.address.Compare(a) })
-	if at < len(g.protected) && r.To.Contains(g.protected[at].address) {
-		return fmt.Errorf("%s covers %s, %s", r.To, g.protected[at].address, g.protected[at].description)
+	at, _ := slices.BinarySearchFunc(v.protected, r.To.Addr(), func(p protectedAddress, a netip.Addr) int { return p.address.Compare(a) })
+	if at < len(v.protected) && r.To.Contains(v.protected[at].address) {
+		return fmt.Errorf("%s covers %s, %s", r.To, v.protected[at].address, v.protected[at].description)
 	}
-	for _, n := range g.host.Networks {
+	for _, n := range v.host.Networks {
 		if n.Prefix.Overlaps(r.To) {
 			return fmt.Errorf("%s overlaps %s, the network of %s", r.To, n.Prefix, n.Interface)
 		}

@@ -52,34 +52,34 @@ func (k *kernel) read() (kernelState, error) {
 	if err != nil {
 		return kernelState{}, err
 	}
-	c := kernelState{State: s, devices: map[string]*device{}}
+	state := kernelState{State: s, devices: map[string]*device{}}
 	for _, link := range s.Links {
 		vxlan, ok := link.(*netlink.Vxlan)
 		if !ok || !deviceName.MatchString(vxlan.Name) {
 			continue // not one of our devices
 		}
-		c.devices[vxlan.Name], err = k.readDevice(vxlan)
+		state.devices[vxlan.Name], err = k.readDevice(vxlan)
 		if err != nil {
 			return kernelState{}, err
 		}
 	}
-	return c, nil
+	return state, nil
 }
 
 // routes converts headgate's kernel routes back into the form in which the daemon requests them. It omits routes without a node or
 // source address.
-func (c kernelState) routes() map[netip.Prefix]reach.RouteState {
+func (s kernelState) routes() map[netip.Prefix]reach.RouteState {
 	states := map[netip.Prefix]reach.RouteState{}
-	for _, own := range c.OwnRoutes {
-		link := c.Links[own.LinkIndex]
+	for _, own := range s.OwnRoutes {
+		link := s.Links[own.LinkIndex]
 		if link == nil || own.Priority != Metric { // netlink calls the metric Priority
 			continue
 		}
 		r := reach.Route{To: hostnet.Prefix(own.Dst), Via: hostnet.Addr(own.Gw), Interface: link.Attrs().Name, Source: hostnet.Addr(own.Src)}
 		// For a route through a tunnel, the node's address comes from the device's neighbour and forwarding tables.
-		if d := c.devices[r.Interface]; d != nil {
-			mac := d.macs[r.Via]
-			r.Via = d.nodes[mac]
+		if d := s.devices[r.Interface]; d != nil {
+			mac := d.macByGateway[r.Via]
+			r.Via = d.nodeByMAC[mac]
 			r.Interface = d.Alias
 			r.Tunnel = reach.Tunnel{VNI: uint32(d.VxlanId), Port: uint16(d.Port), MAC: mac}
 		}

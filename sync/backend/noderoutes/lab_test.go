@@ -92,9 +92,9 @@ func (l *lab) path(name string) string { return filepath.Join(l.dir, name) }
 func (l *lab) log() *slog.Logger       { return slog.New(slog.NewTextHandler(l.Output(), nil)) }
 
 func (l *lab) startReconciler() {
-	var k *Reconciler
+	var reconciler *Reconciler
 	l.must(l.edge.Do(func() (err error) {
-		k, err = New(Config{
+		reconciler, err = New(Config{
 			File: l.path("routes"), VIPs: []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")}, Yield: func() {}, Log: l.log(),
 			OtherEdgeHosts: func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
 			IsProxy:        func(uid int) bool { return uid == 0 },
@@ -105,13 +105,13 @@ func (l *lab) startReconciler() {
 	// Use a new lock file each time, because a child process that a parallel test has just forked may still hold the old lock.
 	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
-	l.reconciler = k
-	serve := func(ctx context.Context) error { return s.Serve(ctx, k) }
+	l.reconciler = reconciler
+	serve := func(ctx context.Context) error { return s.Serve(ctx, reconciler) }
 	cleanup := func() {
-		k.Close()
+		reconciler.Close()
 		_ = s.Close()
 	}
-	l.stopReconciler = l.runInBackground(cleanup, k.Run, serve)
+	l.stopReconciler = l.runInBackground(cleanup, reconciler.Run, serve)
 }
 
 func (l *lab) startClient() {

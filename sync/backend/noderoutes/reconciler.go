@@ -86,26 +86,26 @@ func New(c Config) (*Reconciler, error) {
 }
 
 // Close releases the sockets. The routes stay.
-func (k *Reconciler) Close() {
-	k.events.Close()
-	k.kernel.close()
-	k.aborter.socket.Close()
+func (reconciler *Reconciler) Close() {
+	reconciler.events.Close()
+	reconciler.kernel.close()
+	reconciler.aborter.socket.Close()
 }
 
 // Run reconciles the routes until ctx is cancelled. It leaves them in the kernel when it returns.
-func (k *Reconciler) Run(ctx context.Context) error {
-	defer close(k.ended)
+func (reconciler *Reconciler) Run(ctx context.Context) error {
+	defer close(reconciler.ended)
 	g, ctx := errgroup.WithContext(ctx)
-	stored := k.loadRoutes()
-	g.Go(func() error { k.saveLoop(ctx, stored); return nil })
-	g.Go(func() error { k.monitor(ctx); return nil })
+	stored := reconciler.loadRoutes()
+	g.Go(func() error { reconciler.saveLoop(ctx, stored); return nil })
+	g.Go(func() error { reconciler.monitor(ctx); return nil })
 	g.Go(func() error {
-		return k.events.Run(ctx, func() bool {
-			err := k.reconcile(stored)
-			if err != nil && !k.failing {
-				k.config.Log.Error("cannot check the routes to pods; trying again", "err", err)
+		return reconciler.events.Run(ctx, func() bool {
+			err := reconciler.reconcile(stored)
+			if err != nil && !reconciler.failing {
+				reconciler.config.Log.Error("cannot check the routes to pods; trying again", "err", err)
 			}
-			k.failing = err != nil
+			reconciler.failing = err != nil
 			return err == nil
 		})
 	})
@@ -113,39 +113,39 @@ func (k *Reconciler) Run(ctx context.Context) error {
 }
 
 // Observed returns the latest state of the routes and neighbours. It is safe for concurrent use.
-func (k *Reconciler) Observed() reach.Observed {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.observed
+func (reconciler *Reconciler) Observed() reach.Observed {
+	reconciler.mu.Lock()
+	defer reconciler.mu.Unlock()
+	return reconciler.observed
 }
 
 // setDesired replaces the desired state, triggers a pass, and returns the new generation.
-func (k *Reconciler) setDesired(d reach.Desired) uint64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.desired = d
-	k.lastContact = time.Now()
-	k.generation++
-	k.events.Trigger()
-	wakeup.Send(k.unsaved)
-	return k.generation
+func (reconciler *Reconciler) setDesired(d reach.Desired) uint64 {
+	reconciler.mu.Lock()
+	defer reconciler.mu.Unlock()
+	reconciler.desired = d
+	reconciler.lastContact = time.Now()
+	reconciler.generation++
+	reconciler.events.Trigger()
+	wakeup.Send(reconciler.unsaved)
+	return reconciler.generation
 }
 
 // reconcile runs one pass. stored are the routes from Config.File, which only the first pass may use.
-func (k *Reconciler) reconcile(stored []reach.Route) error {
-	k.mu.Lock()
-	desired := k.desired
-	generation := k.generation
-	before := k.observed.Routes
-	k.mu.Unlock()
-	isFirstPass := before == nil
+func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
+	reconciler.mu.Lock()
+	desired := reconciler.desired
+	generation := reconciler.generation
+	previousRoutes := reconciler.observed.Routes
+	reconciler.mu.Unlock()
+	isFirstPass := previousRoutes == nil
 	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
-	nothingToManage := len(before) == 0 && len(desired.Routes) == 0 && len(desired.Watch) == 0
-	if nothingToManage && !isFirstPass && !k.failing {
-		k.publish(desired.Routes, generation, hostnet.State{}, before)
+	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.Watch) == 0
+	if nothingToManage && !isFirstPass && !reconciler.failing {
+		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes)
 		return nil
 	}
-	current, err := k.kernel.read()
+	current, err := reconciler.kernel.read()
 	if err != nil {
 		return err
 	}
@@ -153,11 +153,11 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
 	p := &reconcilePass{
-		kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.OtherEdgeHosts()),
+		kernel: reconciler.kernel, current: current, validator: newRouteValidator(current.State, reconciler.config.VIPs, reconciler.config.OtherEdgeHosts()),
 	}
 	err = p.apply(desired.Routes)
-	p.logChanges(k.config.Log, before)
-	k.publish(desired.Routes, generation, current.State, p.states)
+	p.logChanges(reconciler.config.Log, previousRoutes)
+	reconciler.publish(desired.Routes, generation, current.State, p.states)
 	return err
 }
 
@@ -177,25 +177,25 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 }
 
 // publish records the result of a pass.
-func (k *Reconciler) publish(routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.generation == 0 { // until the daemon sends a state, the inherited routes count as desired
-		k.desired.Routes = routes
+func (reconciler *Reconciler) publish(routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
+	reconciler.mu.Lock()
+	defer reconciler.mu.Unlock()
+	if reconciler.generation == 0 { // until the daemon sends a state, the inherited routes count as desired
+		reconciler.desired.Routes = routes
 	}
-	if k.observed.Routes == nil || !maps.Equal(k.observed.Routes, states) {
-		k.observed.Routes = states
-		k.version = rand.Text()
+	if reconciler.observed.Routes == nil || !maps.Equal(reconciler.observed.Routes, states) {
+		reconciler.observed.Routes = states
+		reconciler.version = rand.Text()
 	}
-	k.appliedGeneration = generation
-	k.host = hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
-	k.notifyWaiters()
+	reconciler.appliedGeneration = generation
+	reconciler.host = hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
+	reconciler.notifyWaiters()
 }
 
 // notifyWaiters wakes the daemon's long-polling HTTP requests, which wait for a new state. The caller must hold the mutex.
-func (k *Reconciler) notifyWaiters() {
-	close(k.updated)
-	k.updated = make(chan struct{})
+func (reconciler *Reconciler) notifyWaiters() {
+	close(reconciler.updated)
+	reconciler.updated = make(chan struct{})
 }
 
 // timeUntilNextCheck returns the time until the next tick of the neighbour check. It skips a tick that is very close: a node is
@@ -209,7 +209,7 @@ func timeUntilNextCheck() time.Duration {
 }
 
 // monitor periodically checks the neighbours, aborts stuck connections, and passes on the request for a lower priority.
-func (k *Reconciler) monitor(ctx context.Context) {
+func (reconciler *Reconciler) monitor(ctx context.Context) {
 	lowerPriorityReason := ""
 	for {
 		select {
@@ -217,27 +217,27 @@ func (k *Reconciler) monitor(ctx context.Context) {
 			return
 		case <-time.After(timeUntilNextCheck()):
 		}
-		k.mu.Lock()
-		desired := k.desired
-		host := k.host
-		if time.Since(k.lastContact) > desiredStateTTL {
+		reconciler.mu.Lock()
+		desired := reconciler.desired
+		host := reconciler.host
+		if time.Since(reconciler.lastContact) > desiredStateTTL {
 			desired = reach.Desired{}
 		}
-		k.mu.Unlock()
+		reconciler.mu.Unlock()
 		if desired.LowerPriorityReason != lowerPriorityReason {
 			lowerPriorityReason = desired.LowerPriorityReason
-			k.config.LowerPriority(ctx, lowerPriorityReason)
+			reconciler.config.LowerPriority(ctx, lowerPriorityReason)
 		}
-		verdicts := k.neighbours.check(desired.Watch, host)
-		k.mu.Lock()
-		if !maps.Equal(k.observed.Neighbours, verdicts) {
-			k.observed.Neighbours = verdicts
-			k.version = rand.Text()
-			k.notifyWaiters()
+		verdicts := reconciler.neighbours.check(desired.Watch, host)
+		reconciler.mu.Lock()
+		if !maps.Equal(reconciler.observed.Neighbours, verdicts) {
+			reconciler.observed.Neighbours = verdicts
+			reconciler.version = rand.Text()
+			reconciler.notifyWaiters()
 		}
-		k.mu.Unlock()
+		reconciler.mu.Unlock()
 		// Unreachable lists the networks of unreachable nodes. Abandoned lists the removed endpoints whose nodes are dead.
-		k.aborter.abortStuck(desired.Unreachable)
-		k.aborter.resetAbandoned(desired.Abandoned)
+		reconciler.aborter.abortStuck(desired.Unreachable)
+		reconciler.aborter.resetAbandoned(desired.Abandoned)
 	}
 }

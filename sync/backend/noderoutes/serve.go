@@ -21,48 +21,48 @@ const (
 
 // ServeHTTP responds with the observed state of the routes and neighbours. A PUT first replaces the desired state, and waits until it
 // is applied.
-func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (reconciler *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var generation uint64 // numbers the desired states; it stays 0 for a GET, which waits for none
 	switch r.Method {
 	case http.MethodGet: // There is nothing to apply.
 	case http.MethodPut:
-		d, err := readDesired(r.Body, k.config.Yield)
+		d, err := readDesired(r.Body, reconciler.config.Yield)
 		if err != nil {
 			http.Error(w, "invalid list of routes: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		generation = k.setDesired(d)
+		generation = reconciler.setDesired(d)
 	default:
 		http.Error(w, "use GET or PUT", http.StatusMethodNotAllowed)
 		return
 	}
 	knownVersion := r.URL.Query().Get("after")
-	hasState := k.awaitState(r.Context(), generation, knownVersion)
+	hasState := reconciler.awaitState(r.Context(), generation, knownVersion)
 	if !hasState {
 		http.Error(w, "it is stopping, or cannot read the kernel's routes", http.StatusServiceUnavailable)
 		return
 	}
-	k.mu.Lock()
-	observed := k.observed
-	w.Header().Set(versionHeader, k.version)
-	w.Header().Set(inheritedHeader, strconv.FormatBool(k.generation == 0))
-	k.mu.Unlock()
+	reconciler.mu.Lock()
+	observed := reconciler.observed
+	w.Header().Set(versionHeader, reconciler.version)
+	w.Header().Set(inheritedHeader, strconv.FormatBool(reconciler.generation == 0))
+	reconciler.mu.Unlock()
 	w.Header().Set("Content-Type", "application/jsonl")
-	_ = writeObserved(w, observed, k.config.Yield) // an error only means that the client has disconnected
+	_ = writeObserved(w, observed, reconciler.config.Yield) // an error only means that the client has disconnected
 }
 
 // awaitState waits until the given generation of the desired state is applied, and the observed version differs from knownVersion.
 // After pollLimit, it settles for the current state. It returns false if there is no state yet, or if the Reconciler has stopped.
-func (k *Reconciler) awaitState(ctx context.Context, generation uint64, knownVersion string) bool {
+func (reconciler *Reconciler) awaitState(ctx context.Context, generation uint64, knownVersion string) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollLimit)
 	defer cancel()
 	for {
-		k.mu.Lock()
-		k.lastContact = time.Now() // shows that the daemon is alive, so that its desired state does not expire
-		hasState := k.observed.Routes != nil
-		updated := k.updated // closed at the next change
-		ready := hasState && k.appliedGeneration >= generation && k.version != knownVersion
-		k.mu.Unlock()
+		reconciler.mu.Lock()
+		reconciler.lastContact = time.Now() // shows that the daemon is alive, so that its desired state does not expire
+		hasState := reconciler.observed.Routes != nil
+		updated := reconciler.updated // closed at the next change
+		ready := hasState && reconciler.appliedGeneration >= generation && reconciler.version != knownVersion
+		reconciler.mu.Unlock()
 		if ready {
 			return true
 		}
@@ -70,7 +70,7 @@ func (k *Reconciler) awaitState(ctx context.Context, generation uint64, knownVer
 		case <-updated:
 		case <-ctx.Done():
 			return hasState
-		case <-k.ended:
+		case <-reconciler.ended:
 			return false
 		}
 	}

@@ -37,8 +37,8 @@ func (id tunnelID) name() string {
 // tunnelEntries are the two tables through which a VXLAN device finds the node for a route. The route's gateway maps to the MAC
 // address of the node's own VXLAN device, and that maps to the node's IP address.
 type tunnelEntries struct {
-	macs  map[netip.Addr]string // the neighbour table
-	nodes map[string]netip.Addr // the forwarding database
+	macByGateway map[netip.Addr]string // the neighbour table
+	nodeByMAC    map[string]netip.Addr // the forwarding database
 }
 
 func newEntries() tunnelEntries {
@@ -72,9 +72,9 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 				continue // not ours, because headgate adds only permanent entries
 			}
 			if n.Family == unix.AF_BRIDGE {
-				d.nodes[n.HardwareAddr.String()] = hostnet.Addr(n.IP)
+				d.nodeByMAC[n.HardwareAddr.String()] = hostnet.Addr(n.IP)
 			} else {
-				d.macs[hostnet.Addr(n.IP)] = n.HardwareAddr.String()
+				d.macByGateway[hostnet.Addr(n.IP)] = n.HardwareAddr.String()
 			}
 		}
 	}
@@ -136,26 +136,26 @@ func isUnicastEthernetMAC(mac net.HardwareAddr) bool {
 
 // addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
 func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
-	if otherNode := t.wanted.nodes[mac]; otherNode.IsValid() && otherNode != node {
+	if otherNode := t.wanted.nodeByMAC[mac]; otherNode.IsValid() && otherNode != node {
 		return fmt.Errorf("the node %s has the same VtepMAC, %s", otherNode, mac)
 	}
-	if otherMAC := t.wanted.macs[gateway]; otherMAC != "" && otherMAC != mac {
-		return fmt.Errorf("the pods of the node %s also begin at %s", t.wanted.nodes[otherMAC], gateway)
+	if otherMAC := t.wanted.macByGateway[gateway]; otherMAC != "" && otherMAC != mac {
+		return fmt.Errorf("the pods of the node %s also begin at %s", t.wanted.nodeByMAC[otherMAC], gateway)
 	}
-	t.wanted.nodes[mac] = node
-	t.wanted.macs[gateway] = mac
+	t.wanted.nodeByMAC[mac] = node
+	t.wanted.macByGateway[gateway] = mac
 	d := t.device
-	if d.nodes[mac] != node {
+	if d.nodeByMAC[mac] != node {
 		if err := p.Netlink.NeighSet(d.forwardingEntry(mac, node)); err != nil {
 			return fmt.Errorf("add the node to %s: %w", d.Name, err)
 		}
-		d.nodes[mac] = node
+		d.nodeByMAC[mac] = node
 	}
-	if d.macs[gateway] != mac {
+	if d.macByGateway[gateway] != mac {
 		if err := p.Netlink.NeighSet(d.neighbourEntry(gateway, mac)); err != nil {
 			return fmt.Errorf("add the neighbour to %s: %w", d.Name, err)
 		}
-		d.macs[gateway] = mac
+		d.macByGateway[gateway] = mac
 	}
 	return nil
 }
@@ -195,15 +195,15 @@ func (p *reconcilePass) removeUnusedTunnels() error {
 
 func (p *reconcilePass) removeUnusedEntries(d *device, keep tunnelEntries) error {
 	var firstErr error
-	for gateway, mac := range d.macs {
-		if keep.macs[gateway] == "" {
+	for gateway, mac := range d.macByGateway {
+		if keep.macByGateway[gateway] == "" {
 			p.yield()
 			err := p.Netlink.NeighDel(d.neighbourEntry(gateway, mac))
 			firstErr = cmp.Or(firstErr, ignoreNotFound(err))
 		}
 	}
-	for mac, node := range d.nodes {
-		if !keep.nodes[mac].IsValid() {
+	for mac, node := range d.nodeByMAC {
+		if !keep.nodeByMAC[mac].IsValid() {
 			p.yield()
 			err := p.Netlink.NeighDel(d.forwardingEntry(mac, node))
 			firstErr = cmp.Or(firstErr, ignoreNotFound(err))

@@ -18,20 +18,20 @@ type nodeFamily struct{ node, family string }
 
 // logFreeze logs when the planner freezes or resumes. It freezes if most nodes become unreachable at once, because the fault is then
 // probably this host's. why is empty while it is not frozen.
-func (j *changeLogger) logFreeze(why string) {
+func (l *changeLogger) logFreeze(why string) {
 	switch {
-	case why != "" && !j.frozen:
-		j.log.Warn("most nodes are lost at once: their endpoints are kept, and this host is graded down", "why", why)
-	case why == "" && j.frozen:
-		j.log.Info("most nodes answer again")
+	case why != "" && !l.frozen:
+		l.log.Warn("most nodes are lost at once: their endpoints are kept, and this host is graded down", "why", why)
+	case why == "" && l.frozen:
+		l.log.Info("most nodes answer again")
 	}
-	j.frozen = why != ""
+	l.frozen = why != ""
 }
 
 // logWayChanges logs each node and address family whose way has changed since the last call. A node can be listed several times. It
 // counts as unreachable if any of its entries is down.
-func (j *changeLogger) logWayChanges(p *reach.Planner) {
-	next := make(map[nodeFamily]reach.Way, len(j.last))
+func (l *changeLogger) logWayChanges(p *reach.Planner) {
+	next := make(map[nodeFamily]reach.Way, len(l.last))
 	p.EachWay(func(node, family string, way reach.Way, state reach.State) {
 		key := nodeFamily{node, family}
 		switch {
@@ -41,17 +41,17 @@ func (j *changeLogger) logWayChanges(p *reach.Planner) {
 		case state == reach.Up:
 			next[key] = way
 		default: // not known yet, so keep the previous way
-			next[key] = j.last[key]
+			next[key] = l.last[key]
 		}
 	})
 	for key, way := range next {
 		switch way {
-		case j.last[key]: // unchanged
+		case l.last[key]: // unchanged
 		case reach.WayNone:
-			j.log.Warn("pods of a node are not reached: see headgate reach", "node", key.node, "family", key.family)
+			l.log.Warn("pods of a node are not reached: see headgate reach", "node", key.node, "family", key.family)
 		default:
-			j.log.Info("pods of a node are reached", "node", key.node, "family", key.family, "way", way)
+			l.log.Info("pods of a node are reached", "node", key.node, "family", key.family, "way", way)
 		}
 	}
-	j.last = next
+	l.last = next
 }

@@ -46,13 +46,13 @@ type Manager struct {
 	// noNodes is set while the cluster has no Nodes. Reports of the VIP process then trigger a new plan only if routes are still installed.
 	noNodes atomic.Bool
 
-	mu        sync.Mutex // guards all below
-	planner   *reach.Planner
-	plan      reach.Plan
-	aborting  []netip.Prefix // the unreachable networks of the last plan that the proxy has received
-	applied   *reach.Table   // that plan's table of reachable pods; compared by pointer
-	timer     *time.Timer    // signals Changed when the plan asks to be recomputed
-	changeLog changeLogger
+	mu                 sync.Mutex // guards all below
+	planner            *reach.Planner
+	plan               reach.Plan
+	appliedUnreachable []netip.Prefix // the unreachable networks of the last plan that the proxy has received
+	appliedTable       *reach.Table   // that plan's table of reachable pods; compared by pointer
+	timer              *time.Timer    // signals Changed when the plan asks to be recomputed
+	changeLog          changeLogger
 }
 
 // New returns a Manager. If the host's network cannot be read, it logs that and plans nothing, so the proxy uses all endpoints unchanged.
@@ -73,139 +73,139 @@ func New(c Config) *Manager {
 }
 
 // Run watches the network and runs the probes until ctx is cancelled. The routes stay in the kernel afterwards.
-func (k *Manager) Run(ctx context.Context) error {
+func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return k.routes.Run(ctx) })
-	g.Go(func() error { return k.prober.Run(ctx) })
-	g.Go(func() error { return k.services.Run(ctx) })
-	if k.hostErr == nil {
-		g.Go(func() error { return k.host.Run(ctx) })
+	g.Go(func() error { return m.routes.Run(ctx) })
+	g.Go(func() error { return m.prober.Run(ctx) })
+	g.Go(func() error { return m.services.Run(ctx) })
+	if m.hostErr == nil {
+		g.Go(func() error { return m.host.Run(ctx) })
 	}
 	// Plan again as soon as the existing routes are known.
 	select {
-	case <-k.routes.Ready():
-		k.routesChanged()
+	case <-m.routes.Ready():
+		m.routesChanged()
 	case <-ctx.Done():
 	}
 	return g.Wait()
 }
 
 // Changed signals that Plan should be called again.
-func (k *Manager) Changed() <-chan struct{} { return k.changed }
+func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
-func (k *Manager) signal() { wakeup.Send(k.changed) }
+func (m *Manager) signal() { wakeup.Send(m.changed) }
 
-func (k *Manager) routesChanged() {
-	hasNodes := !k.noNodes.Load()
-	if hasNodes || len(k.routes.Observed().Routes) > 0 {
-		k.signal()
+func (m *Manager) routesChanged() {
+	hasNodes := !m.noNodes.Load()
+	if hasNodes || len(m.routes.Observed().Routes) > 0 {
+		m.signal()
 	}
 }
 
 // Plan adds the observed network state and probe results to the input, and computes a new plan. It requests that plan's routes and
 // probes without waiting for them.
-func (k *Manager) Plan(input reach.Input) reach.Plan {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.hostErr != nil {
-		return k.plan
+func (m *Manager) Plan(input reach.Input) reach.Plan {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.hostErr != nil {
+		return m.plan
 	}
 	hasNodes := reach.HasNodes(input.Snapshot)
-	k.noNodes.Store(!hasNodes)
-	input.Host = k.host.Host()
-	input.Probes = k.prober.Results()
-	input.Applied = k.applied == k.plan.Table // true if the proxy has received the previous plan
+	m.noNodes.Store(!hasNodes)
+	input.Host = m.host.Host()
+	input.Probes = m.prober.Results()
+	input.Applied = m.appliedTable == m.plan.Table // true if the proxy has received the previous plan
 	awaitingRoutes := false
 	select {
-	case <-k.routes.Ready():
-		input.Observed = k.routes.Observed()
+	case <-m.routes.Ready():
+		input.Observed = m.routes.Observed()
 	default: // the VIP process has not reported the installed routes yet
 		input.Observed.UnavailableReason = "it has not answered yet"
 		awaitingRoutes = hasNodes
 	}
-	before := k.plan.Table
-	k.plan = k.planner.Plan(input)
-	k.plan.Waiting = k.plan.Waiting || awaitingRoutes
+	previousTable := m.plan.Table
+	m.plan = m.planner.Plan(input)
+	m.plan.Waiting = m.plan.Waiting || awaitingRoutes
 	// Carry out the plan: request its routes, start its probes, and schedule the next plan.
-	if d := k.plan.Desired; d != nil {
-		k.routes.Set(restrictUnreachable(*d, k.aborting))
+	if desired := m.plan.Desired; desired != nil {
+		m.routes.Set(restrictUnreachable(*desired, m.appliedUnreachable))
 		// If most nodes become unreachable at once, this host is probably at fault. The planner is then "frozen", and sets this reason.
-		k.changeLog.logFreeze(d.LowerPriorityReason)
+		m.changeLog.logFreeze(desired.LowerPriorityReason)
 	}
-	k.prober.Set(k.plan.Targets)
-	k.prober.Recheck(k.plan.Recheck...)
-	if k.timer != nil {
-		k.timer.Stop()
+	m.prober.Set(m.plan.Targets)
+	m.prober.Recheck(m.plan.Recheck...)
+	if m.timer != nil {
+		m.timer.Stop()
 	}
-	if !k.plan.Next.IsZero() {
-		k.timer = time.AfterFunc(time.Until(k.plan.Next), k.signal)
+	if !m.plan.Next.IsZero() {
+		m.timer = time.AfterFunc(time.Until(m.plan.Next), m.signal)
 	}
-	if k.plan.Table != before {
-		k.changeLog.logWayChanges(k.planner) // a "way" is how pods are reached, such as by IP route or by NodePort
+	if m.plan.Table != previousTable {
+		m.changeLog.logWayChanges(m.planner) // a "way" is how pods are reached, such as by IP route or by NodePort
 	}
-	return k.plan
+	return m.plan
 }
 
 // ProbeServices sets the Services to probe, and returns those that are currently failing. It probes nothing if there are no Nodes, or
 // while this host cannot reach most of them, because every Service would then look blocked.
-func (k *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.hostErr != nil || k.noNodes.Load() || k.planner.Frozen() {
-		k.services.Set(reach.ServiceProbes{})
+func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.hostErr != nil || m.noNodes.Load() || m.planner.Frozen() {
+		m.services.Set(reach.ServiceProbes{})
 		return nil
 	}
-	k.services.Set(reach.ServiceProbes{Paths: paths, Table: k.plan.Table, Host: k.host.Host(), SNAT: snat})
-	return k.services.Failing()
+	m.services.Set(reach.ServiceProbes{Paths: paths, Table: m.plan.Table, Host: m.host.Host(), SNAT: snat})
+	return m.services.Failing()
 }
 
 // ServiceVerdicts returns the probe results of all Services.
-func (k *Manager) ServiceVerdicts() []reach.ServiceVerdict { return k.services.Verdicts() }
+func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.services.Verdicts() }
 
 // Applied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
 // aborted.
-func (k *Manager) Applied() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.applied = k.plan.Table
-	if d := k.plan.Desired; d != nil {
-		k.aborting = d.Unreachable
-		k.routes.Set(*d)
+func (m *Manager) Applied() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.appliedTable = m.plan.Table
+	if desired := m.plan.Desired; desired != nil {
+		m.appliedUnreachable = desired.Unreachable
+		m.routes.Set(*desired)
 	}
 }
 
 // restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. The VIP process aborts all
 // stuck connections to these networks. If it did so before the proxy had the new endpoints, the proxy would retry on the old
 // endpoints.
-func restrictUnreachable(d reach.Desired, allowed []netip.Prefix) reach.Desired {
+func restrictUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
-		_, found := slices.BinarySearchFunc(allowed, p, netip.Prefix.Compare)
+		_, found := slices.BinarySearchFunc(knownToProxy, p, netip.Prefix.Compare)
 		return !found
 	})
 	return d
 }
 
 // Waiting reports whether the last plan is still waiting for the first results of probes or routes.
-func (k *Manager) Waiting() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.plan.Waiting
+func (m *Manager) Waiting() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.plan.Waiting
 }
 
 // Summary returns counts of the network paths and routes to nodes.
-func (k *Manager) Summary() reach.Summary {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.planner.Summary()
+func (m *Manager) Summary() reach.Summary {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.planner.Summary()
 }
 
 // Report describes how each node's pods are reached.
-func (k *Manager) Report() reach.Report {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.planner.Report()
-	if k.hostErr != nil {
-		r.Notes = append(r.Notes, "the routes of this host cannot be read: "+k.hostErr.Error())
+func (m *Manager) Report() reach.Report {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.planner.Report()
+	if m.hostErr != nil {
+		r.Notes = append(r.Notes, "the routes of this host cannot be read: "+m.hostErr.Error())
 	}
 	return r
 }

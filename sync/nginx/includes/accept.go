@@ -39,29 +39,29 @@ type Result struct {
 
 // Accept reads the files in Dir, and returns a set of them that nginx accepts together. A rejected file falls back to its version in
 // lastGood. If nginx rejects that version too, the file counts as missing, and its access control fails closed.
-func (t Validator) Accept(ctx context.Context, lastGood Set) Result {
-	wanted, refused := readAll(t.Dir, lastGood)
-	if len(wanted) == 0 || t.Validate(ctx, wanted) == nil {
+func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
+	wanted, refused := readAll(v.Dir, lastGood)
+	if len(wanted) == 0 || v.Validate(ctx, wanted) == nil {
 		return Result{Files: wanted, LastGood: wanted, Refused: refused}
 	}
 	// Some file is invalid. Start from the last good set, and then try the changes one by one.
 	accepted := lastGood
-	if err := t.Validate(ctx, lastGood); err != nil {
-		if len(lastGood) == 0 || t.Validate(ctx, nil) != nil {
+	if err := v.Validate(ctx, lastGood); err != nil {
+		if len(lastGood) == 0 || v.Validate(ctx, nil) != nil {
 			// The test fails even without any file, so it says nothing about the files. Keep the old files, which may restrict access.
 			return Result{
-				Files: lastGood, LastGood: lastGood, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err)),
+				Files: lastGood, LastGood: lastGood, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", v.Dir, err)),
 			}
 		}
 		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}
-	accepted, reasons := t.applyChanges(ctx, accepted, changedFiles(accepted, wanted))
+	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, wanted))
 	// lostFiles lists the last good versions of the files that still exist on disk but have no accepted version.
 	lostFiles := func() Set {
 		return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
 	}
 	// Try the last good version of each file that was lost. This helps if the old set as a whole was invalid.
-	accepted, _ = t.applyChanges(ctx, accepted, lostFiles())
+	accepted, _ = v.applyChanges(ctx, accepted, lostFiles())
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
 	// Replace the files that are still lost with their fallbacks.
 	for _, file := range lostFiles() {
@@ -70,29 +70,29 @@ func (t Validator) Accept(ctx context.Context, lastGood Set) Result {
 			result.Files = result.Files.with(replacement)
 		}
 		result.LastGood = result.LastGood.with(file)
-		result.Missing = append(result.Missing, fmt.Sprintf("%s (%s)", pathOf(t.Dir, file), effect))
+		result.Missing = append(result.Missing, fmt.Sprintf("%s (%s)", pathOf(v.Dir, file), effect))
 	}
 	return result
 }
 
 // AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of
 // the intended access control, so any file that nginx rejects counts as missing.
-func (t Validator) AcceptFirst(ctx context.Context) Result {
-	onDisk, _ := readAll(t.Dir, nil) // Accept reports the files that cannot be read
-	return t.Accept(ctx, onDisk)
+func (v Validator) AcceptFirst(ctx context.Context) Result {
+	onDisk, _ := readAll(v.Dir, nil) // Accept reports the files that cannot be read
+	return v.Accept(ctx, onDisk)
 }
 
 // applyChanges adds the pending changes to accepted one by one, and returns the new set and a message per rejected change.
 // A change may depend on a later change, so the rejected changes are retried until a round makes no progress.
-func (t Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set, []string) {
+func (v Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set, []string) {
 	for {
 		var failed Set
 		var reasons []string
 		for _, file := range pending {
 			next := accepted.with(file)
-			if err := t.Validate(ctx, next); err != nil {
+			if err := v.Validate(ctx, next); err != nil {
 				failed = append(failed, file)
-				reasons = append(reasons, t.describeError(file, next, err))
+				reasons = append(reasons, v.describeError(file, next, err))
 			} else {
 				accepted = next
 			}
@@ -105,9 +105,9 @@ func (t Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set
 }
 
 // Validate renders nginx.conf with these files included, and lets nginx test it.
-func (t Validator) Validate(ctx context.Context, files Set) error {
-	t.Layout.Includes = files
-	rendered, err := nginxconf.Render(t.Model, t.Layout)
+func (v Validator) Validate(ctx context.Context, files Set) error {
+	v.Layout.Includes = files
+	rendered, err := nginxconf.Render(v.Model, v.Layout)
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (t Validator) Validate(ctx context.Context, files Set) error {
 	for _, f := range rendered.Files {
 		conf.Files = append(conf.Files, nginxproc.File{Path: f.Path, Content: f.Content})
 	}
-	return t.Test(ctx, conf)
+	return v.Test(ctx, conf)
 }
 
 // changedFiles lists the added, modified and removed files. A removed file has an empty Hash.
@@ -142,8 +142,8 @@ var (
 
 // describeError explains why nginx rejected the set after the file `changed` was changed. nginx reads copies of the files under
 // generated names, so the message is rewritten to name the administrator's original file.
-func (t Validator) describeError(changed nginxconf.Include, files Set, err error) string {
-	path := pathOf(t.Dir, changed)
+func (v Validator) describeError(changed nginxconf.Include, files Set, err error) string {
+	path := pathOf(v.Dir, changed)
 	if changed.Hash == "" {
 		path += " stays although it was removed"
 	}
@@ -159,7 +159,7 @@ func (t Validator) describeError(changed nginxconf.Include, files Set, err error
 				continue
 			}
 			if compareByContextAndName(file, changed) != 0 { // the change has caused an error in another file, so name both
-				path += ": " + pathOf(t.Dir, file)
+				path += ": " + pathOf(v.Dir, file)
 			}
 			return fmt.Sprintf("%s: line %s: %s%s", path, line, strings.TrimSuffix(message, location), fixHint(file, message))
 		}

@@ -129,14 +129,14 @@ func (c *Client) call(ctx context.Context, req controlRequest) (controlResponse,
 }
 
 // isFromExitingWorker reports whether a worker rejected the request because it is shutting down.
-func (a controlResponse) isFromExitingWorker() bool {
-	if a.status != http.StatusServiceUnavailable {
+func (r controlResponse) isFromExitingWorker() bool {
+	if r.status != http.StatusServiceUnavailable {
 		return false
 	}
 	var body struct {
 		Error string `json:"error"`
 	}
-	return json.Unmarshal(a.body, &body) == nil && body.Error == "exiting"
+	return json.Unmarshal(r.body, &body) == nil && body.Error == "exiting"
 }
 
 func (c *Client) sendOnce(ctx context.Context, req controlRequest) (controlResponse, error) {

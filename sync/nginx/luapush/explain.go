@@ -242,11 +242,11 @@ func formatForFamily(a netip.Addr, family string) string {
 }
 
 // parseHeaders fills in the result from the diagnostic headers that the explain sockets add to the response.
-func (s *ProbeResult) parseHeaders(h http.Header) error {
-	s.Reason = failure.Reason(h.Get("X-Headgate-Reason"))
+func (r *ProbeResult) parseHeaders(h http.Header) error {
+	r.Reason = failure.Reason(h.Get("X-Headgate-Reason"))
 	if text := h.Get("X-Headgate-Explain"); text != "" {
-		s.Router = new(RouterView)
-		if err := json.Unmarshal([]byte(text), s.Router); err != nil {
+		r.Router = new(RouterView)
+		if err := json.Unmarshal([]byte(text), r.Router); err != nil {
 			return fmt.Errorf("decode the router's account: %w", err)
 		}
 	}
@@ -263,7 +263,7 @@ func (s *ProbeResult) parseHeaders(h http.Header) error {
 	if end := strings.LastIndex(rest, " HTTP/"); end >= 0 {
 		rest = rest[:end]
 	}
-	s.Sent = &BackendRequest{Method: method, URI: rest, Host: sent.Host}
+	r.Sent = &BackendRequest{Method: method, URI: rest, Host: sent.Host}
 	return nil
 }
 

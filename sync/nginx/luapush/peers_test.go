@@ -12,7 +12,7 @@ import (
 // TestView decodes the proxy's report about an upstream's endpoints ("peers"). An upstream is a Service port, such as shop/web/80.
 // startFakeProxy returns a client whose requests go to the given handler. The third endpoint omits "share", which must default to 1.
 func TestView(t *testing.T) {
-	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
+	client := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/peers" || r.URL.Query().Get("upstream") != "shop/web/80#1" {
 			t.Errorf("got a request for %s, want /v1/peers for the upstream shop/web/80#1", r.URL)
 		}
@@ -23,7 +23,7 @@ func TestView(t *testing.T) {
 			{"address":"[2001:db8::1]:80","weight":2,"draining":true,"down":true,"ejectedMs":0,"ejections":0,"failures":0,"inFlight":0,"share":0.25},
 			{"address":"10.0.0.3:80","weight":1}]}`)
 	})
-	got, err := c.View(t.Context(), "shop/web/80#1")
+	got, err := client.View(t.Context(), "shop/web/80#1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,35 +41,35 @@ func TestView(t *testing.T) {
 }
 
 func TestViewWithEmptyOrInvalidResponses(t *testing.T) {
-	c := startFakeProxy(t, respondWith(200, `{"upstream":"n/s/80","peers":{}}`)) // Lua encodes an empty list as {}
-	if got, err := c.View(t.Context(), "n/s/80"); err != nil || len(got.Peers) != 0 {
+	client := startFakeProxy(t, respondWith(200, `{"upstream":"n/s/80","peers":{}}`)) // Lua encodes an empty list as {}
+	if got, err := client.View(t.Context(), "n/s/80"); err != nil || len(got.Peers) != 0 {
 		t.Errorf("got %+v, %v; want no endpoints and no error", got, err)
 	}
-	c = startFakeProxy(t, respondWith(404, `{"error":"unknown"}`))
+	client = startFakeProxy(t, respondWith(404, `{"error":"unknown"}`))
 	var responseErr *ResponseError
-	_, err := c.View(t.Context(), "x")
+	_, err := client.View(t.Context(), "x")
 	if !errors.As(err, &responseErr) || responseErr.Status != http.StatusNotFound {
 		t.Errorf("got %v, want a ResponseError with status 404", err)
 	}
-	c = startFakeProxy(t, respondWith(200, `{"peers":[{"weight":"x"}]}`))
-	if _, err := c.View(t.Context(), "x"); err == nil {
+	client = startFakeProxy(t, respondWith(200, `{"peers":[{"weight":"x"}]}`))
+	if _, err := client.View(t.Context(), "x"); err == nil {
 		t.Error("no error for a weight that is not a number")
 	}
 }
 
 func TestOverview(t *testing.T) {
-	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
+	client := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RequestURI() != "/v1/peers" {
 			t.Errorf("asked %s", r.URL.RequestURI())
 		}
 		_, _ = io.WriteString(w, `{"revision":7,"upstreams":[{"upstream":"n/s/80","peers":3,"down":1,"ejected":1,"inFlight":9,"panic":true}]}`)
 	})
 	want := Overview{7, []UpstreamSummary{{Upstream: "n/s/80", Peers: 3, Down: 1, Ejected: 1, InFlight: 9, Panic: true}}}
-	if got, err := c.Overview(t.Context()); err != nil || !cmp.Equal(got, want) {
+	if got, err := client.Overview(t.Context()); err != nil || !cmp.Equal(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
-	c = startFakeProxy(t, respondWith(200, `{"revision":7,"upstreams":{}}`))
-	if got, err := c.Overview(t.Context()); err != nil || len(got.Upstreams) != 0 || got.Revision != 7 {
+	client = startFakeProxy(t, respondWith(200, `{"revision":7,"upstreams":{}}`))
+	if got, err := client.Overview(t.Context()); err != nil || len(got.Upstreams) != 0 || got.Revision != 7 {
 		t.Errorf("got %+v, %v; want revision 7 without upstreams", got, err)
 	}
 }

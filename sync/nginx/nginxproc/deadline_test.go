@@ -19,11 +19,11 @@ func busyFor(d time.Duration) string {
 }
 
 // runningProxy starts a real nginx with a configuration named "first". reloadTimeout applies to later reloads.
-func (b *nginxTestEnv) runningProxy(reloadTimeout time.Duration) *Proxy {
-	proxy := New(b.proxyConfig())
-	b.apply(proxy, b.conf("first", "", ""))
+func (n *nginxTestEnv) runningProxy(reloadTimeout time.Duration) *Proxy {
+	proxy := New(n.proxyConfig())
+	n.apply(proxy, n.conf("first", "", ""))
 	proxy.cfg.ReloadTimeout = reloadTimeout
-	b.runInBackground(proxy)
+	n.runInBackground(proxy)
 	return proxy
 }
 

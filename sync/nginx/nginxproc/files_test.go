@@ -12,10 +12,10 @@ import (
 )
 
 // withFiles adds the named files to c, each with an include directive, so that nginx fails if a file is missing.
-func (b *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
+func (n *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
 	var extra strings.Builder
 	for _, name := range names {
-		path := filepath.Join(b.path("tls"), name)
+		path := filepath.Join(n.path("tls"), name)
 		fmt.Fprintf(&extra, "    include \"%s\";\n", path)
 		c.Files = append(c.Files, File{Path: path, Content: []byte("# " + name + "\n")})
 	}
@@ -26,11 +26,11 @@ func (b *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
 	return c
 }
 
-func (b *nginxTestEnv) listFilesDir() []string {
-	b.t.Helper()
-	entries, err := os.ReadDir(b.path("tls"))
+func (n *nginxTestEnv) listFilesDir() []string {
+	n.t.Helper()
+	entries, err := os.ReadDir(n.path("tls"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	var names []string
 	for _, e := range entries {

@@ -82,19 +82,19 @@ func (p *Proxy) retireWorkers(ctx context.Context, oldMaster process) error {
 	if !hasActiveWorker(oldMaster) {
 		return nil
 	}
-	var err error
+	var waitErr error
 	for _, sig := range retireSignals(p.cfg.Mode) {
 		if err := oldMaster.signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			return err
 		}
 		waitCtx, cancel := context.WithTimeout(ctx, time.Second)
-		err = poll(waitCtx, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
+		waitErr = poll(waitCtx, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
 		cancel()
-		if err == nil {
+		if waitErr == nil {
 			return nil
 		}
 	}
-	return err
+	return waitErr
 }
 
 // retireSignals lists the signals that stop a master's workers, in the order in which to try them. WINCH allows a rollback, but a

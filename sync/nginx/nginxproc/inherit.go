@@ -52,7 +52,7 @@ func (p *Proxy) copyOrphanSockets() inheritedSockets {
 
 // copyFrom copies a worker's listening sockets, except for the addresses in seen. One TCP socket per address is enough.
 // But all UDP sockets are needed: each worker has its own, and the kernel keeps delivering packets to it while the old worker has it open.
-func (l *inheritedSockets) copyFrom(worker process, seen map[string]bool) error {
+func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error {
 	dir := filepath.Join("/proc", strconv.Itoa(worker.pid), "fd")
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -95,7 +95,7 @@ func (l *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 		}
 		seen[address] = true
 		// The file description is shared with a worker that still accepts, so it must stay non-blocking. os.File does not change that.
-		l.files = append(l.files, os.NewFile(uintptr(copied), address))
+		s.files = append(s.files, os.NewFile(uintptr(copied), address))
 	}
 	return nil
 }
@@ -141,24 +141,24 @@ func isUDPListener(fd int) bool {
 	return false
 }
 
-func (l *inheritedSockets) isEmpty() bool { return len(l.files) == 0 }
+func (s *inheritedSockets) isEmpty() bool { return len(s.files) == 0 }
 
 // environment returns the variable that passes the sockets to nginx, such as "NGINX=3;4;".
-func (l *inheritedSockets) environment() []string {
-	if l.isEmpty() {
+func (s *inheritedSockets) environment() []string {
+	if s.isEmpty() {
 		return nil
 	}
 	var b strings.Builder
 	b.WriteString("NGINX=")
-	for i := range l.files {
+	for i := range s.files {
 		b.WriteString(strconv.Itoa(firstExtraFD+i) + ";")
 	}
 	return []string{b.String()}
 }
 
 // close closes the copies.
-func (l *inheritedSockets) close() {
-	for _, f := range l.files {
+func (s *inheritedSockets) close() {
+	for _, f := range s.files {
 		_ = f.Close() // closing twice does no harm
 	}
 }

@@ -11,21 +11,21 @@ import (
 
 // startPendingRequest sends a request to the current nginx worker, but withholds its one-byte body.
 // The unfinished request keeps that worker alive after a reload.
-func (b *nginxTestEnv) startPendingRequest() net.Conn {
-	b.t.Helper()
-	conn, err := net.Dial("unix", b.path("held.sock"))
+func (n *nginxTestEnv) startPendingRequest() net.Conn {
+	n.t.Helper()
+	conn, err := net.Dial("unix", n.path("held.sock"))
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	b.t.Cleanup(func() { _ = conn.Close() })
+	n.t.Cleanup(func() { _ = conn.Close() })
 	_, err = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n")
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Minute))
 	interimResponse := make([]byte, len("HTTP/1.1 100 Continue\r\n\r\n"))
 	if _, err := io.ReadFull(conn, interimResponse); err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	return conn
 }

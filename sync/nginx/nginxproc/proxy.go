@@ -288,8 +288,8 @@ func (p *Proxy) notRunningError(c Conf) error {
 
 // rollBack puts the last good configuration in place and has nginx run it.
 func (p *Proxy) rollBack(ctx context.Context) error {
-	ok, err := p.restoreLastGood()
-	if !ok || err != nil {
+	restored, err := p.restoreLastGood()
+	if !restored || err != nil {
 		return err
 	}
 	if p.master.alive() {

@@ -124,34 +124,34 @@ func newNginxTestEnv(t *testing.T) *nginxTestEnv {
 	return env
 }
 
-func (b *nginxTestEnv) path(name string) string { return filepath.Join(b.dir, name) }
+func (n *nginxTestEnv) path(name string) string { return filepath.Join(n.dir, name) }
 
 // conf renders confTemplate. initLua runs when nginx loads the configuration, and extraDirectives are added to the http block.
-func (b *nginxTestEnv) conf(generation, initLua, extraDirectives string) Conf {
-	b.t.Helper()
+func (n *nginxTestEnv) conf(generation, initLua, extraDirectives string) Conf {
+	n.t.Helper()
 	var text bytes.Buffer
 	err := confTemplate.Execute(&text, map[string]any{
-		"Modules": b.installation.Modules, "LuaPath": b.installation.LuaPath, "LuaCPath": b.installation.LuaCPath,
-		"Dir": b.dir, "Port": b.port, "Generation": generation, "Init": initLua, "Extra": extraDirectives,
+		"Modules": n.installation.Modules, "LuaPath": n.installation.LuaPath, "LuaCPath": n.installation.LuaCPath,
+		"Dir": n.dir, "Port": n.port, "Generation": generation, "Init": initLua, "Extra": extraDirectives,
 	})
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	return Conf{Text: text.Bytes(), Generation: generation}
 }
 
-func (b *nginxTestEnv) proxyConfig() Config {
+func (n *nginxTestEnv) proxyConfig() Config {
 	return Config{
-		Mode: Managed, Binary: b.installation.Binary, Prefix: b.dir, Conf: b.path("nginx.conf"),
-		Sockets: []string{b.path("control.sock")}, ErrorLog: b.path("error.log"), Output: b.path("output.log"),
-		ReloadTimeout: time.Minute, Observer: b.client,
-		Log: slog.New(slog.NewTextHandler(b.t.Output(), nil)),
+		Mode: Managed, Binary: n.installation.Binary, Prefix: n.dir, Conf: n.path("nginx.conf"),
+		Sockets: []string{n.path("control.sock")}, ErrorLog: n.path("error.log"), Output: n.path("output.log"),
+		ReloadTimeout: time.Minute, Observer: n.client,
+		Log: slog.New(slog.NewTextHandler(n.t.Output(), nil)),
 	}
 }
 
 // runInBackground calls Run in a goroutine, as the daemon does. The returned function stops it, and may be called repeatedly.
-func (b *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
-	ctx, cancel := context.WithCancel(b.t.Context())
+func (n *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
+	ctx, cancel := context.WithCancel(n.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- proxy.Run(ctx) }()
 	var runErr error
@@ -164,9 +164,9 @@ func (b *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
 		}
 		return runErr
 	}
-	b.t.Cleanup(func() {
+	n.t.Cleanup(func() {
 		if err := stop(); err != nil {
-			b.t.Error(err)
+			n.t.Error(err)
 		}
 	})
 	return stop
@@ -174,31 +174,31 @@ func (b *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
 
 // startIndependently starts nginx from a shell that then exits, as if an earlier daemon had started it.
 // The shell must exit because nginx ignores the upgrade signal USR2 while its original parent lives.
-func (b *nginxTestEnv) startIndependently(c Conf) {
-	b.t.Helper()
-	if err := os.WriteFile(b.path("nginx.conf"), c.Text, confMode); err != nil {
-		b.t.Fatal(err)
+func (n *nginxTestEnv) startIndependently(c Conf) {
+	n.t.Helper()
+	if err := os.WriteFile(n.path("nginx.conf"), c.Text, confMode); err != nil {
+		n.t.Fatal(err)
 	}
 	// The shell starts its arguments in the background, and then waits until its standard input is closed.
-	parent := exec.CommandContext(b.t.Context(), "/bin/sh", "-c", `"$0" "$@" >/dev/null 2>&1 & read end`,
-		b.installation.Binary, "-p", b.dir+"/", "-c", b.path("nginx.conf"))
+	parent := exec.CommandContext(n.t.Context(), "/bin/sh", "-c", `"$0" "$@" >/dev/null 2>&1 & read end`,
+		n.installation.Binary, "-p", n.dir+"/", "-c", n.path("nginx.conf"))
 	parent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	in, err := parent.StdinPipe()
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	if err := parent.Start(); err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	b.eventually("nginx", b.serves(c.Generation))
+	n.eventually("nginx", n.serves(c.Generation))
 	_ = in.Close()
 	_ = parent.Wait() // the shell exits with an error, because "read" gets EOF
 }
 
 // get sends a request to nginx on a new connection, and returns the response body.
-func (b *nginxTestEnv) get(path string) (string, error) {
+func (n *nginxTestEnv) get(path string) (string, error) {
 	c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	res, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", b.port, path))
+	res, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", n.port, path))
 	if err != nil {
 		return "", err
 	}
@@ -207,26 +207,26 @@ func (b *nginxTestEnv) get(path string) (string, error) {
 }
 
 // eventually polls until done returns true. what describes the awaited event in the failure message.
-func (b *nginxTestEnv) eventually(what string, done func() bool) {
-	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.t.Context(), 2*time.Minute)
+func (n *nginxTestEnv) eventually(what string, done func() bool) {
+	n.t.Helper()
+	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Minute)
 	defer cancel()
 	if err := poll(ctx, 10*time.Millisecond, done); err != nil {
-		b.t.Fatalf("%s: %v", what, err)
+		n.t.Fatalf("%s: %v", what, err)
 	}
 }
 
-func (b *nginxTestEnv) serves(generation string) func() bool {
+func (n *nginxTestEnv) serves(generation string) func() bool {
 	return func() bool {
-		got, err := b.get("/")
+		got, err := n.get("/")
 		return err == nil && got == generation
 	}
 }
 
-func (b *nginxTestEnv) apply(proxy *Proxy, c Conf) {
-	b.t.Helper()
-	if err := proxy.Apply(b.t.Context(), c); err != nil {
-		b.t.Fatal(err)
+func (n *nginxTestEnv) apply(proxy *Proxy, c Conf) {
+	n.t.Helper()
+	if err := proxy.Apply(n.t.Context(), c); err != nil {
+		n.t.Fatal(err)
 	}
 }
 
@@ -568,8 +568,8 @@ func TestForeignProcessIsNotAdopted(t *testing.T) {
 
 type fixedPIDObserver struct{ pid int }
 
-func (l fixedPIDObserver) State(context.Context) (luapush.State, error) {
-	return luapush.State{MasterPID: l.pid}, nil
+func (p fixedPIDObserver) State(context.Context) (luapush.State, error) {
+	return luapush.State{MasterPID: p.pid}, nil
 }
 
 func TestProcessWait(t *testing.T) {
@@ -710,23 +710,23 @@ func TestSocketRemovedExternal(t *testing.T) {
 }
 
 // restartExternally restarts nginx as systemd would, and waits until the Proxy can use the control socket again.
-func (b *nginxTestEnv) restartExternally(proxy *Proxy) {
-	b.t.Helper()
-	master, err := os.ReadFile(b.path("nginx.pid"))
+func (n *nginxTestEnv) restartExternally(proxy *Proxy) {
+	n.t.Helper()
+	master, err := os.ReadFile(n.path("nginx.pid"))
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(master)))
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	if err := unix.Kill(pid, unix.SIGTERM); err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	b.eventually("the end", func() bool { _, ok := inspect(pid); return !ok })
-	b.startIndependently(b.conf("one", "", ""))
-	b.eventually("the new control socket", func() bool {
-		running, err := proxy.Resume(b.t.Context())
+	n.eventually("the end", func() bool { _, ok := inspect(pid); return !ok })
+	n.startIndependently(n.conf("one", "", ""))
+	n.eventually("the new control socket", func() bool {
+		running, err := proxy.Resume(n.t.Context())
 		return running && err == nil
 	})
 }

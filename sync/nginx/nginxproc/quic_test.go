@@ -47,24 +47,24 @@ func TestQUICListenersAreInherited(t *testing.T) {
 }
 
 // quicConf returns a test configuration with an additional HTTP/3 listener. generation is the configuration's name.
-func (b *nginxTestEnv) quicConf(generation string) Conf {
-	b.t.Helper()
-	return b.conf(generation,
+func (n *nginxTestEnv) quicConf(generation string) Conf {
+	n.t.Helper()
+	return n.conf(generation,
 		"", fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }",
-			b.port, b.path("crt"), b.path("key")))
+			n.port, n.path("crt"), n.path("key")))
 }
 
 // udpSockets returns the sorted inodes of the UDP sockets on nginx's port.
-func (b *nginxTestEnv) udpSockets() []string {
-	b.t.Helper()
+func (n *nginxTestEnv) udpSockets() []string {
+	n.t.Helper()
 	text, err := os.ReadFile("/proc/net/udp")
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	const addressColumn, inodeColumn = 1, 9
 	var inodes []string
 	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) > inodeColumn && strings.HasSuffix(fields[addressColumn], fmt.Sprintf(":%04X", b.port)) {
+		if fields := strings.Fields(line); len(fields) > inodeColumn && strings.HasSuffix(fields[addressColumn], fmt.Sprintf(":%04X", n.port)) {
 			inodes = append(inodes, fields[inodeColumn])
 		}
 	}
@@ -73,20 +73,20 @@ func (b *nginxTestEnv) udpSockets() []string {
 }
 
 // writeCertificate writes httptest's built-in certificate and key to the files "crt" and "key".
-func (b *nginxTestEnv) writeCertificate() {
-	b.t.Helper()
+func (n *nginxTestEnv) writeCertificate() {
+	n.t.Helper()
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()
 	pair := server.TLS.Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	for name, block := range map[string]*pem.Block{
 		"crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "key": {Type: "PRIVATE KEY", Bytes: key},
 	} {
-		if err := os.WriteFile(b.path(name), pem.EncodeToMemory(block), 0o600); err != nil {
-			b.t.Fatal(err)
+		if err := os.WriteFile(n.path(name), pem.EncodeToMemory(block), 0o600); err != nil {
+			n.t.Fatal(err)
 		}
 	}
 }

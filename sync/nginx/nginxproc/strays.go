@@ -55,14 +55,14 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, master := range all {
+	for _, candidate := range all {
 		// Spare the current master's parent or child, which is the other master of a binary upgrade (see HandOver).
-		isUpgradePartner := master.pid == p.master.parent || master.parent == p.master.pid
-		if !p.isOwnMaster(master) || master.same(p.master) || isUpgradePartner {
+		isUpgradePartner := candidate.pid == p.master.parent || candidate.parent == p.master.pid
+		if !p.isOwnMaster(candidate) || candidate.same(p.master) || isUpgradePartner {
 			continue
 		}
-		p.cfg.Log.Warn("ending a second master of the proxy", "pid", master.pid, "keptPid", p.master.pid)
-		if err := master.kill(ctx, maxRestartDelay); err != nil {
+		p.cfg.Log.Warn("ending a second master of the proxy", "pid", candidate.pid, "keptPid", p.master.pid)
+		if err := candidate.kill(ctx, maxRestartDelay); err != nil {
 			return err
 		}
 	}

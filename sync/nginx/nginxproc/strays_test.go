@@ -25,49 +25,49 @@ import (
 // crashOnLog is a log writer that simulates a crash of the daemon. It ends the goroutine that logs the given text.
 type crashOnLog string
 
-func (d crashOnLog) Write(line []byte) (int, error) {
-	if bytes.Contains(line, []byte(d)) {
+func (l crashOnLog) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(l)) {
 		runtime.Goexit()
 	}
 	return len(line), nil
 }
 
 // startUnsupervised starts nginx, stops the daemon that started it, and returns the PID of the master, which keeps running.
-func (b *nginxTestEnv) startUnsupervised(c Conf) int {
-	b.t.Helper()
-	proxy := New(b.proxyConfig())
-	stop := b.runInBackground(proxy)
-	b.apply(proxy, c)
+func (n *nginxTestEnv) startUnsupervised(c Conf) int {
+	n.t.Helper()
+	proxy := New(n.proxyConfig())
+	stop := n.runInBackground(proxy)
+	n.apply(proxy, c)
 	if err := stop(); err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	return proxy.Condition().MasterPID
 }
 
-func (b *nginxTestEnv) kill(pid int) {
-	b.t.Helper()
+func (n *nginxTestEnv) kill(pid int) {
+	n.t.Helper()
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	b.eventually("the end of a killed process", func() bool {
+	n.eventually("the end of a killed process", func() bool {
 		_, running := inspect(pid)
 		return !running
 	})
 }
 
 // waitForNoStrays waits until the proxy's master and its single worker are the only nginx processes that listen.
-func (b *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
-	b.t.Helper()
-	b.eventually("one master with its worker", func() bool {
+func (n *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
+	n.t.Helper()
+	n.eventually("one master with its worker", func() bool {
 		master := proxy.Condition().MasterPID
-		all, err := socketHolders(b.path("control.sock"))
+		all, err := socketHolders(n.path("control.sock"))
 		if err != nil || len(all) != 2 {
 			return false
 		}
 		isStray := func(p process) bool { return p.pid != master && p.parent != master }
 		return !slices.ContainsFunc(all, isStray)
 	})
-	b.eventually("service", b.serves("one"))
+	n.eventually("service", n.serves("one"))
 }
 
 // The second daemon starts a new master, but crashes before it stops the orphans of the first master. The third daemon must stop them.
@@ -76,11 +76,11 @@ func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 	firstMaster := env.startUnsupervised(env.conf("one", "", ""))
 	env.kill(firstMaster)
 
-	dying := env.proxyConfig()
-	dying.Log = slog.New(slog.NewTextHandler(crashOnLog("ending workers"), nil))
+	crashingConfig := env.proxyConfig()
+	crashingConfig.Log = slog.New(slog.NewTextHandler(crashOnLog("ending workers"), nil))
 	var second sync.WaitGroup
 	second.Go(func() {
-		_, err := New(dying).Resume(t.Context())
+		_, err := New(crashingConfig).Resume(t.Context())
 		t.Errorf("the second daemon did not die: %v", err)
 	})
 	second.Wait()
@@ -167,12 +167,12 @@ func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 
 // pauseLua returns Lua code with which a test can pause an nginx process. The test creates the file "hold".
 // The next process that runs the code renames the file to "held", and blocks until the test deletes it.
-func (b *nginxTestEnv) pauseLua() string {
+func (n *nginxTestEnv) pauseLua() string {
 	return fmt.Sprintf(`if os.rename(%q, %[2]q) then
 		local ffi = require("ffi")
 		ffi.cdef("int usleep(unsigned); int access(const char *, int);")
 		while ffi.C.access(%[2]q, 0) == 0 do ffi.C.usleep(1000) end
-	end `, b.path("hold"), b.path("held"))
+	end `, n.path("hold"), n.path("held"))
 }
 
 // If the master dies during the search for strays, its workers must not be stopped, because they are the only processes that serve.

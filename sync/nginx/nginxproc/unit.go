@@ -273,17 +273,17 @@ const oldMasterExitWait = time.Second
 // awaitNewMaster waits until the new master has an active worker. It does not use the control socket, where an old worker might respond.
 func (p *Proxy) awaitNewMaster(ctx context.Context, oldMaster process) (process, error) {
 	var newMaster process
-	gone := false
+	oldMasterExited := false
 	err := p.pollMaster(ctx, oldMaster, 5*time.Millisecond, func() bool {
 		master, ok := p.masterByPIDFile()
 		if ok && !master.same(oldMaster) && hasActiveWorker(master) {
 			newMaster = master
 			return true
 		}
-		gone = !oldMaster.alive()
-		return gone
+		oldMasterExited = !oldMaster.alive()
+		return oldMasterExited
 	})
-	if gone {
+	if oldMasterExited {
 		err = errExited
 	}
 	return newMaster, err

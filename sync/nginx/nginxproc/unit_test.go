@@ -21,31 +21,31 @@ import (
 
 // daemonizedConf returns a test configuration for an nginx that systemd runs: it has "daemon on" and no pid directive.
 // nginx responds to GET / with generation, and runs initLua when it loads the configuration.
-func (b *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
-	b.t.Helper()
-	c := b.conf(generation, initLua, "")
+func (n *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
+	n.t.Helper()
+	c := n.conf(generation, initLua, "")
 	text := strings.Replace(string(c.Text), "daemon off;", "daemon on;", 1)
-	c.Text = []byte(strings.Replace(text, "pid "+b.path("nginx.pid")+";", "", 1))
+	c.Text = []byte(strings.Replace(text, "pid "+n.path("nginx.pid")+";", "", 1))
 	return c
 }
 
 // newUnitProxy returns a Proxy for one command of nginx's systemd unit. Each command is a new process, so it knows no master yet.
-func (b *nginxTestEnv) newUnitProxy() *Proxy {
-	cfg := b.proxyConfig()
+func (n *nginxTestEnv) newUnitProxy() *Proxy {
+	cfg := n.proxyConfig()
 	cfg.Mode = External
-	cfg.PIDFile = b.path("nginx.pid")
-	cfg.Candidate = b.path("nginx.conf.boot")
+	cfg.PIDFile = n.path("nginx.pid")
+	cfg.Candidate = n.path("nginx.conf.boot")
 	cfg.StopTimeout = 5 * time.Second
 	return New(cfg)
 }
 
 // launch installs a configuration, and starts a master with it.
-func (b *nginxTestEnv) launch(c Conf) process {
-	b.t.Helper()
-	if err := b.newUnitProxy().Install(b.t.Context(), c); err != nil {
-		b.t.Fatal(err)
+func (n *nginxTestEnv) launch(c Conf) process {
+	n.t.Helper()
+	if err := n.newUnitProxy().Install(n.t.Context(), c); err != nil {
+		n.t.Fatal(err)
 	}
-	return b.launchInSubprocess()
+	return n.launchInSubprocess()
 }
 
 // launchDirEnv is the environment variable that passes nginx's folder to TestHelperLaunch.
@@ -53,17 +53,17 @@ const launchDirEnv = "HEADGATE_TEST_LAUNCH"
 
 // launchInSubprocess starts a master from a short-lived process, as the systemd unit does.
 // nginx ignores the upgrade signal USR2 until its parent has exited.
-func (b *nginxTestEnv) launchInSubprocess() process {
-	b.t.Helper()
-	cmd := exec.CommandContext(b.t.Context(), os.Args[0], "-test.run=^TestHelperLaunch$")
-	cmd.Env = append(os.Environ(), launchDirEnv+"="+b.dir)
+func (n *nginxTestEnv) launchInSubprocess() process {
+	n.t.Helper()
+	cmd := exec.CommandContext(n.t.Context(), os.Args[0], "-test.run=^TestHelperLaunch$")
+	cmd.Env = append(os.Environ(), launchDirEnv+"="+n.dir)
 	cmd.Stderr = os.Stderr // not a pipe: nginx would keep it open
 	if err := cmd.Run(); err != nil {
-		b.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	master, ok := b.newUnitProxy().masterByPIDFile()
+	master, ok := n.newUnitProxy().masterByPIDFile()
 	if !ok {
-		b.t.Fatal("no master after Launch has returned")
+		n.t.Fatal("no master after Launch has returned")
 	}
 	return master
 }
@@ -89,13 +89,13 @@ func TestHelperLaunch(t *testing.T) {
 }
 
 // startTraffic keeps sending requests on new connections. The returned function stops that, and fails the test if any request failed.
-func (b *nginxTestEnv) startTraffic() (stop func()) {
-	ctx, cancel := context.WithCancel(b.t.Context())
+func (n *nginxTestEnv) startTraffic() (stop func()) {
+	ctx, cancel := context.WithCancel(n.t.Context())
 	failed := make(chan error, 1)
 	go func() {
 		client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 		for ctx.Err() == nil {
-			response, err := client.Get(b.url())
+			response, err := client.Get(n.url())
 			if err != nil {
 				failed <- err
 				return
@@ -105,15 +105,15 @@ func (b *nginxTestEnv) startTraffic() (stop func()) {
 		failed <- nil
 	}()
 	return func() {
-		b.t.Helper()
+		n.t.Helper()
 		cancel()
 		if err := <-failed; err != nil {
-			b.t.Errorf("a request failed: %v", err)
+			n.t.Errorf("a request failed: %v", err)
 		}
 	}
 }
 
-func (b *nginxTestEnv) url() string { return "http://127.0.0.1:" + strconv.Itoa(b.port) + "/" }
+func (n *nginxTestEnv) url() string { return "http://127.0.0.1:" + strconv.Itoa(n.port) + "/" }
 
 func TestLaunchStartsOneMaster(t *testing.T) {
 	env := newNginxTestEnv(t)

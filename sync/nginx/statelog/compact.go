@@ -175,7 +175,7 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 		w.add(luastate.Record{Op: luastate.OpPointer, Key: name, Value: []byte(state.pointers[name])})
 	}
 	w.add(luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, state.revision, 10)})
-	e := w.finish()
+	encoded := w.finish()
 
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {
@@ -184,13 +184,13 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 	if err := l.setPermissions(f); err != nil {
 		return nil, nil, 0, errors.Join(err, f.Close())
 	}
-	if _, err := f.Write(e.bytes); err != nil {
+	if _, err := f.Write(encoded.bytes); err != nil {
 		return nil, nil, 0, errors.Join(fmt.Errorf("write the new state log: %w", err), f.Close())
 	}
 	if err := f.Sync(); err != nil {
 		return nil, nil, 0, errors.Join(fmt.Errorf("fsync the new state log: %w", err), f.Close())
 	}
-	return f, e.bodyOffsets, int64(len(e.bytes)), nil
+	return f, encoded.bodyOffsets, int64(len(encoded.bytes)), nil
 }
 
 // switchToFile appends the collected pushes to the new file, and renames that file over the log.
@@ -211,12 +211,12 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 		_ = l.file.Close() // it was replaced, so an error does not matter
 	}
 	// Update the location of each body. A body is either in the snapshot, or in the collected pushes that follow it.
-	for hash, p := range l.bodies {
+	for hash, location := range l.bodies {
 		offset, ok := bodyOffsets[hash]
 		if !ok {
 			offset = size + collected.bodyOffsets[hash]
 		}
-		l.bodies[hash] = bodyLocation{offset: offset, size: p.size}
+		l.bodies[hash] = bodyLocation{offset: offset, size: location.size}
 	}
 	l.file = f
 	l.size = size + int64(len(collected.bytes))

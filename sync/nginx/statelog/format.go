@@ -35,8 +35,8 @@ const (
 	// maxPayloadBytes limits the payload of a batch, unless a single record is larger.
 	maxPayloadBytes = 1 << 20
 	// largestRecordBytes is the size of the largest possible record. The reader treats a longer payload as corruption.
-	maxBatchBytes = luastate.RecordHeaderBytes + luastate.MaxKeyBytes + luastate.MaxValueBytes
-	hashBytes     = 32
+	largestRecordBytes = luastate.RecordHeaderBytes + luastate.MaxKeyBytes + luastate.MaxValueBytes
+	hashBytes          = 32
 )
 
 // IncompatibleError means that the file is not a state log, or that it has another schema version.
@@ -166,7 +166,7 @@ type contents struct {
 	bodies   map[string]bodyLocation
 	revision uint64
 	end      int64 // offset after the last complete push; 0 if the magic is incomplete
-	total    int64
+	fileSize int64
 }
 
 // readLog replays all complete pushes of f. It stops without an error at the first truncated or corrupt push.
@@ -179,9 +179,9 @@ func readLog(f *os.File) (contents, error) {
 	return readFrom(f, info.Size())
 }
 
-func readFrom(r io.ReaderAt, total int64) (contents, error) {
-	c := contents{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), total: total}
-	head := make([]byte, min(int64(len(magic)), total))
+func readFrom(r io.ReaderAt, fileSize int64) (contents, error) {
+	c := contents{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), fileSize: fileSize}
+	head := make([]byte, min(int64(len(magic)), fileSize))
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return c, err
 	}
@@ -193,7 +193,7 @@ func readFrom(r io.ReaderAt, total int64) (contents, error) {
 	}
 	c.end = int64(len(magic))
 	for {
-		p, err := readPush(r, c.end, total)
+		p, err := readPush(r, c.end, fileSize)
 		if errors.Is(err, errCorruptPush) {
 			return c, nil
 		}
@@ -226,10 +226,10 @@ type parsedRecord struct {
 	size   int
 }
 
-func readPush(r io.ReaderAt, offset, total int64) (parsedPush, error) {
+func readPush(r io.ReaderAt, offset, fileSize int64) (parsedPush, error) {
 	var p parsedPush
 	for first := true; ; first = false {
-		payload, flags, revision, err := readBatch(r, offset, total)
+		payload, flags, revision, err := readBatch(r, offset, fileSize)
 		if err != nil {
 			return p, err
 		}
@@ -251,8 +251,8 @@ func readPush(r io.ReaderAt, offset, total int64) (parsedPush, error) {
 	}
 }
 
-func readBatch(r io.ReaderAt, offset, total int64) (payload []byte, flags uint32, revision uint64, err error) {
-	if total-offset < batchHeaderBytes {
+func readBatch(r io.ReaderAt, offset, fileSize int64) (payload []byte, flags uint32, revision uint64, err error) {
+	if fileSize-offset < batchHeaderBytes {
 		return nil, 0, 0, errCorruptPush
 	}
 	var header [batchHeaderBytes]byte
@@ -265,8 +265,8 @@ func readBatch(r io.ReaderAt, offset, total int64) (payload []byte, flags uint32
 		return nil, 0, 0, errCorruptPush
 	}
 	length := int64(binary.BigEndian.Uint32(header[batchLengthOffset:]))
-	bytesLeft := total - offset - batchHeaderBytes
-	if length > maxBatchBytes || length > bytesLeft {
+	bytesLeft := fileSize - offset - batchHeaderBytes
+	if length > largestRecordBytes || length > bytesLeft {
 		return nil, 0, 0, errCorruptPush
 	}
 	batch := make([]byte, batchHeaderBytes+length)

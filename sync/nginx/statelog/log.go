@@ -139,7 +139,7 @@ func (l *Log) loadFile() (Recovery, error) {
 	l.bodies = loaded.bodies
 	l.revision = loaded.revision
 	l.liveSize = liveBytes(l.pointers, l.bodies)
-	rec := Recovery{Revision: loaded.revision, CutBytes: loaded.total - loaded.end}
+	rec := Recovery{Revision: loaded.revision, CutBytes: loaded.fileSize - loaded.end}
 	if lockErr != nil {
 		return rec, lockErr
 	}
@@ -161,11 +161,11 @@ func (l *Log) truncateCorruptTail(c contents) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err
 	}
-	if c.total == c.end && c.end > 0 { // the file ends exactly after its header or its last complete push
+	if c.fileSize == c.end && c.end > 0 { // the file ends exactly after its header or its last complete push
 		return nil
 	}
-	if c.total > c.end {
-		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.total-c.end, "revision", c.revision)
+	if c.fileSize > c.end {
+		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.fileSize-c.end, "revision", c.revision)
 	}
 	if c.end == 0 { // even the file header is incomplete
 		if err := l.file.Truncate(0); err != nil {
@@ -254,12 +254,12 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 			if _, exists := l.bodies[r.Key]; exists {
 				continue
 			}
-			p := bodyLocation{offset: offset + data.bodyOffsets[r.Key], size: len(r.Value)}
+			location := bodyLocation{offset: offset + data.bodyOffsets[r.Key], size: len(r.Value)}
 			if offset < 0 {
-				p.memory = append([]byte{}, r.Value...)
+				location.memory = append([]byte{}, r.Value...)
 			}
-			l.bodies[r.Key] = p
-			l.liveSize += bodyBytes(r.Key, p.size)
+			l.bodies[r.Key] = location
+			l.liveSize += bodyBytes(r.Key, location.size)
 		case luastate.OpPointer:
 			if _, exists := l.pointers[r.Key]; !exists {
 				l.liveSize += pointerBytes(r.Key)
@@ -271,8 +271,8 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 			}
 			delete(l.pointers, r.Key)
 		case luastate.OpDeleteBody:
-			if p, exists := l.bodies[r.Key]; exists {
-				l.liveSize -= bodyBytes(r.Key, p.size)
+			if location, exists := l.bodies[r.Key]; exists {
+				l.liveSize -= bodyBytes(r.Key, location.size)
 			}
 			delete(l.bodies, r.Key)
 		case luastate.OpRevision: // the revision is set below
@@ -295,8 +295,8 @@ func (l *Log) Held() (pointers map[string]string, bodies map[string]int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	bodies = make(map[string]int, len(l.bodies))
-	for hash, p := range l.bodies {
-		bodies[hash] = p.size
+	for hash, location := range l.bodies {
+		bodies[hash] = location.size
 	}
 	return maps.Clone(l.pointers), bodies
 }
@@ -305,20 +305,20 @@ func (l *Log) Held() (pointers map[string]string, bodies map[string]int) {
 func (l *Log) Body(hash string) ([]byte, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p, ok := l.bodies[hash]
+	location, ok := l.bodies[hash]
 	if !ok {
 		return nil, fmt.Errorf("body %s in the state log: %w", hash, os.ErrNotExist)
 	}
-	return p.read(l.file)
+	return location.read(l.file)
 }
 
-func (p bodyLocation) read(f io.ReaderAt) ([]byte, error) {
-	if p.memory != nil {
-		return p.memory, nil
+func (l bodyLocation) read(f io.ReaderAt) ([]byte, error) {
+	if l.memory != nil {
+		return l.memory, nil
 	}
-	b := make([]byte, p.size)
-	if _, err := f.ReadAt(b, p.offset); err != nil {
-		return nil, fmt.Errorf("read %d bytes at %d of the state log: %w", p.size, p.offset, err)
+	b := make([]byte, l.size)
+	if _, err := f.ReadAt(b, l.offset); err != nil {
+		return nil, fmt.Errorf("read %d bytes at %d of the state log: %w", l.size, l.offset, err)
 	}
 	return b, nil
 }

@@ -205,8 +205,8 @@ func TestFlipEveryByte(t *testing.T) {
 		b := bytes.Clone(whole)
 		b[n] ^= 0x20
 		c, err := readFrom(bytes.NewReader(b), int64(len(b)))
-		var foreign *IncompatibleError
-		if errors.As(err, &foreign) && n < len(magic) {
+		var incompatible *IncompatibleError
+		if errors.As(err, &incompatible) && n < len(magic) {
 			continue
 		}
 		if err != nil {
@@ -528,19 +528,19 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 				hash := fmt.Sprintf("hash of %q", data)
 				name := rapid.SampledFrom([]string{"host/a", "host/b", "cert/c"}).Draw(t, "pointer")
 				p := []luastate.Record{addBody(hash, data), setPointer(name, hash), commit(want.Revision)}
-				old, had := want.Pointers[name]
+				oldHash, replaced := want.Pointers[name]
 				want.Pointers[name] = hash
 				want.Bodies[hash] = data
 				// Drop the pointer's previous body, unless a pointer still refers to it.
 				stillUsed := false
 				for _, h := range want.Pointers {
-					if h == old {
+					if h == oldHash {
 						stillUsed = true
 					}
 				}
-				if had && !stillUsed {
-					p = append(p, dropBody(old))
-					delete(want.Bodies, old)
+				if replaced && !stillUsed {
+					p = append(p, dropBody(oldHash))
+					delete(want.Bodies, oldHash)
 				}
 				if err := l.Append(want.Revision, p); err != nil {
 					t.Fatal(err)
@@ -584,8 +584,8 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if c.end > c.total {
-			t.Fatalf("end %d of %d", c.end, c.total)
+		if c.end > c.fileSize {
+			t.Fatalf("end %d of %d", c.end, c.fileSize)
 		}
 		for name, hash := range c.pointers {
 			if strings.HasPrefix(name, "host/") && hash == "" {

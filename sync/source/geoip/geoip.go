@@ -51,28 +51,28 @@ func Open(c Config) *Updater {
 }
 
 // Ready reports whether there is a table. Once it is true, it stays true.
-func (k *Updater) Ready() bool { return k.ready.Load() }
+func (u *Updater) Ready() bool { return u.ready.Load() }
 
 // Fault returns the reason why the current database cannot be used, or nil.
-func (k *Updater) Fault() error {
-	if fault := k.fault.Load(); fault != nil {
+func (u *Updater) Fault() error {
+	if fault := u.fault.Load(); fault != nil {
 		return *fault
 	}
 	return nil
 }
 
 // Run watches the database and updates the table until ctx ends. It calls onReady when Ready becomes true.
-func (k *Updater) Run(ctx context.Context, onReady func()) {
-	if k.config.Database == "" {
+func (u *Updater) Run(ctx context.Context, onReady func()) {
+	if u.config.Database == "" {
 		return
 	}
-	watch := folderwatch.Start(folderwatch.Config{Quiet: 200 * time.Millisecond, MaxWait: 10 * time.Second, Logger: k.config.Log})
+	watch := folderwatch.Start(folderwatch.Config{Quiet: 200 * time.Millisecond, MaxWait: 10 * time.Second, Logger: u.config.Log})
 	defer watch.Close()
 	for {
-		watch.Follow([]string{k.config.Database})
-		wasReady := k.Ready()
-		k.refresh()
-		if !wasReady && k.Ready() {
+		watch.Follow([]string{u.config.Database})
+		wasReady := u.Ready()
+		u.refresh()
+		if !wasReady && u.Ready() {
 			onReady()
 		}
 		select {
@@ -88,23 +88,23 @@ func (k *Updater) Run(ctx context.Context, onReady func()) {
 }
 
 // refresh updates the table and records the error, if any. A repeated error is logged only once.
-func (k *Updater) refresh() {
-	err := k.convertIfChanged()
-	before := k.Fault()
+func (u *Updater) refresh() {
+	err := u.convertIfChanged()
+	before := u.Fault()
 	isRepeated := err != nil && before != nil && before.Error() == err.Error()
 	if err != nil && !isRepeated {
-		k.config.Log.Warn("the GeoIP database cannot be used: the last good one stays in use, if there was one", "err", err)
+		u.config.Log.Warn("the GeoIP database cannot be used: the last good one stays in use, if there was one", "err", err)
 	}
-	k.fault.Store(&err)
+	u.fault.Store(&err)
 }
 
-func (k *Updater) convertIfChanged() error {
-	path := k.config.Database
+func (u *Updater) convertIfChanged() error {
+	path := u.config.Database
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	if last := k.lastConverted; last != nil {
+	if last := u.lastConverted; last != nil {
 		unchanged := os.SameFile(info, last) && info.Size() == last.Size() && info.ModTime().Equal(last.ModTime())
 		if unchanged {
 			return nil
@@ -114,12 +114,12 @@ func (k *Updater) convertIfChanged() error {
 	if err != nil {
 		return err
 	}
-	if err := statefile.WriteExact(k.config.Table, table, 0o644); err != nil {
+	if err := statefile.WriteExact(u.config.Table, table, 0o644); err != nil {
 		return err
 	}
-	k.lastConverted = info
-	k.ready.Store(true)
-	k.config.Log.Info("GeoIP database read", "file", path)
+	u.lastConverted = info
+	u.ready.Store(true)
+	u.config.Log.Info("GeoIP database read", "file", path)
 	return nil
 }
 

@@ -34,29 +34,29 @@ type rangeList struct {
 }
 
 // add appends a network. Networks must be added in ascending order. A gap before the network becomes a range without a country.
-func (f *rangeList) add(network netip.Prefix, country countryCode) {
-	if network.Addr() != f.next {
-		f.startRange(f.next, countryCode{})
+func (l *rangeList) add(network netip.Prefix, country countryCode) {
+	if network.Addr() != l.next {
+		l.startRange(l.next, countryCode{})
 	}
-	f.startRange(network.Addr(), country)
-	f.next = model.RangeOf(network).Last.Next()
+	l.startRange(network.Addr(), country)
+	l.next = model.RangeOf(network).Last.Next()
 }
 
 // startRange starts a new range at an address, unless the previous range has the same country and can simply continue.
-func (f *rangeList) startRange(first netip.Addr, country countryCode) {
+func (l *rangeList) startRange(first netip.Addr, country countryCode) {
 	if !first.IsValid() { // the previous range reaches the end of the address space
 		return
 	}
-	if len(f.codes) > 0 {
-		previous := countryCode(f.codes[len(f.codes)-len(country):])
+	if len(l.codes) > 0 {
+		previous := countryCode(l.codes[len(l.codes)-len(country):])
 		if previous == country {
 			return
 		}
 	}
 	for word := range slices.Chunk(first.AsSlice(), 4) {
-		f.starts = binary.NativeEndian.AppendUint32(f.starts, binary.BigEndian.Uint32(word))
+		l.starts = binary.NativeEndian.AppendUint32(l.starts, binary.BigEndian.Uint32(word))
 	}
-	f.codes = append(f.codes, country[:]...)
+	l.codes = append(l.codes, country[:]...)
 }
 
 // buildTable converts a database in MaxMind's MMDB format into a table.

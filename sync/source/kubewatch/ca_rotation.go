@@ -155,7 +155,7 @@ func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 
 // followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
 func (s *Source) followAuthorities(ctx context.Context, sess *session) {
-	namespace := OwnNamespace(sess.cluster)
+	namespace := OwnNamespace(sess.restConfig)
 	if namespace == "" || !s.config.SaveServers { // SaveServers allows this process to save what it learns.
 		return
 	}
@@ -167,13 +167,13 @@ func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 	defer poll.Stop()
 	renewing := false
 	for {
-		if bundle, err := ReadAuthorities(ctx, sess.cluster, sess.http, namespace); err != nil {
+		if bundle, err := ReadAuthorities(ctx, sess.restConfig, sess.http, namespace); err != nil {
 			sess.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
 			s.servers.acceptAuthorities(sess.kubeconfig, bundle)
 		}
 		trusted := s.servers.withAuthorities(sess.kubeconfig).config.CAData
-		trustedAtStart := sess.cluster.CAData
+		trustedAtStart := sess.restConfig.CAData
 		authoritiesChanged := addsAuthority(trusted, trustedAtStart) || addsAuthority(trustedAtStart, trusted)
 		if authoritiesChanged && !renewing {
 			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")

@@ -16,15 +16,15 @@ type callbacks struct {
 
 // recordFault records a connection fault, such as a broken watch. Call it before reacting to the fault, for example by listing the
 // objects again, so that anyone who sees the result also sees the fault.
-func (s *callbacks) recordFault(reason string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.faultTime = time.Now()
-	s.faultReason = reason
+func (c *callbacks) recordFault(reason string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.faultTime = time.Now()
+	c.faultReason = reason
 }
 
-func (s *callbacks) lastFault() (time.Time, string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.faultTime, s.faultReason
+func (c *callbacks) lastFault() (time.Time, string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.faultTime, c.faultReason
 }

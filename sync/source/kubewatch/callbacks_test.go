@@ -13,7 +13,7 @@ import (
 // roundTrip adapts a function to http.RoundTripper.
 type roundTrip func(*http.Request) (*http.Response, error)
 
-func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (rt roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return rt(r) }
 
 // errorBody is a response body whose Read returns err. io.EOF simulates a normal end.
 type errorBody struct{ err error }

@@ -11,7 +11,7 @@ func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
 		return vipclient.ClusterCredentials{}
 	}
 	// cluster is the client configuration of a session, which is one connection to the cluster.
-	config := sessions[len(sessions)-1].cluster
+	config := sessions[len(sessions)-1].restConfig
 	token, err := bearerToken(config)
 	if err != nil || !canFailOver(config) {
 		return vipclient.ClusterCredentials{}

@@ -69,7 +69,7 @@ func (s *Source) failOver(ctx context.Context, request failoverRequest) {
 		return // The session was already replaced during the search.
 	}
 	s.log.Warn("the API server cannot be used: switching to another one",
-		"apiServer", request.from.cluster.Host, "next", configForServer(request.from.kubeconfig.config, request.to).Host)
+		"apiServer", request.from.restConfig.Host, "next", configForServer(request.from.kubeconfig.config, request.to).Host)
 	s.mu.Lock()
 	s.plannedRelist = false // Record that a fault, not an explicit Relist, caused the new session.
 	s.mu.Unlock()

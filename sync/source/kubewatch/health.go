@@ -51,16 +51,16 @@ type healthMonitor struct {
 	// onPollFailure is called after each failed poll. It must not block.
 	onPollFailure func()
 
-	mu           sync.Mutex // guards the fields below
-	healthy      bool
-	since        time.Time // when healthy last changed
-	lastError    string
-	unauthorized bool // the last poll got a 401
-	unknownCA    bool // the last poll could not verify the server
-	lastContact  time.Time
-	failures     int                     // the number of consecutive failed polls
-	forbidden    map[resourceRead]string // for each denied request, the RBAC rule to add
-	missing      []string                // as far as they are known
+	mu                 sync.Mutex // guards the fields below
+	healthy            bool
+	since              time.Time // when healthy last changed
+	lastError          string
+	unauthorized       bool // the last poll got a 401
+	unknownCA          bool // the last poll could not verify the server
+	lastContact        time.Time
+	failures           int                     // the number of consecutive failed polls
+	forbidden          map[resourceRead]string // for each denied request, the RBAC rule to add
+	missingPermissions []string                // as far as they are known
 }
 
 func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
@@ -75,7 +75,7 @@ func (h *healthMonitor) condition() Health {
 	defer h.mu.Unlock()
 	return Health{
 		Healthy: h.healthy, Since: h.since, LastError: h.lastError, LastContact: h.lastContact, UnknownCA: h.unknownCA,
-		Forbidden: slices.Sorted(maps.Values(h.forbidden)), MissingPermissions: h.missing,
+		Forbidden: slices.Sorted(maps.Values(h.forbidden)), MissingPermissions: h.missingPermissions,
 	}
 }
 
@@ -271,23 +271,23 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 		h.requestPoll()
 		return
 	}
-	r, ok := parseResourceRead(request)
+	read, ok := parseResourceRead(request)
 	// refusalExpected marks requests for Secrets, which an administrator may deny on purpose.
 	isExpectedDenial := status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil
 	if !ok || isExpectedDenial {
 		return
 	}
 	// After the initial lists, an informer lists again only if it has lost its watch.
-	if status < 300 && h.synced.Load() && isFullList(request, r) {
-		h.recordFault("the " + r.resource + " were listed again")
+	if status < 300 && h.synced.Load() && isFullList(request, read) {
+		h.recordFault("the " + read.resource + " were listed again")
 	}
 	switch {
-	case status == http.StatusForbidden && h.forbidden[r] == "":
-		h.forbidden[r] = r.advice()
-		h.log.Warn("the API server refuses a read", "verb", r.verb, "resource", r.resource, "group", r.group,
-			"namespace", r.namespace, "advice", r.advice())
+	case status == http.StatusForbidden && h.forbidden[read] == "":
+		h.forbidden[read] = read.advice()
+		h.log.Warn("the API server refuses a read", "verb", read.verb, "resource", read.resource, "group", read.group,
+			"namespace", read.namespace, "advice", read.advice())
 	case status < 300:
-		h.clearForbidden(r)
+		h.clearForbidden(read)
 	}
 }
 

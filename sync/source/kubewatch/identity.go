@@ -43,7 +43,7 @@ func (s *Source) Reading() Reading {
 	if current == nil {
 		return Reading{}
 	}
-	return Reading{Cluster: current.clusterIdentity(), Kubeconfig: current.kubeconfig.path, Began: current.began, InUse: s.swapped}
+	return Reading{Cluster: current.clusterIdentity(), Kubeconfig: current.kubeconfig.path, Began: current.began, InUse: s.promotedAt}
 }
 
 // Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing
@@ -92,7 +92,7 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	if refreshed && !candidate.readsOtherClusterThan(current) {
 		return false // It is the same cluster, whose Service was recreated after the previous read.
 	}
-	s.otherCluster = candidate.kubeconfig.identity // Remember the rejected kubeconfig for chooseKubeconfig.
+	s.rejectedKubeconfig = candidate.kubeconfig.identity // Remember the rejected kubeconfig for chooseKubeconfig.
 	s.mu.Lock()
 	s.candidate = nil
 	s.mu.Unlock()
@@ -105,7 +105,7 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 // kubeconfig and a warning.
 func (s *Source) chooseKubeconfig(file loadedKubeconfig) (chosen loadedKubeconfig, warning string) {
 	current := s.current.Load()
-	if current == nil || file.identity != s.otherCluster || s.isConfirmed(file) {
+	if current == nil || file.identity != s.rejectedKubeconfig || s.isConfirmed(file) {
 		return file, ""
 	}
 	if h := current.health.condition(); !h.Healthy && time.Since(h.Since) >= goneAfter {

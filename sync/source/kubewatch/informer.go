@@ -25,7 +25,7 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
 	if kind.Custom {
 		// A session is one connection to the cluster: s.cluster is its client configuration, and s.http is its HTTP client.
-		client, err := dynamic.NewForConfigAndClient(s.cluster, s.http)
+		client, err := dynamic.NewForConfigAndClient(s.restConfig, s.http)
 		if err != nil {
 			return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
 		}
@@ -41,7 +41,7 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 			},
 		}, nil
 	}
-	config := rest.CopyConfig(s.cluster)
+	config := rest.CopyConfig(s.restConfig)
 	config.GroupVersion, config.APIPath, config.NegotiatedSerializer = &version, "/apis", scheme.Codecs.WithoutConversion()
 	if kind.Group == "" {
 		config.APIPath = "/api"

@@ -24,22 +24,22 @@ func demote(level slog.Level) slog.Level {
 }
 
 // Enabled implements slog.Handler. It drops klog's verbose messages (V(1) and higher), which arrive with levels below Info.
-func (q demotingHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelInfo && q.Handler.Enabled(ctx, demote(level))
+func (h demotingHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelInfo && h.Handler.Enabled(ctx, demote(level))
 }
 
 // Handle implements slog.Handler.
-func (q demotingHandler) Handle(ctx context.Context, record slog.Record) error {
+func (h demotingHandler) Handle(ctx context.Context, record slog.Record) error {
 	record.Level = demote(record.Level)
-	return q.Handler.Handle(ctx, record)
+	return h.Handler.Handle(ctx, record)
 }
 
 // WithAttrs implements slog.Handler.
-func (q demotingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return demotingHandler{q.Handler.WithAttrs(attrs)}
+func (h demotingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return demotingHandler{h.Handler.WithAttrs(attrs)}
 }
 
 // WithGroup implements slog.Handler.
-func (q demotingHandler) WithGroup(name string) slog.Handler {
-	return demotingHandler{q.Handler.WithGroup(name)}
+func (h demotingHandler) WithGroup(name string) slog.Handler {
+	return demotingHandler{h.Handler.WithGroup(name)}
 }

@@ -43,7 +43,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table := newTables()
-		model := map[snapshot.Key]*snapshot.Service{}
+		want := map[snapshot.Key]*snapshot.Service{}
 		keys := rapid.Custom(func(t *rapid.T) snapshot.Key {
 			namespace := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns")
 			name := rapid.StringMatching(`[a-d]{1,2}`).Draw(t, "name")
@@ -56,21 +56,21 @@ func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 			case 0, 1: // puts are twice as likely as removes
 				o := &snapshot.Service{Meta: snapshot.Meta{Key: key}}
 				table.put(&cachedObject{id: objectID{"Service", key}, value: o})
-				model[key] = o
+				want[key] = o
 			case 2:
 				table.remove(objectID{"Service", key})
-				delete(model, key)
+				delete(want, key)
 			case 3:
 				earlier = table.snapshot().Services
 				earlierCopy = slices.Clone(earlier)
 			}
 		}
 		got := table.snapshot().Services
-		if len(got) != len(model) || !slices.IsSortedFunc(got, func(a, b *snapshot.Service) int { return a.Compare(b.Key) }) {
-			t.Fatalf("%d objects, want %d sorted", len(got), len(model))
+		if len(got) != len(want) || !slices.IsSortedFunc(got, func(a, b *snapshot.Service) int { return a.Compare(b.Key) }) {
+			t.Fatalf("%d objects, want %d sorted", len(got), len(want))
 		}
 		for _, o := range got {
-			if model[o.Key] != o {
+			if want[o.Key] != o {
 				t.Fatalf("%s is not the object that was stored last", o.Key)
 			}
 		}

@@ -56,13 +56,13 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 // namedSecrets manages the individual Secret watches of a session (a Kubernetes client with its informers). It stores the Secrets in
 // the session's tables, from which snapshots of the cluster are made.
 type namedSecrets struct {
-	client       kubernetes.Interface
-	log          *slog.Logger
-	tables       *tables
-	objects      *objectCache
-	changed      func() // called when the tables change
-	onWatchError cache.WatchErrorHandlerWithContext
-	metalLB      string // Config.MetalLBNamespace
+	client           kubernetes.Interface
+	log              *slog.Logger
+	tables           *tables
+	objects          *objectCache
+	changed          func() // called when the tables change
+	onWatchError     cache.WatchErrorHandlerWithContext
+	metalLBNamespace string // Config.MetalLBNamespace
 
 	namespaces []string // Config.Namespaces
 
@@ -219,7 +219,7 @@ func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	ofType := fields.OneTermEqualSelector("type", string(corev1.SecretTypeOpaque))
 	// MetalLB's BGP passwords have the type kubernetes.io/basic-auth. A field selector cannot allow two types, so exclude others instead.
-	if key.Namespace == n.metalLB {
+	if key.Namespace == n.metalLBNamespace {
 		ofType = fields.AndSelectors(fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeServiceAccountToken)),
 			fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeTLS)))
 	}

@@ -42,14 +42,14 @@ type cachedObject struct {
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
-func (h *cachedObject) GetObjectMeta() metav1.Object {
-	return &metav1.ObjectMeta{Namespace: h.id.key.Namespace, Name: h.id.key.Name, UID: h.uid, ResourceVersion: h.version}
+func (c *cachedObject) GetObjectMeta() metav1.Object {
+	return &metav1.ObjectMeta{Namespace: c.id.key.Namespace, Name: c.id.key.Name, UID: c.uid, ResourceVersion: c.version}
 }
 
 // sameAs reports whether other has the same converted value and fault, compared by pointer. It ignores the status.
-func (h *cachedObject) sameAs(other any) bool {
+func (c *cachedObject) sameAs(other any) bool {
 	o, ok := other.(*cachedObject)
-	return ok && h.value == o.value && h.fault == o.fault
+	return ok && c.value == o.value && c.fault == o.fault
 }
 
 // objectCache converts Kubernetes objects into trimmed copies, and returns the same pointer for the same version of an object. Changes
@@ -62,21 +62,21 @@ type objectCache struct {
 func newObjectCache() *objectCache { return &objectCache{known: map[objectID]*cachedObject{}} }
 
 // transform returns an informer's transform function for a kind. An object that is already converted is passed through.
-func (m *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
+func (c *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
 	return func(in any) (any, error) {
 		o, ok := in.(metav1.Object)
 		if !ok {
 			return in, nil
 		}
 		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasStatus() {
-			return m.convertWithStatus(kind, custom)
+			return c.convertWithStatus(kind, custom)
 		}
-		return m.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
+		return c.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
 	}
 }
 
 // convertWithStatus converts a custom resource, and keeps its status separately as JSON.
-func (m *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Unstructured) (*cachedObject, error) {
+func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Unstructured) (*cachedObject, error) {
 	status, err := json.Marshal(in.Object["status"])
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (m *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 		delete(in.Object, "status")
 		in.SetManagedFields(nil)
 	}
-	cached := *m.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
+	cached := *c.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
 	cached.status = &snapshot.Observed{
 		Meta:    snapshot.Meta{Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.version, Generation: in.GetGeneration()},
 		Version: kind.Version, Status: status,
@@ -107,12 +107,12 @@ func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
 }
 
 // transformNamed is a cache.TransformFunc for Secrets that are read by their names.
-func (m *objectCache) transformNamed(in any) (any, error) {
+func (c *objectCache) transformNamed(in any) (any, error) {
 	o, ok := in.(*corev1.Secret)
 	if !ok {
 		return in, nil
 	}
-	return m.getOrConvert(namedKind, o, func() (snapshot.Object, error) {
+	return c.getOrConvert(namedKind, o, func() (snapshot.Object, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for key, text := range o.Data {
@@ -126,11 +126,11 @@ func (m *objectCache) transformNamed(in any) (any, error) {
 }
 
 // getOrConvert returns the cached copy of this version of an object, or calls convert and caches the result.
-func (m *objectCache) getOrConvert(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *cachedObject {
+func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *cachedObject {
 	id := objectID{kind, snapshot.Key{Namespace: in.GetNamespace(), Name: in.GetName()}}
-	m.mu.Lock()
-	before := m.known[id]
-	m.mu.Unlock()
+	c.mu.Lock()
+	before := c.known[id]
+	c.mu.Unlock()
 	if before != nil && before.uid == in.GetUID() && before.version == in.GetResourceVersion() {
 		return before
 	}
@@ -142,28 +142,28 @@ func (m *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 	if before != nil && reflect.DeepEqual(before.value, fresh.value) {
 		fresh.value = before.value // Only fields that are trimmed away have changed, such as a Node's heartbeat.
 	}
-	m.mu.Lock()
-	m.known[id] = fresh
-	m.mu.Unlock()
+	c.mu.Lock()
+	c.known[id] = fresh
+	c.mu.Unlock()
 	return fresh
 }
 
 // drop removes a deleted object from the cache, unless a newer object has already taken its name.
-func (m *objectCache) drop(h *cachedObject) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if known := m.known[h.id]; known != nil && known.uid == h.uid && known.version == h.version {
-		delete(m.known, h.id)
+func (c *objectCache) drop(deleted *cachedObject) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if known := c.known[deleted.id]; known != nil && known.uid == deleted.uid && known.version == deleted.version {
+		delete(c.known, deleted.id)
 	}
 }
 
 // retain removes all objects for which exists returns false.
-func (m *objectCache) retain(exists func(objectID) bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for id := range m.known {
+func (c *objectCache) retain(exists func(objectID) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id := range c.known {
 		if !exists(id) {
-			delete(m.known, id)
+			delete(c.known, id)
 		}
 	}
 }

@@ -141,13 +141,13 @@ func (h *healthMonitor) setMissing(missing []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case slices.Equal(missing, h.missing): // no change, so nothing to log
+	case slices.Equal(missing, h.missingPermissions): // no change, so nothing to log
 	case len(missing) == 0:
 		h.log.Info("the roles grant all permissions in use again")
 	default:
 		h.log.Warn("the roles lack permissions that are in use: run headgate doctor", "missing", missing)
 	}
-	h.missing = missing
+	h.missingPermissions = missing
 }
 
 // MayAccessSecrets asks the API server whether the client may use at least one of the verbs, such as "list", on the Secrets in scope.

@@ -76,8 +76,8 @@ func (s *session) requestRenewal(why renewalReason) {
 	}
 }
 
-func (l requiredInformer) fetchServerVersion(ctx context.Context) (string, error) {
+func (r requiredInformer) fetchServerVersion(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	return l.serverVersion(ctx)
+	return r.serverVersion(ctx)
 }

@@ -46,7 +46,7 @@ type secretGrants struct {
 // no list of Secrets was denied.
 func (s *session) startGrants(ctx context.Context) *secretGrants {
 	g := &secretGrants{
-		session: s, account: AccountOf(s.cluster), unlisted: map[string]bool{}, wake: make(chan struct{}, 1),
+		session: s, account: AccountOf(s.restConfig), unlisted: map[string]bool{}, wake: make(chan struct{}, 1),
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
 	}
 	for _, l := range s.lists {

@@ -55,7 +55,7 @@ func (l *secretList) isGivenUp() bool {
 }
 
 // settled reports whether the initial list has completed or has been given up.
-func (l requiredInformer) settled() bool { return cache.IsDone(l.done) || l.secrets.isGivenUp() }
+func (r requiredInformer) settled() bool { return cache.IsDone(r.done) || r.secrets.isGivenUp() }
 
 // runList runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
 func (s *session) runList(ctx context.Context, l requiredInformer) {

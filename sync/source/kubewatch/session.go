@@ -36,16 +36,16 @@ type session struct {
 	identity     atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
 	trackServers func(context.Context)  // keeps the API servers and their CAs up to date
 
-	host      string // the server URL in the kubeconfig, which identifies the cluster
-	log       *slog.Logger
-	cluster   *rest.Config
-	objects   *objectCache // the converted objects; shared with other sessions
-	client    kubernetes.Interface
-	http      *http.Client
-	tables    *tables // the objects, from which snapshots are made
-	health    *healthMonitor
-	addresses *serverAddresses // the IP addresses of the API server
-	named     *namedSecrets    // the Secrets that are watched individually
+	host       string // the server URL in the kubeconfig, which identifies the cluster
+	log        *slog.Logger
+	restConfig *rest.Config
+	objects    *objectCache // the converted objects; shared with other sessions
+	client     kubernetes.Interface
+	http       *http.Client
+	tables     *tables // the objects, from which snapshots are made
+	health     *healthMonitor
+	addresses  *serverAddresses // the IP addresses of the API server
+	named      *namedSecrets    // the Secrets that are watched individually
 
 	configMaps *configMaps
 
@@ -91,13 +91,13 @@ type requiredInformer struct {
 func newSession(
 	config Config, kubeconfig loadedKubeconfig, server netip.AddrPort, objects *objectCache, log *slog.Logger, callbacks *callbacks,
 ) (*session, error) {
-	cluster := configForServer(kubeconfig.config, server)
+	restConfig := configForServer(kubeconfig.config, server)
 	s := &session{
 		kubeconfig: kubeconfig,
 		server:     server,
 
 		host:   kubeconfig.config.Host,
-		log:    log.With("apiServer", cluster.Host),
+		log:    log.With("apiServer", restConfig.Host),
 		tables: newTables(),
 		synced: make(chan struct{}),
 		inUse:  make(chan struct{}),
@@ -119,20 +119,20 @@ func newSession(
 			callbacks.recordFault(reason)
 		}
 	}
-	s.credential.Store(new(credentialOf(cluster)))
+	s.credential.Store(new(credentialOf(restConfig)))
 	s.addresses = newServerAddresses(s.host, changed)
-	cluster.Dial = s.addresses.dial
-	cluster.Wrap(s.health.wrap)
-	s.cluster = cluster
+	restConfig.Dial = s.addresses.dial
+	restConfig.Wrap(s.health.wrap)
+	s.restConfig = restConfig
 	s.objects = objects
 	var err error
-	if s.http, err = rest.HTTPClientFor(cluster); err != nil {
+	if s.http, err = rest.HTTPClientFor(restConfig); err != nil {
 		return nil, fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
-	if s.client, err = kubernetes.NewForConfigAndClient(cluster, s.http); err != nil {
+	if s.client, err = kubernetes.NewForConfigAndClient(restConfig, s.http); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
-	unlimited := rest.CopyConfig(cluster)
+	unlimited := rest.CopyConfig(restConfig)
 	unlimited.QPS = -1 // Access reviews must not queue behind status updates in the rate limiter. Their callers limit them.
 	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.http); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
@@ -143,7 +143,7 @@ func newSession(
 	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
 	s.named = &namedSecrets{
 		client: s.client, log: s.log, tables: s.tables, objects: objects, changed: changed, onWatchError: s.watchFailed,
-		watches: map[snapshot.Key]*namedWatch{}, metalLB: config.MetalLBNamespace, namespaces: config.Namespaces,
+		watches: map[snapshot.Key]*namedWatch{}, metalLBNamespace: config.MetalLBNamespace, namespaces: config.Namespaces,
 	}
 	if err := s.addInformers(config); err != nil {
 		return nil, err

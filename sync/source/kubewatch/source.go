@@ -72,18 +72,18 @@ type Config struct {
 
 // Source provides snapshots of a cluster. It is safe for concurrent use.
 type Source struct {
-	config    Config
-	log       *slog.Logger
-	changed   chan struct{} // has capacity 1, so that several changes merge into one signal
-	objects   *objectCache  // caches converted objects across sessions; owned by Run
-	callbacks *callbacks
-	store     *store                  // saves Gateway API objects on disk
-	servers   *knownServers           // the cluster's API servers, for failover
-	token     fingerprint             // the tokenFile's content when the last session began; owned by Run
-	current   atomic.Pointer[session] // nil until the first session has synced
+	config           Config
+	log              *slog.Logger
+	changed          chan struct{} // has capacity 1, so that several changes merge into one signal
+	objects          *objectCache  // caches converted objects across sessions; owned by Run
+	callbacks        *callbacks
+	store            *store                  // saves Gateway API objects on disk
+	servers          *knownServers           // the cluster's API servers, for failover
+	tokenFingerprint fingerprint             // the tokenFile's content when the last session began; owned by Run
+	current          atomic.Pointer[session] // nil until the first session has synced
 
-	otherCluster fingerprint                 // it names another cluster; owned by Run
-	confirmed    atomic.Pointer[fingerprint] // see ConfirmKubeconfig
+	rejectedKubeconfig fingerprint                 // it names another cluster; owned by Run
+	confirmed          atomic.Pointer[fingerprint] // see ConfirmKubeconfig
 
 	// searchMetUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
 	searchMetUnknownCA atomic.Bool
@@ -93,18 +93,18 @@ type Source struct {
 	serverFailed     chan struct{} // capacity 1: a session has failed a health check
 	reloadKubeconfig chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
-	mu               sync.Mutex     // guards the fields below
-	path             string         // the kubeconfig to use; Run copies it to config
-	candidate        *session       // the session that is still listing objects, or nil
-	swapped          time.Time      // when the current session took over
-	renewing         bool           // candidate has the same credentials as the current session
-	plannedRelist    bool           // candidate was started by Relist, not by a fault
-	wantedSecrets    []snapshot.Key // the Secrets that were passed to Want
-	wantedConfigMaps []snapshot.Key
-	controllers      []string
-	adoption         Adoption
-	kubeconfigError  string    // why the kubeconfig cannot be used, "" if it can
-	since            time.Time // when the kubeconfig on disk was last replaced, damaged or repaired
+	mu                  sync.Mutex     // guards the fields below
+	path                string         // the kubeconfig to use; Run copies it to config
+	candidate           *session       // the session that is still listing objects, or nil
+	promotedAt          time.Time      // when the current session took over
+	renewing            bool           // candidate has the same credentials as the current session
+	plannedRelist       bool           // candidate was started by Relist, not by a fault
+	wantedSecrets       []snapshot.Key // the Secrets that were passed to Want
+	wantedConfigMaps    []snapshot.Key
+	controllers         []string
+	adoption            Adoption
+	kubeconfigError     string    // why the kubeconfig cannot be used, "" if it can
+	kubeconfigChangedAt time.Time // when the kubeconfig on disk was last replaced, damaged or repaired
 }
 
 // New validates the configuration and returns a Source. It does not connect until Run is called.
@@ -122,7 +122,7 @@ func New(config Config) (*Source, error) {
 	}
 	config.Recheck = cmp.Or(config.Recheck, defaultRecheck)
 	config.Namespaces = slices.Compact(slices.Sorted(slices.Values(config.Namespaces)))
-	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), objects: newObjectCache(), since: time.Now()}
+	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), objects: newObjectCache(), kubeconfigChangedAt: time.Now()}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
@@ -210,7 +210,7 @@ func (s *Source) Health() Health {
 	kubeconfigProblem := s.kubeconfigError
 	candidate := s.candidate
 	renewing := s.renewing
-	since := s.since
+	since := s.kubeconfigChangedAt
 	s.mu.Unlock()
 	var h Health
 	switch {
@@ -244,7 +244,7 @@ func (s *Source) Health() Health {
 
 func (s *Source) healthOf(sess *session) Health {
 	h := sess.health.condition()
-	h.Server = sess.cluster.Host
+	h.Server = sess.restConfig.Host
 	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
 	h.Credential = *sess.credential.Load()
 	if sess.server.IsValid() { // After a failover, the kubeconfig's own server is one of the alternatives.
@@ -283,8 +283,8 @@ func (s *Source) sessions() []*session {
 
 // Run watches until ctx ends, and returns nil then. It must run at most once.
 func (s *Source) Run(ctx context.Context) error {
-	credentials := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: settleTimeout, Logger: s.log})
-	defer credentials.Close()
+	fileWatch := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: settleTimeout, Logger: s.log})
+	defer fileWatch.Close()
 	rescan := time.NewTicker(rescanInterval)
 	defer rescan.Stop()
 	defer s.stopAll()
@@ -299,14 +299,14 @@ func (s *Source) Run(ctx context.Context) error {
 		if changed := s.applyKubeconfigPath(); changed {
 			lastTried = fingerprint{}
 		}
-		lastTried = s.connectIfChanged(ctx, credentials, lastTried)
+		lastTried = s.connectIfChanged(ctx, fileWatch, lastTried)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rescan.C:
 		case <-s.reloadKubeconfig:
-		case <-credentials.Changed():
-			if !credentials.Settle(ctx) {
+		case <-fileWatch.Changed():
+			if !fileWatch.Settle(ctx) {
 				return nil
 			}
 		case <-s.candidateSynced():
@@ -332,9 +332,9 @@ func (s *Source) Run(ctx context.Context) error {
 
 // connectIfChanged reads the kubeconfig, and starts a candidate session if it differs from lastTried, or if a rejected token has been
 // renewed. It returns the new value for lastTried.
-func (s *Source) connectIfChanged(ctx context.Context, credentials *folderwatch.Watch, lastTried fingerprint) fingerprint {
+func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Watch, lastTried fingerprint) fingerprint {
 	file, err := loadKubeconfig(s.config)
-	watchAdded := credentials.Follow(file.files)
+	watchAdded := fileWatch.Follow(file.files)
 	if watchAdded {
 		// Read again, because a change before the file watch was added caused no event.
 		file, err = loadKubeconfig(s.config)
@@ -357,11 +357,11 @@ func (s *Source) connectIfChanged(ctx context.Context, credentials *folderwatch.
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
-	rejectedTokenRenewed := file.token != s.token && s.credentialsRejected()
+	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
 	if file.identity == lastTried && !rejectedTokenRenewed {
 		return lastTried
 	}
-	s.token = file.token
+	s.tokenFingerprint = file.token
 	if lastTried != (fingerprint{}) {
 		s.log.Info("the kubeconfig changed: trying it", "apiServer", file.config.Host)
 	}
@@ -397,7 +397,7 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	s.renewing = current != nil && current.kubeconfig.identity == kubeconfig.identity
 	triedBefore := old != nil && old.kubeconfig.identity == kubeconfig.identity
 	if !s.renewing && !triedBefore {
-		s.since = time.Now()
+		s.kubeconfigChangedAt = time.Now()
 	}
 	candidate.tables.setControllers(s.controllers)
 	candidate.tables.setAdoption(s.adoption)
@@ -437,7 +437,7 @@ func (s *Source) setKubeconfigError(message string) {
 	before := s.kubeconfigError
 	s.kubeconfigError = message
 	if (before == "") != (message == "") {
-		s.since = time.Now()
+		s.kubeconfigChangedAt = time.Now()
 	}
 	s.mu.Unlock()
 	if before == message {
@@ -502,7 +502,7 @@ func (s *Source) promoteCandidate() {
 	candidate.tables.setControllers(s.controllers) // Catch up with any SetControllers call since s.candidate was cleared above.
 	candidate.tables.setAdoption(s.adoption)
 	old := s.current.Swap(candidate)
-	s.swapped = time.Now()
+	s.promotedAt = time.Now()
 	s.mu.Unlock()
 	close(candidate.inUse)
 	s.searchMetUnknownCA.Store(false)
@@ -510,7 +510,7 @@ func (s *Source) promoteCandidate() {
 	if s.config.StatusChanged != nil {
 		candidate.tables.reportStatuses(s.config.StatusChanged)
 	}
-	s.log.Info("the cluster is read completely", "apiServer", candidate.cluster.Host, "objects", candidate.tables.size())
+	s.log.Info("the cluster is read completely", "apiServer", candidate.restConfig.Host, "objects", candidate.tables.size())
 	if old != nil {
 		old.stop()
 		s.objects.retain(candidate.tables.has) // Drop cached objects that only the old session had.

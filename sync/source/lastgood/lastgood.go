@@ -33,12 +33,12 @@ func New(path string, log *slog.Logger) *Store {
 }
 
 // Load reads the saved versions. A damaged file is renamed, logged and treated as empty. That affects only objects that are invalid now.
-func (k *Store) Load() compose.PersistentState {
-	versions, err := statefile.Load(k.path, parse)
+func (s *Store) Load() compose.PersistentState {
+	versions, err := statefile.Load(s.path, parse)
 	if err != nil {
-		k.log.Warn("last good versions not read: what is broken now is not served", "err", err, "setAside", statefile.AsidePath(k.path))
+		s.log.Warn("last good versions not read: what is broken now is not served", "err", err, "setAside", statefile.AsidePath(s.path))
 	}
-	k.last = versions
+	s.last = versions
 	return versions
 }
 
@@ -65,28 +65,28 @@ func withoutNils[T any](list []*T) []*T {
 }
 
 // Keep queues the versions for writing, unless they are unchanged. It never blocks. Only one goroutine may call it.
-func (k *Store) Keep(versions compose.PersistentState) {
-	if k.last.Equal(versions) {
+func (s *Store) Keep(versions compose.PersistentState) {
+	if s.last.Equal(versions) {
 		return
 	}
-	k.last = versions
+	s.last = versions
 	select {
-	case <-k.pending: // Discard an outdated value that has not been written yet.
+	case <-s.pending: // Discard an outdated value that has not been written yet.
 	default:
 	}
-	k.pending <- versions
+	s.pending <- versions
 }
 
 // Run writes queued values until ctx ends, and then flushes any pending value. A failed write is logged and not retried.
-func (k *Store) Run(ctx context.Context) error {
+func (s *Store) Run(ctx context.Context) error {
 	for {
 		select {
-		case versions := <-k.pending:
-			k.write(versions)
+		case versions := <-s.pending:
+			s.write(versions)
 		case <-ctx.Done():
 			select {
-			case versions := <-k.pending:
-				k.write(versions)
+			case versions := <-s.pending:
+				s.write(versions)
 			default:
 			}
 			return nil
@@ -94,8 +94,8 @@ func (k *Store) Run(ctx context.Context) error {
 	}
 }
 
-func (k *Store) write(versions compose.PersistentState) {
-	if err := statefile.Save(k.path, versions, 0o640); err != nil {
-		k.log.Warn("last good versions not kept", "err", fmt.Errorf("write %s: %w", k.path, err))
+func (s *Store) write(versions compose.PersistentState) {
+	if err := statefile.Save(s.path, versions, 0o640); err != nil {
+		s.log.Warn("last good versions not kept", "err", fmt.Errorf("write %s: %w", s.path, err))
 	}
 }

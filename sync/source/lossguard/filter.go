@@ -117,7 +117,7 @@ type Filter struct {
 	inputCounter counter
 
 	// The output: the input plus the held objects.
-	out           *snapshot.Snapshot // nil until the first snapshot is served
+	served        *snapshot.Snapshot // nil until the first snapshot is served
 	servedSizes   Sizes
 	outputCounter counter
 	needsRebuild  bool         // held objects were released since the output was built
@@ -136,10 +136,10 @@ type Filter struct {
 
 // checkpoint is an earlier output of the filter, against which losses are measured.
 type checkpoint struct {
-	at    time.Time
-	until time.Time // when the output was replaced, or zero if it is still current
-	out   *snapshot.Snapshot
-	sizes Sizes
+	at     time.Time
+	until  time.Time // when the output was replaced, or zero if it is still current
+	served *snapshot.Snapshot
+	sizes  Sizes
 }
 
 // NewFilter returns a filter. remembered holds the counts that the previous process served, if known. A suspicious first snapshot that
@@ -162,7 +162,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 	f.sourceSizes = f.inputCounter.measure(s)
 	inputChanged := s != f.latest
 	f.latest = s
-	if f.out == nil {
+	if f.served == nil {
 		return f.passFirst(now, s, health)
 	}
 	f.dropOldCheckpoints(now)
@@ -176,14 +176,14 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 	}
 	if inputChanged || heldMore || f.needsRebuild {
 		f.needsRebuild = false
-		f.out = f.withHeldObjects(s)
-		f.servedSizes = f.outputCounter.measure(f.out)
+		f.served = f.withHeldObjects(s)
+		f.servedSizes = f.outputCounter.measure(f.served)
 	}
 	if released {
 		f.checkpoints = nil // released objects must not count as lost again
 	}
 	f.addCheckpoint(now)
-	return f.out
+	return f.served
 }
 
 // passFirst decides whether to serve the first snapshot of this process. Only the counts of the previous process are known, not its
@@ -216,7 +216,7 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 	}
 
 	f.withheldSince = time.Time{}
-	f.out = s
+	f.served = s
 	f.needsRebuild = false
 	f.servedSizes = f.outputCounter.measure(s)
 	f.addCheckpoint(now)
@@ -225,19 +225,19 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
 func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
-	before := f.heldCount()
-	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{out: f.out})
+	heldBefore := f.heldCount()
+	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{served: f.served})
 	for _, earlier := range recentOutputs {
 		for _, held := range f.heldByKind {
-			held.holdLost(earlier.out, s, now)
+			held.holdLost(earlier.served, s, now)
 		}
 	}
-	if f.heldCount() == before {
+	if f.heldCount() == heldBefore {
 		return false
 	}
 	f.holdReason = why
 	f.lastRelease = ""
-	if before == 0 { // A new hold begins.
+	if heldBefore == 0 { // A new hold begins.
 		f.sizesBeforeLoss = f.peakSizes()
 	} else {
 		f.sizesBeforeLoss = f.sizesBeforeLoss.maxWith(f.peakSizes())
@@ -288,9 +288,9 @@ func (f *Filter) Accept() {
 	f.checkpoints = nil
 	f.needsRebuild = true
 	f.lastRelease = Accepted
-	if f.out != nil { // Measure future losses against the accepted state.
-		f.out = f.withHeldObjects(f.latest)
-		f.servedSizes = f.outputCounter.measure(f.out)
+	if f.served != nil { // Measure future losses against the accepted state.
+		f.served = f.withHeldObjects(f.latest)
+		f.servedSizes = f.outputCounter.measure(f.served)
 	}
 }
 
@@ -317,7 +317,7 @@ func (f *Filter) dropOldCheckpoints(now time.Time) {
 func (f *Filter) addCheckpoint(now time.Time) {
 	if n := len(f.checkpoints); n > 0 {
 		last := &f.checkpoints[n-1]
-		if last.out == f.out { // The last checkpoint is the current output.
+		if last.served == f.served { // The last checkpoint is the current output.
 			last.until = time.Time{}
 			return
 		}
@@ -328,7 +328,7 @@ func (f *Filter) addCheckpoint(now time.Time) {
 			return
 		}
 	}
-	f.checkpoints = append(f.checkpoints, checkpoint{at: now, out: f.out, sizes: f.servedSizes})
+	f.checkpoints = append(f.checkpoints, checkpoint{at: now, served: f.served, sizes: f.servedSizes})
 }
 
 // peakSizes returns the highest counts that were served within the window.
@@ -401,7 +401,7 @@ func (f *Filter) Report() Report {
 }
 
 // Passed returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
-func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.servedSizes, f.out != nil }
+func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.servedSizes, f.served != nil }
 
 // LastReleaseReason says why the last hold ended.
 func (f *Filter) LastReleaseReason() ReleaseReason { return f.lastRelease }

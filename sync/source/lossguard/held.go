@@ -41,26 +41,26 @@ func weight(o snapshot.Object) int {
 }
 
 // holdLost starts holding each object of the earlier snapshot that is missing or smaller in the current one.
-func (k heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
-	k.kind.EachChange(before, current, func(key snapshot.Key, old, next snapshot.Object) {
-		if _, already := k.objects[key]; already || old == nil {
+func (hs heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
+	hs.kind.EachChange(before, current, func(key snapshot.Key, old, next snapshot.Object) {
+		if _, already := hs.objects[key]; already || old == nil {
 			return
 		}
 		if next == nil || weight(next) < weight(old) {
-			k.objects[key] = heldObject{old, at}
+			hs.objects[key] = heldObject{old, at}
 		}
 	})
 }
 
 // release stops holding the objects that are back at full size, and the objects for which keep returns false. It counts both groups.
-func (k heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) bool) (returned, dropped int) {
-	for key, h := range k.objects {
-		switch found := k.kind.Find(current, key); {
+func (hs heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) bool) (returned, dropped int) {
+	for key, h := range hs.objects {
+		switch found := hs.kind.Find(current, key); {
 		case found != nil && weight(found) >= weight(h.object):
-			delete(k.objects, key)
+			delete(hs.objects, key)
 			returned++
 		case !keep(h.since):
-			delete(k.objects, key)
+			delete(hs.objects, key)
 			dropped++
 		}
 	}
@@ -68,17 +68,17 @@ func (k heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) 
 }
 
 // addTo adds the held objects to a snapshot under construction.
-func (k heldSet) addTo(s *snapshot.Snapshot) {
-	objects := make(map[snapshot.Key]snapshot.Object, len(k.objects))
-	for key, h := range k.objects {
+func (hs heldSet) addTo(s *snapshot.Snapshot) {
+	objects := make(map[snapshot.Key]snapshot.Object, len(hs.objects))
+	for key, h := range hs.objects {
 		objects[key] = h.object
 	}
-	k.kind.Patch(s, objects)
+	hs.kind.Patch(s, objects)
 }
 
 // extendTimeRange widens the range from first to last, so that it includes the time at which each object was lost.
-func (k heldSet) extendTimeRange(first, last *time.Time) {
-	for _, h := range k.objects {
+func (hs heldSet) extendTimeRange(first, last *time.Time) {
+	for _, h := range hs.objects {
 		if first.IsZero() || h.since.Before(*first) {
 			*first = h.since
 		}

@@ -60,9 +60,9 @@ func (o Owners) belongsToAnotherPod(slice *snapshot.EndpointSlice, endpoint snap
 }
 
 // dropReassigned removes the held endpoints whose addresses now belong to other pods. They stay removed even if those pods disappear.
-func (k heldSet) dropReassigned(listing *snapshot.Snapshot) {
+func (hs heldSet) dropReassigned(listing *snapshot.Snapshot) {
 	var owners Owners
-	for key, h := range k.objects {
+	for key, h := range hs.objects {
 		slice, isSlice := h.object.(*snapshot.EndpointSlice)
 		if !isSlice {
 			return // All objects in the set have the same kind.
@@ -74,7 +74,7 @@ func (k heldSet) dropReassigned(listing *snapshot.Snapshot) {
 		if slices.ContainsFunc(slice.Endpoints, reassigned) {
 			smaller := *slice
 			smaller.Endpoints = slices.DeleteFunc(slices.Clone(slice.Endpoints), reassigned)
-			k.objects[key] = heldObject{&smaller, h.since}
+			hs.objects[key] = heldObject{&smaller, h.since}
 		}
 	}
 }

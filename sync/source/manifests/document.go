@@ -128,15 +128,15 @@ var (
 func splitDocuments(content []byte) []rawDocument {
 	var parts []rawDocument
 	var text []byte
-	before, line := 0, 0
+	linesBefore, line := 0, 0
 	for raw := range lines(content) {
 		mayBeMarker := bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("...")) // cheaper than the regex
 		switch {
 		case mayBeMarker && documentMarker.Match(raw):
-			parts = append(parts, rawDocument{text, before})
+			parts = append(parts, rawDocument{text, linesBefore})
 			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
 			text = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...)
-			before = line
+			linesBefore = line
 		case raw[0] == '%' && versionDirective.Match(raw): // The directive belongs to the next document, so blank it out here.
 			text = append(text, '\n')
 		default:
@@ -144,7 +144,7 @@ func splitDocuments(content []byte) []rawDocument {
 		}
 		line++
 	}
-	return append(parts, rawDocument{text, before})
+	return append(parts, rawDocument{text, linesBefore})
 }
 
 // yamlReader parses the documents of one file, and tracks the resource limits that they share.

@@ -153,44 +153,44 @@ func (r *parseResult) readBroken(name string, documents []document) {
 // mergeDrafts returns all drafts of the file. before is the result for its previous content, and served are the objects now served for it.
 func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
-	known := map[objectID]bool{}
+	handled := map[objectID]bool{}
 	// r.objects starts with the valid objects of the new content, one for each entry of r.texts. Carried-over versions follow them.
 	for _, o := range r.objects[:len(r.texts)] {
-		known[o.id] = true
+		handled[o.id] = true
 	}
 	for _, d := range drafts {
 		if d.unknownNamespace {
 			d.inheritNamespace(before.objects)
 		}
-		known[d.id] = true
+		handled[d.id] = true
 	}
-	contents := map[objectID]checksum{}
+	servedSums := map[objectID]checksum{}
 	for _, o := range served {
-		contents[o.id] = o.sum
+		servedSums[o.id] = o.sum
 	}
 	// A valid document in a broken file becomes a draft if it differs from the served version.
 	for _, o := range r.unserved {
-		differs := contents[o.id].content != o.sum.content
-		if differs && roleOf(o.id.kind) != roleNone && !known[o.id] {
+		differs := servedSums[o.id].content != o.sum.content
+		if differs && roleOf(o.id.kind) != roleNone && !handled[o.id] {
 			if policy, isPolicy := o.value.(*snapshot.BackendTLSPolicy); isPolicy {
 				policy.Unreadable = true
 			}
 			drafts = append(drafts, &draft{object: o})
 		}
-		known[o.id] = true
+		handled[o.id] = true
 	}
 	// Keep an earlier draft if its object may still be in the file, although it can no longer be recognized.
 	for _, d := range before.drafts {
-		if !known[d.id] && r.mayStillHave(d.id) {
+		if !handled[d.id] && r.mayStillHave(d.id) {
 			drafts = append(drafts, d)
-			known[d.id] = true
+			handled[d.id] = true
 		}
 	}
 	// An object that grants access and can no longer be found in the file gets a draft too, so that it fails closed.
 	for _, o := range served {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
-		if grantsAccess && !known[o.id] {
+		if grantsAccess && !handled[o.id] {
 			drafts = append(drafts, &draft{object: &object{id: o.id, value: copyOfObject(o.value)}})
 		}
 	}

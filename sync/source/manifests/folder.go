@@ -239,8 +239,8 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	result := parse(f.origin(name), read.text)
 	// At startup, a program may still be writing the file without the watch having seen that.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
-	hasInvalidObjects := len(result.failed) > 0 || result.nameless || len(result.kindless) > 0
-	needsPreviousObjects := mayBeIncomplete || result.broken || hasInvalidObjects
+	hasInvalidObjects := len(result.invalid) > 0 || result.nameless || len(result.kindless) > 0
+	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
 	// After a restart, the previous objects exist only in the saved copy.
 	if isNew && needsPreviousObjects {
 		known.parsed = f.saved.restore(path, f.origin(name))

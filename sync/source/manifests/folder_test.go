@@ -22,23 +22,23 @@ func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	if !env.changed() {
 		t.Error("the first scan must signal a change")
 	}
-	s := env.scan()
+	first := env.scan()
 	env.write("a.yaml", service)
 	next := env.scan()
-	if next != s || env.changed() {
+	if next != first || env.changed() {
 		t.Error("rewriting the same content must not signal a change")
 	}
 	env.write("a.yaml", service+"\n# a comment\n")
 	next = env.scan()
-	if next != s || env.changed() {
+	if next != first || env.changed() {
 		t.Error("adding a comment must not signal a change")
 	}
 	env.write("b.yaml", ingress("a", "a.test"))
 	next = env.scan()
-	if next == s || !env.changed() {
+	if next == first || !env.changed() {
 		t.Error("a new file must signal a change")
 	}
-	if next.Services[0] != s.Services[0] {
+	if next.Services[0] != first.Services[0] {
 		t.Error("existing objects must keep their pointers")
 	}
 }

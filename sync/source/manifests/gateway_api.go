@@ -53,8 +53,8 @@ func renamedFields(o snapshot.Object) string {
 type missingFields []finding
 
 // require adds a finding if length, the length of a field's value, is 0. example tells the user what to write.
-func (r *missingFields) require(length int, field, example string) {
+func (f *missingFields) require(length int, field, example string) {
 	if length == 0 {
-		*r = append(*r, finding{field, "is missing: write " + example})
+		*f = append(*f, finding{field, "is missing: write " + example})
 	}
 }

@@ -60,23 +60,23 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	if policy, kind := guessForeign(d, manifest); policy != nil {
 		return policy, kind
 	}
-	k, known := guessKind(manifest)
+	guessedKind, known := guessKind(manifest)
 	if !known {
 		return nil, ""
 	}
 	// The reader fits the manifest to a Go type, and collects the entries that fit nowhere in reader.strays.
 	var reader tolerantDecoder
-	if k.Name == snapshot.KindEdgePolicy { // Only the name is needed: routes that reference an invalid policy fail closed.
+	if guessedKind.Name == snapshot.KindEdgePolicy { // Only the name is needed: routes that reference an invalid policy fail closed.
 		var header metav1.PartialObjectMetadata
 		raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(&header)))
 		_ = json.Unmarshal(raw, &header) // A partial result is good enough.
-		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, k.Name
+		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, guessedKind.Name
 	}
-	api := k.New()
+	api := guessedKind.New()
 	raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(api)))
 	_ = json.Unmarshal(raw, api) // A partial result is good enough.
-	if k.Name == backendTLSPolicyKind {
-		return unreadablePolicy(api.(metav1.Object), d.json), k.Name
+	if guessedKind.Name == backendTLSPolicyKind {
+		return unreadablePolicy(api.(metav1.Object), d.json), guessedKind.Name
 	}
 	unplaced := append(reader.strays, fromText)
 	addAnnotations(api.(metav1.Object), reader.strays, text)
@@ -114,8 +114,8 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 			}
 		}
 	}
-	o, _ := k.Trim(api)
-	return o, k.Name
+	o, _ := guessedKind.Trim(api)
+	return o, guessedKind.Name
 }
 
 // liftSpec repairs an indentation mistake: it moves the spec or its fields from metadata to the top level.
@@ -262,13 +262,13 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 // recoverPaths adds misplaced paths to the rules that lack a path, or to the only rule. It also gives each path a leading slash and a
 // valid path type.
 func recoverPaths(in *networkingv1.Ingress, strays []any) {
-	var stray []networkingv1.HTTPIngressPath
+	var misplacedPaths []networkingv1.HTTPIngressPath
 	eachEntry(strays, func(key string, value any) {
 		// Any value that starts with "/" counts as a path, unless its key has a slash, as annotations do.
 		text, _ := value.(string)
 		looksLikePath := strings.HasPrefix(text, "/") && !strings.Contains(key, "/")
 		if key == "path" || looksLikePath {
-			stray = append(stray, networkingv1.HTTPIngressPath{Path: text})
+			misplacedPaths = append(misplacedPaths, networkingv1.HTTPIngressPath{Path: text})
 		}
 	})
 	for i := range in.Spec.Rules {
@@ -277,12 +277,12 @@ func recoverPaths(in *networkingv1.Ingress, strays []any) {
 			rule.HTTP = &networkingv1.HTTPIngressRuleValue{}
 		}
 		originalCount := len(rule.HTTP.Paths)
-		if stray != nil {
+		if misplacedPaths != nil {
 			rule.HTTP.Paths = slices.DeleteFunc(rule.HTTP.Paths, func(p networkingv1.HTTPIngressPath) bool { return p.Path == "" })
 		}
 		hadEmptyPath := len(rule.HTTP.Paths) < originalCount
 		if originalCount == 0 || hadEmptyPath || len(in.Spec.Rules) == 1 {
-			rule.HTTP.Paths = append(rule.HTTP.Paths, stray...)
+			rule.HTTP.Paths = append(rule.HTTP.Paths, misplacedPaths...)
 		}
 		for k := range rule.HTTP.Paths {
 			p := &rule.HTTP.Paths[k]

@@ -90,7 +90,7 @@ func (l *lastGood) restore(path, origin string) parsed {
 
 // enqueue schedules a file's parse result for saving, unless the file has a syntax error.
 func (l *lastGood) enqueue(path string, result *parseResult) {
-	if l != nil && l.log != nil && !result.broken { // A store without a logger is read-only.
+	if l != nil && l.log != nil && !result.hasSyntaxError { // A store without a logger is read-only.
 		l.pending[path] = result
 	}
 }

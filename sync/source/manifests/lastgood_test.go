@@ -99,10 +99,10 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 		{service, []string{"Service default/web @f.yaml:1"}},
 	} {
 		t.Run("", func(t *testing.T) {
-			wait := startSource(t, config)
-			wait(before...)
+			awaitSnapshot := startSource(t, config)
+			awaitSnapshot(before...)
 			replaceAtomically(t, path, step.content)
-			wait(step.want...)
+			awaitSnapshot(step.want...)
 			before = step.want
 		})
 	}

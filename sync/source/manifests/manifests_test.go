@@ -71,23 +71,23 @@ func newTestEnv(t *testing.T, config Config) *testEnv {
 	return env
 }
 
-func (d *testEnv) write(name, content string) {
-	d.t.Helper()
-	if err := os.WriteFile(filepath.Join(d.folder, name), []byte(content), 0o600); err != nil {
-		d.t.Fatal(err)
+func (e *testEnv) write(name, content string) {
+	e.t.Helper()
+	if err := os.WriteFile(filepath.Join(e.folder, name), []byte(content), 0o600); err != nil {
+		e.t.Fatal(err)
 	}
 }
 
-func (d *testEnv) scan() *snapshot.Snapshot {
-	d.source.scan(d.now)
-	s, _ := d.source.Snapshot()
+func (e *testEnv) scan() *snapshot.Snapshot {
+	e.source.scan(e.now)
+	s, _ := e.source.Snapshot()
 	return s
 }
 
 // changed consumes the source's pending change signal, and reports whether there was one.
-func (d *testEnv) changed() bool {
+func (e *testEnv) changed() bool {
 	select {
-	case <-d.source.Changed():
+	case <-e.source.Changed():
 		return true
 	default:
 		return false

@@ -42,25 +42,25 @@ type checksum struct {
 // parseResult is the result of parsing one version of a manifest file. An invalid object yields a fault for the user, and a draft: a
 // best-effort reading that lets its access control fail closed.
 type parseResult struct {
-	parsed                // the objects, drafts and faults, and the counts of ignored kinds
-	broken   bool         // none of the file's objects is then used
-	failed   []objectID   // the objects that are present but invalid
-	nameless bool         // some object has no readable name
-	kindless []string     // the names of objects whose kind or apiVersion is missing or wrong
-	texts    []objectText // the JSON of the valid objects
-	unserved []*object    // the valid objects of a file with a syntax error
-	// namespace is used for objects without a namespace. "" means "default".
-	namespace string
+	parsed                      // the objects, drafts and faults, and the counts of ignored kinds
+	hasSyntaxError bool         // none of the file's objects is then used
+	invalid        []objectID   // the objects that are present but invalid
+	nameless       bool         // some object has no readable name
+	kindless       []string     // the names of objects whose kind or apiVersion is missing or wrong
+	texts          []objectText // the JSON of the valid objects
+	unserved       []*object    // the valid objects of a file with a syntax error
+	// defaultNamespace is used for objects without a namespace. "" means "default".
+	defaultNamespace string
 }
 
 // parse parses the content of a manifest file. name is the file's name in messages.
 func parse(name string, content []byte) *parseResult { return parseIn("", name, content) }
 
 func parseIn(namespace, name string, content []byte) *parseResult {
-	r := &parseResult{namespace: namespace}
+	r := &parseResult{defaultNamespace: namespace}
 	documents, err := parseDocuments(name, content)
 	if err != nil {
-		r.broken = true
+		r.hasSyntaxError = true
 		r.faults = []snapshot.Fault{{Origin: formatOrigin(name, 1), Message: err.Error()}}
 		var syntax *syntaxError
 		if errors.As(err, &syntax) {
@@ -80,7 +80,7 @@ func formatOrigin(name string, line int) string { return fmt.Sprintf("%s:%d", na
 // mergeWith combines the result with the file's previous result. Unchanged objects keep their pointers, and invalid objects keep their
 // last good versions.
 func (r *parseResult) mergeWith(before parsed) parsed {
-	if r.broken {
+	if r.hasSyntaxError {
 		for i := range r.faults {
 			if len(before.objects) > 0 {
 				r.faults[i].Message += "; the objects the file last held are still served"
@@ -125,7 +125,7 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 // mayStillHave reports whether an object might be one of the file's invalid documents. An object counts as deleted only if that is
 // ruled out.
 func (r *parseResult) mayStillHave(id objectID) bool {
-	return r.broken || r.nameless || slices.Contains(r.failed, id) || slices.Contains(r.kindless, id.key.Name)
+	return r.hasSyntaxError || r.nameless || slices.Contains(r.invalid, id) || slices.Contains(r.kindless, id.key.Name)
 }
 
 // noteUnknownKind records a document with a missing or wrong kind or apiVersion. It could be any object with the same name.
@@ -148,12 +148,12 @@ type header struct {
 }
 
 // addDocument parses one document into the result. For an item of a typed list, outer supplies the default apiVersion and kind.
-func (r *parseResult) addDocument(name string, d document, outer header) {
+func (r *parseResult) addDocument(fileName string, d document, outer header) {
 	var h header
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h); err != nil {
 		r.nameless = true
-		r.addFault(name, d, objectID{kind: h.Kind}, wrongHeader(d.json, err))
-		r.addDraft(name, d)
+		r.addFault(fileName, d, objectID{kind: h.Kind}, wrongHeader(d.json, err))
+		r.addDraft(fileName, d)
 		return
 	}
 	lacksType := h.APIVersion == "" || h.Kind == ""
@@ -165,14 +165,14 @@ func (r *parseResult) addDocument(name string, d document, outer header) {
 	}
 	if h.Kind == "" || h.APIVersion == "" {
 		r.noteUnknownKind(d, h)
-		r.addFault(name, d, objectID{}, finding{
+		r.addFault(fileName, d, objectID{}, finding{
 			"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress",
 		})
-		r.addDraft(name, d)
+		r.addDraft(fileName, d)
 		return
 	}
 	if element, ok := strings.CutSuffix(h.Kind, "List"); ok && isList(d) {
-		r.addListItems(name, d, h, element)
+		r.addListItems(fileName, d, h, element)
 		return
 	}
 	k, problem := kindOf(h.APIVersion, h.Kind)
@@ -182,13 +182,13 @@ func (r *parseResult) addDocument(name string, d document, outer header) {
 	switch {
 	case problem != "":
 		r.noteUnknownKind(d, h)
-		r.addFault(name, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}},
+		r.addFault(fileName, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}},
 			finding{"", problem})
-		r.addDraft(name, d)
+		r.addDraft(fileName, d)
 	case k == nil: // an unsupported kind
 		r.ignored.add(kindCount{h.Kind: 1})
 	default:
-		r.addObject(name, d, h, k)
+		r.addObject(fileName, d, h, k)
 	}
 }
 
@@ -222,13 +222,13 @@ func isList(d document) bool {
 	return kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list) == nil && list.Items != nil
 }
 
-func (r *parseResult) addListItems(name string, d document, h header, itemKind string) {
+func (r *parseResult) addListItems(fileName string, d document, h header, itemKind string) {
 	var list struct {
 		Items []json.RawMessage `json:"items"`
 	}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list); err != nil {
 		r.nameless = true
-		r.addFault(name, d, objectID{kind: h.Kind}, finding{"items", "must be a list of objects"})
+		r.addFault(fileName, d, objectID{kind: h.Kind}, finding{"items", "must be a list of objects"})
 		return
 	}
 	outer := header{}
@@ -237,40 +237,40 @@ func (r *parseResult) addListItems(name string, d document, h header, itemKind s
 		outer.Kind = itemKind
 	}
 	for i, raw := range list.Items {
-		r.addDocument(name, d.item(i, raw), outer)
+		r.addDocument(fileName, d.item(i, raw), outer)
 	}
 }
 
-func (r *parseResult) addObject(name string, d document, h header, k *kind) {
+func (r *parseResult) addObject(fileName string, d document, h header, k *kind) {
 	id := objectID{kind: k.Name, key: snapshot.Key{Name: h.Metadata.Name}}
 	if k.Namespaced {
-		id.key.Namespace = cmp.Or(h.Metadata.Namespace, r.namespace, "default")
+		id.key.Namespace = cmp.Or(h.Metadata.Namespace, r.defaultNamespace, "default")
 	}
 	value, findings := k.read(d.json)
 	findings = append(findings, checkName(h, k)...)
 	if len(findings) > 0 {
-		r.failed = append(r.failed, id)
+		r.invalid = append(r.invalid, id)
 		if h.Metadata.Name == "" {
 			r.nameless = true
 		}
 		for _, f := range findings {
-			r.addFault(name, d, id, f)
+			r.addFault(fileName, d, id, f)
 		}
-		r.addDraft(name, d)
+		r.addDraft(fileName, d)
 		return
 	}
 	if value == nil { // The object is valid, but headgate has no use for it.
 		return
 	}
 	if h.APIVersion != k.APIVersion() && !k.Foreign() { // Another product's policy (Foreign) may have any version.
-		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(name, d.line), Kind: id.kind, Key: id.key, Warning: true,
+		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(fileName, d.line), Kind: id.kind, Key: id.key, Warning: true,
 			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() +
 				renamedFields(value)})
 	}
 	o := &object{id: id, value: value, sum: checksumOf(d)}
 	meta := o.meta()
 	meta.Key = id.key
-	meta.Origin = formatOrigin(name, d.line)
+	meta.Origin = formatOrigin(fileName, d.line)
 	// Clear the UID and resourceVersion, which only make sense in a cluster. A UID would, for example, cause Events to be written.
 	meta.UID = ""
 	meta.ResourceVersion = ""
@@ -293,7 +293,7 @@ type finding struct {
 const typeErrorSeparator = "\x00"
 
 // addFault records a finding as a fault, with the line of its field.
-func (r *parseResult) addFault(name string, d document, id objectID, f finding) {
+func (r *parseResult) addFault(fileName string, d document, id objectID, f finding) {
 	line := d.line
 	text := f.text
 	field, jsonType, isTypeError := strings.Cut(f.field, typeErrorSeparator)
@@ -311,7 +311,7 @@ func (r *parseResult) addFault(name string, d document, id objectID, f finding) 
 	if field != "" {
 		text = field + ": " + text
 	}
-	r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(name, line), Kind: id.kind, Key: id.key, Message: text})
+	r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(fileName, line), Kind: id.kind, Key: id.key, Message: text})
 }
 
 const noSuchField = "there is no such field: correct its spelling (capitals count) or remove it"

@@ -80,21 +80,21 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 
 // Read decodes and validates the object, using the name and namespace in Key. It returns nil and faults for an invalid object, and nil
 // without faults for an unsupported kind.
-func (o Raw) Read() (snapshot.Object, []snapshot.Fault) {
-	k, problem := kindOf(o.APIVersion, o.Kind)
+func (r Raw) Read() (snapshot.Object, []snapshot.Fault) {
+	k, problem := kindOf(r.APIVersion, r.Kind)
 	if problem != "" {
-		return nil, []snapshot.Fault{{Origin: o.Origin, Kind: o.Kind, Key: o.Key, Message: problem}}
+		return nil, []snapshot.Fault{{Origin: r.Origin, Kind: r.Kind, Key: r.Key, Message: problem}}
 	}
 	if k == nil {
 		return nil, nil
 	}
-	h := header{APIVersion: o.APIVersion, Kind: o.Kind}
-	h.Metadata.Name = o.Key.Name
+	h := header{APIVersion: r.APIVersion, Kind: r.Kind}
+	h.Metadata.Name = r.Key.Name
 	if k.Namespaced {
-		h.Metadata.Namespace = o.Key.Namespace
+		h.Metadata.Namespace = r.Key.Namespace
 	}
 	result := &parseResult{}
-	result.addObject(o.file, o.document, h, k)
+	result.addObject(r.file, r.document, h, k)
 	if len(result.objects) == 0 {
 		return nil, result.faults
 	}

@@ -131,7 +131,7 @@ func makeJSONCompatible(node *yaml.Node) {
 // repairLines holds the lines of a document under repair, without line endings.
 type repairLines []string
 
-func (d repairLines) bytes() []byte { return []byte(strings.Join(d, "\n")) }
+func (l repairLines) bytes() []byte { return []byte(strings.Join(l, "\n")) }
 
 // noMistake is the result of firstMistake for a document that parses.
 const noMistake = math.MaxInt
@@ -259,37 +259,37 @@ func isEmpty(line string) bool {
 func opensBlock(line string) bool { return strings.HasSuffix(strings.TrimSpace(line), ":") }
 
 // neighbour returns the index of the next (step 1) or previous (step -1) line with content, stopping at the ends of the document.
-func (d repairLines) neighbour(i, step int) int {
+func (l repairLines) neighbour(i, step int) int {
 	i += step
-	for i > 0 && i < len(d)-1 && isEmpty(d[i]) {
+	for i > 0 && i < len(l)-1 && isEmpty(l[i]) {
 		i += step
 	}
-	return min(max(i, 0), len(d)-1)
+	return min(max(i, 0), len(l)-1)
 }
 
 // likelyIndent guesses the right indentation of line i from the lines around it.
-func (d repairLines) likelyIndent(i int) int {
-	before, after := d[d.neighbour(i, -1)], d[d.neighbour(i, 1)]
+func (l repairLines) likelyIndent(i int) int {
+	before, after := l[l.neighbour(i, -1)], l[l.neighbour(i, 1)]
 	afterUsesSpaces := !strings.Contains(after[:indentOf(after)], "\t")
-	afterContinuesBlock := afterUsesSpaces && !opensBlock(d[i]) && indentOf(after) > keyIndent(before)
+	afterContinuesBlock := afterUsesSpaces && !opensBlock(l[i]) && indentOf(after) > keyIndent(before)
 	switch {
 	case opensBlock(before) && afterContinuesBlock:
 		// The line is the first of a block that the next line continues. Align its key with that line, allowing for a list's dash.
-		return indentOf(after) - (keyIndent(d[i]) - indentOf(d[i]))
+		return indentOf(after) - (keyIndent(l[i]) - indentOf(l[i]))
 	case opensBlock(before): // One level deeper than the line that opens the block.
 		return keyIndent(before) + 2
-	case opensBlock(d[i]) && afterUsesSpaces: // One level above the block that the line opens.
+	case opensBlock(l[i]) && afterUsesSpaces: // One level above the block that the line opens.
 		return indentOf(after) - 2
 	}
 	return keyIndent(before)
 }
 
 // suspects returns the lines that may have caused an error, most likely first. Lines with unbalanced quotes or brackets come first.
-func (d repairLines) suspects(errorLine int) []int {
+func (l repairLines) suspects(errorLine int) []int {
 	var list []int
 	const maxUnbalancedLines = 3
 	for i := errorLine; i >= 0 && len(list) < maxUnbalancedLines; i-- {
-		line := d[i]
+		line := l[i]
 		if isEmpty(line) {
 			continue
 		}
@@ -299,11 +299,11 @@ func (d repairLines) suspects(errorLine int) []int {
 		}
 	}
 	// A previous line with an odd indentation is more likely to be wrong than the line where the parser stopped.
-	before := d.neighbour(errorLine, -1)
-	if indentOf(d[before])%2 == 1 {
+	before := l.neighbour(errorLine, -1)
+	if indentOf(l[before])%2 == 1 {
 		return append(list, before, errorLine)
 	}
-	return append(list, errorLine, before, d.neighbour(before, -1))
+	return append(list, errorLine, before, l.neighbour(before, -1))
 }
 
 // closers returns the brackets that would close all brackets left open in a line.
@@ -334,8 +334,8 @@ var (
 )
 
 // corrections returns possible replacements for line i, most likely first.
-func (d repairLines) corrections(i int) []string {
-	line := d[i]
+func (l repairLines) corrections(i int) []string {
+	line := l[i]
 	if strings.HasPrefix(line, ":") { // a vi command such as :wq, typed into the file by accident
 		return []string{""}
 	}
@@ -344,7 +344,7 @@ func (d repairLines) corrections(i int) []string {
 		list = append(list, m[1]+": "+m[2])
 	}
 	indent := indentOf(line)
-	for _, other := range []int{d.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {
+	for _, other := range []int{l.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {
 		list = append(list, indented(line, other))
 	}
 	// Try closing brackets, a comma, and a closing quote. Then try quoting the whole value, and finally removing a line without a key.

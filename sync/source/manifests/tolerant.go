@@ -20,13 +20,13 @@ type tolerantDecoder struct {
 }
 
 // fit returns a version of value that can be unmarshaled into type t, or nil if there is none.
-func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
+func (d *tolerantDecoder) fit(value any, t reflect.Type) any {
 	list, isList := value.([]any)
 	switch {
 	case value == nil:
 		return nil
 	case t.Kind() == reflect.Pointer:
-		return r.fit(value, t.Elem())
+		return d.fit(value, t.Elem())
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
 		// A type with its own decoder, such as a time, cannot be reshaped. Keep the value only if it is valid.
 		raw, _ := json.Marshal(value)
@@ -41,18 +41,18 @@ func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
 		}
 		var all []any
 		for _, element := range list {
-			all = append(all, r.fit(element, t.Elem()))
+			all = append(all, d.fit(element, t.Elem()))
 		}
 		return all
 	case t.Kind() == reflect.Struct:
-		return r.fitStruct(value, t)
+		return d.fitStruct(value, t)
 	case t.Kind() == reflect.Map:
 		if _, isMapping := value.(map[string]any); !isMapping { // The author may have written "key:value" or "- key=value".
-			r.strays = append(r.strays, value)
+			d.strays = append(d.strays, value)
 		}
 		entries := map[string]any{}
 		for key, entry := range asMap(value) {
-			entries[key] = r.fit(entry, t.Elem())
+			entries[key] = d.fit(entry, t.Elem())
 		}
 		return entries
 	case t.Kind() == reflect.String:
@@ -68,7 +68,7 @@ func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
 }
 
 // fitStruct moves or renames each unknown key if it can, and otherwise adds the key to strays.
-func (r *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
+func (d *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 	fields := jsonFields(t)
 	input := asMap(value)
 	out := map[string]any{}
@@ -87,11 +87,11 @@ func (r *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 		} else if name := closestField(key, fields, input); name != "" {
 			input[name] = entry[key]
 		} else {
-			r.strays = append(r.strays, entry)
+			d.strays = append(d.strays, entry)
 		}
 	}
 	for name, entry := range input {
-		out[name] = r.fit(entry, fields[name])
+		out[name] = d.fit(entry, fields[name])
 	}
 	return out
 }

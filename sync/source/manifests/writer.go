@@ -112,12 +112,12 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 	for _, o := range r.objects {
 		present[o.id] = true
 	}
-	for _, id := range r.failed { // objects that are in the file, but invalid
+	for _, id := range r.invalid { // objects that are in the file, but invalid
 		present[id] = true
 	}
 	anyMissing := slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] })
 	// A file with a syntax error (broken) keeps all its previous objects anyway.
-	if r.broken || !anyMissing {
+	if r.hasSyntaxError || !anyMissing {
 		return
 	}
 	r.nameless = true // This flag stops the missing objects from counting as deleted.

@@ -25,18 +25,18 @@ func newWatchedEnv(t *testing.T, config Config, checkWriter func(*os.File) write
 func leaseDenied(*os.File) writerState { return unknownWriter }
 
 // openForWriting opens and truncates a file, as the shell does for ">". It returns functions that write to the file and close it.
-func (d *testEnv) openForWriting(name string) (write func(string), finish func()) {
-	d.t.Helper()
-	opened, err := os.OpenFile(filepath.Join(d.folder, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	d.must(err)
-	d.t.Cleanup(func() { _ = opened.Close() })
-	return func(text string) { _, err := opened.WriteString(text); d.must(err) }, func() { d.must(opened.Close()) }
+func (e *testEnv) openForWriting(name string) (write func(string), finish func()) {
+	e.t.Helper()
+	opened, err := os.OpenFile(filepath.Join(e.folder, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	e.must(err)
+	e.t.Cleanup(func() { _ = opened.Close() })
+	return func(text string) { _, err := opened.WriteString(text); e.must(err) }, func() { e.must(opened.Close()) }
 }
 
-func (d *testEnv) must(err error) {
-	d.t.Helper()
+func (e *testEnv) must(err error) {
+	e.t.Helper()
 	if err != nil {
-		d.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 type emptySource struct{ s snapshot.Snapshot }
 
 func (*emptySource) Changed() <-chan struct{}               { return nil }
-func (f *emptySource) Snapshot() (*snapshot.Snapshot, bool) { return &f.s, true }
+func (s *emptySource) Snapshot() (*snapshot.Snapshot, bool) { return &s.s, true }
 
 func must(t *testing.T, err error) {
 	t.Helper()

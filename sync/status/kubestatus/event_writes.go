@@ -31,17 +31,17 @@ type storedEvent struct {
 }
 
 // forgetStoredState is called when this host becomes the leader, because another leader may have changed the Events in the meantime.
-func (n *eventTracker) forgetStoredState() {
-	for _, tracked := range n.warnings {
+func (t *eventTracker) forgetStoredState() {
+	for _, tracked := range t.warnings {
 		tracked.stored = storedEvent{}
 	}
 }
 
 // recordExpiredEvent is called when an Event has vanished before its refresh. If it lasted no longer than about one refresh period,
 // the period is halved. Other Events that vanished with it are too old for the halved period, so they do not halve it again.
-func (n *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
-	if now.Sub(writtenAt) <= n.period+n.period/4 {
-		n.period = max(n.period/2, minRefreshPeriod)
+func (t *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
+	if now.Sub(writtenAt) <= t.period+t.period/4 {
+		t.period = max(t.period/2, minRefreshPeriod)
 	}
 }
 

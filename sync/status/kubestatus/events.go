@@ -56,8 +56,8 @@ type trackedEvent struct {
 
 // isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That
 // applies to the results of probes: each host probes from its own address, and from the load balancer addresses that it holds.
-func (n *trackedEvent) isHostSpecific() bool {
-	return n.problemReason == problem.PodsBlocked || n.problemReason == problem.PodsSilent
+func (e *trackedEvent) isHostSpecific() bool {
+	return e.problemReason == problem.PodsBlocked || e.problemReason == problem.PodsSilent
 }
 
 // eventTracker tracks the Events that should exist. Every host runs one, although mostly only the leader writes. An Event's name is
@@ -73,7 +73,7 @@ func newEventTracker() *eventTracker {
 }
 
 // update compares the current problems with the tracked ones, and records which have begun, recurred or ended.
-func (n *eventTracker) update(d *Desired, now time.Time) {
+func (t *eventTracker) update(d *Desired, now time.Time) {
 	present := map[eventKey]bool{}
 	presentReasons := map[eventKey]bool{} // like present, but without the messages
 	for _, p := range d.Problems {
@@ -83,17 +83,17 @@ func (n *eventTracker) update(d *Desired, now time.Time) {
 		key := eventKey{p.Object.UID, p.Reason, problem.Text(p.Field, p.Message)}
 		present[key] = true
 		presentReasons[eventKey{p.Object.UID, p.Reason, ""}] = true
-		existing := n.warnings[key]
+		existing := t.warnings[key]
 		switch {
 		case existing == nil:
-			n.warnings[key] = &trackedEvent{key: key, object: p.Object, problemReason: p.Reason, eventType: corev1.EventTypeWarning, occurrences: 1}
+			t.warnings[key] = &trackedEvent{key: key, object: p.Object, problemReason: p.Reason, eventType: corev1.EventTypeWarning, occurrences: 1}
 		case !existing.resolvedAt.IsZero(): // a resolved problem has recurred
 			existing.occurrences++
 			existing.resolvedAt = time.Time{}
-			delete(n.resolutions, eventKey{key.uid, reasonResolved, resolutionMessage(existing)})
+			delete(t.resolutions, eventKey{key.uid, reasonResolved, resolutionMessage(existing)})
 		}
 	}
-	for key, tracked := range n.warnings {
+	for key, tracked := range t.warnings {
 		switch {
 		case present[key]: // the problem lasts
 		case tracked.resolvedAt.IsZero(): // it has just ended
@@ -101,49 +101,49 @@ func (n *eventTracker) update(d *Desired, now time.Time) {
 			// Report the resolution only if the problem itself was reported, and the object has no other problem with the same reason. If its
 			// Warning is being written right now, markReported adds the resolution later.
 			if tracked.reported > 0 && !presentReasons[eventKey{key.uid, key.reason, ""}] {
-				n.addResolution(tracked)
+				t.addResolution(tracked)
 			}
 		case now.Sub(tracked.resolvedAt) > retention:
-			delete(n.warnings, key)
+			delete(t.warnings, key)
 		}
 	}
-	n.pruneResolutions(d.Snapshot, now)
+	t.pruneResolutions(d.Snapshot, now)
 }
 
 // markReported records that an Event has been written with this number of occurrences. If the problem was resolved while its first
 // Event was being written, it adds the resolution and returns true.
-func (n *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool {
+func (t *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool {
 	first := tracked.reported == 0
 	tracked.reported = max(tracked.reported, occurrences)
 	if !first || tracked.eventType != corev1.EventTypeWarning || tracked.resolvedAt.IsZero() {
 		return false
 	}
 	// As in update, there is no resolution while the object has another problem with the same reason.
-	for key, other := range n.warnings {
+	for key, other := range t.warnings {
 		if key.uid == tracked.key.uid && key.reason == tracked.key.reason && other.resolvedAt.IsZero() {
 			return false
 		}
 	}
-	n.addResolution(tracked)
+	t.addResolution(tracked)
 	return true
 }
 
 // pruneResolutions drops the resolutions that are older than retention, or whose object was deleted.
-func (n *eventTracker) pruneResolutions(s *snapshot.Snapshot, now time.Time) {
-	if len(n.resolutions) == 0 {
+func (t *eventTracker) pruneResolutions(s *snapshot.Snapshot, now time.Time) {
+	if len(t.resolutions) == 0 {
 		return
 	}
 	kinds := snapshot.Kinds()
-	for key, tracked := range n.resolutions {
+	for key, tracked := range t.resolutions {
 		if !objectExists(kinds, s, tracked.object) || now.Sub(tracked.resolvedAt) > retention {
-			delete(n.resolutions, key)
+			delete(t.resolutions, key)
 		}
 	}
 }
 
-func (n *eventTracker) addResolution(tracked *trackedEvent) {
+func (t *eventTracker) addResolution(tracked *trackedEvent) {
 	key := eventKey{tracked.key.uid, reasonResolved, resolutionMessage(tracked)}
-	n.resolutions[key] = &trackedEvent{
+	t.resolutions[key] = &trackedEvent{
 		key: key, object: tracked.object, problemReason: tracked.problemReason, eventType: corev1.EventTypeNormal,
 		occurrences: tracked.occurrences, resolvedAt: tracked.resolvedAt,
 	}
@@ -178,21 +178,21 @@ func (w *Writer) buildEvent(tracked *trackedEvent) *eventsv1.Event {
 }
 
 // namespace returns the namespace in which the Event is created.
-func (n *trackedEvent) namespace() string {
-	if n.object.Namespace == "" {
+func (e *trackedEvent) namespace() string {
+	if e.object.Namespace == "" {
 		return metav1.NamespaceDefault // where Events of cluster-scoped objects live
 	}
-	return n.object.Namespace
+	return e.object.Namespace
 }
 
 // eventName returns a name that is the same on every host. It is a DNS subdomain of at most 240 bytes, which leaves room for a suffix.
-func (n *trackedEvent) eventName() string {
+func (e *trackedEvent) eventName() string {
 	hash := sha256.New()
-	for _, part := range []string{n.key.uid, string(n.key.reason), n.key.message} {
+	for _, part := range []string{e.key.uid, string(e.key.reason), e.key.message} {
 		_, _ = fmt.Fprintf(hash, "%d %s", len(part), part) // the length keeps different splits of the same text from colliding
 	}
 	const maxPrefixLength = 200
-	prefix := n.object.Name[:min(len(n.object.Name), maxPrefixLength)]
+	prefix := e.object.Name[:min(len(e.object.Name), maxPrefixLength)]
 	digest := hex.EncodeToString(hash.Sum(nil)[:8])
 	return strings.TrimRight(prefix, ".-") + ".headgate." + digest
 }

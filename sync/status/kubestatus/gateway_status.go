@@ -43,12 +43,12 @@ type statusHistory struct {
 }
 
 // rewriteDelay returns how long to wait before writing the same status again. The backoff slows down a conflict with another controller.
-func (p *statusHistory) rewriteDelay(now time.Time) time.Duration {
-	if p.rewrites < undelayedRewrites {
+func (h *statusHistory) rewriteDelay(now time.Time) time.Duration {
+	if h.rewrites < undelayedRewrites {
 		return 0
 	}
 	backoff := retry.Backoff{Initial: time.Second, Max: longestRetry}
-	due := p.writtenAt.Add(backoff.Delay(p.rewrites - undelayedRewrites))
+	due := h.writtenAt.Add(backoff.Delay(h.rewrites - undelayedRewrites))
 	return due.Sub(now)
 }
 

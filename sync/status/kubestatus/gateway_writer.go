@@ -34,8 +34,8 @@ type workItem struct {
 
 // isParentKind reports whether the item is a Gateway, GatewayClass or ListenerSet. These have a separate queue, because no traffic
 // flows until a Gateway's address is in its status.
-func (o workItem) isParentKind() bool {
-	return o.kind == gatewayapi.KindGateway || o.kind == gatewayapi.KindGatewayClass || o.kind == gatewayapi.KindListenerSet
+func (w workItem) isParentKind() bool {
+	return w.kind == gatewayapi.KindGateway || w.kind == gatewayapi.KindGatewayClass || w.kind == gatewayapi.KindListenerSet
 }
 
 type workQueue = workqueue.TypedRateLimitingInterface[workItem]
@@ -194,44 +194,44 @@ func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayap
 
 func (g *gatewayWriter) runWorker(ctx context.Context, queue workQueue) {
 	for {
-		o, closed := queue.Get()
+		item, closed := queue.Get()
 		if closed {
 			return
 		}
-		requeueAfter, err := g.syncItem(ctx, o)
+		requeueAfter, err := g.syncItem(ctx, item)
 		if err != nil && ctx.Err() == nil {
-			g.logFailure(o, err, queue.NumRequeues(o))
-			queue.AddRateLimited(o)
+			g.logFailure(item, err, queue.NumRequeues(item))
+			queue.AddRateLimited(item)
 		} else {
-			queue.Forget(o)
+			queue.Forget(item)
 			if requeueAfter > 0 {
-				queue.AddAfter(o, requeueAfter)
+				queue.AddAfter(item, requeueAfter)
 			}
 		}
-		queue.Done(o)
+		queue.Done(item)
 	}
 }
 
 // syncItem syncs one item. If requeueAfter is not zero, the item must be synced again after that time, even without a change.
-func (g *gatewayWriter) syncItem(ctx context.Context, o workItem) (requeueAfter time.Duration, err error) {
+func (g *gatewayWriter) syncItem(ctx context.Context, item workItem) (requeueAfter time.Duration, err error) {
 	if _, isLeader := g.leader.state(); !isLeader || ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if o.kind == kindInfrastructure {
-		return 0, g.syncService(ctx, g.current.Load(), o.key)
+	if item.kind == kindInfrastructure {
+		return 0, g.syncService(ctx, g.current.Load(), item.key)
 	}
-	return g.syncStatus(ctx, g.current.Load(), o)
+	return g.syncStatus(ctx, g.current.Load(), item)
 }
 
 // logFailure logs a missing permission once, and any other error at the third consecutive failure.
-func (g *gatewayWriter) logFailure(o workItem, err error, previousFailures int) {
+func (g *gatewayWriter) logFailure(item workItem, err error, previousFailures int) {
 	switch {
 	case apierrors.IsConflict(err): // the watch will soon deliver the newer version
 	case apierrors.IsForbidden(err):
-		advice := "may not patch " + g.kinds[o.kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
-		switch o.kind {
+		advice := "may not patch " + g.kinds[item.kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
+		switch item.kind {
 		case kindInfrastructure:
 			advice = servicesDenied
 		case snapshot.KindEdgePolicy:
@@ -241,6 +241,6 @@ func (g *gatewayWriter) logFailure(o workItem, err error, previousFailures int) 
 			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)
 		}
 	case previousFailures == 2:
-		g.log.Warn("a write to the cluster failed: retrying", "what", o.kind+" "+o.key.String(), "err", err)
+		g.log.Warn("a write to the cluster failed: retrying", "what", item.kind+" "+item.key.String(), "err", err)
 	}
 }

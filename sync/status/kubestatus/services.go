@@ -66,7 +66,7 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Ad
 	if !slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses)) {
 		return false
 	}
-	if status.LacksModes { // The API server is too old to store modes.
+	if status.LacksIPMode { // The API server is too old to store modes.
 		return true
 	}
 	// status.Direct lists the addresses with the mode VIP.

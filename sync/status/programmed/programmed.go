@@ -47,11 +47,11 @@ type Response struct {
 const WholeObject = -1
 
 // PendingReason explains why the listener with this index is not programmed. It returns "" if the listener is programmed.
-func (a Response) PendingReason(listener int) string {
-	if a.Pending == "" && slices.Contains(a.UnservedListeners, listener) {
+func (r Response) PendingReason(listener int) string {
+	if r.Pending == "" && slices.Contains(r.UnservedListeners, listener) {
 		return "the edge host that holds the address does not serve this listener: see headgate status there"
 	}
-	return a.Pending
+	return r.Pending
 }
 
 // Applied is the state that this host currently serves.

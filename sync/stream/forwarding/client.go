@@ -195,8 +195,8 @@ func (c *Client) Verdicts() map[forward.Key]forward.Verdict {
 // Changed signals that the result of Verdicts has changed.
 func (c *Client) Changed() <-chan struct{} { return c.changed }
 
-// Figures fetches the kernel's traffic counters for all services. Its error message tells the operator how to fix the problem.
-func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Stats, error) {
+// FetchStats fetches the kernel's traffic counters for all services. Its error message tells the operator how to fix the problem.
+func (c *Client) FetchStats(ctx context.Context) (map[forward.Key]forward.Stats, error) {
 	c.mu.Lock()
 	none := c.desired != nil && c.desired.Empty()
 	c.mu.Unlock()
@@ -207,7 +207,7 @@ func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Stats, er
 	lines, _, err := c.call(ctx, http.MethodGet, "", nil)
 	for _, l := range lines {
 		if l.Service != nil {
-			all[l.Service.Key] = l.Figures
+			all[l.Service.Key] = l.Stats
 		}
 	}
 	return all, err

@@ -28,7 +28,7 @@ func (p fakeVIPProcess) Apply(_ context.Context, d forward.Desired) { p.applied 
 
 func (fakeVIPProcess) Verdicts() map[forward.Key]forward.Verdict { return nil }
 
-func (fakeVIPProcess) Figures() (map[forward.Key]forward.Stats, error) { return nil, nil }
+func (fakeVIPProcess) Stats() (map[forward.Key]forward.Stats, error) { return nil, nil }
 
 func (p fakeVIPProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	s := <-p.server

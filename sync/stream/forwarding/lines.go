@@ -36,8 +36,8 @@ type line struct {
 	Interface string           `json:"interface,omitempty"` // the interface that carries Address
 	Peering   *bgpconfig.Plan  `json:"peering,omitempty"`   // the BGP configuration
 	// Remove deletes Service or Address, instead of adding it.
-	Remove  bool          `json:"remove,omitempty"`
-	Figures forward.Stats `json:"figures,omitzero"` // the counters of Service; only in responses
+	Remove bool          `json:"remove,omitempty"`
+	Stats  forward.Stats `json:"figures,omitzero"` // the counters of Service; only in responses
 	// Verdict says whether Service can use direct server return. It occurs only in responses.
 	Verdict forward.Verdict `json:"verdict,omitzero"`
 	// StartsVerdicts is set on the first line of a response whose other lines are the complete list of verdicts.

@@ -20,8 +20,8 @@ import (
 type Kernel interface {
 	// Apply installs the desired state before it returns. It reports failures in each service's result of Stats, and retries by itself.
 	Apply(ctx context.Context, d forward.Desired)
-	// Figures returns the traffic counters of each service.
-	Figures() (map[forward.Key]forward.Stats, error)
+	// Stats returns the traffic counters of each service.
+	Stats() (map[forward.Key]forward.Stats, error)
 	// Verdicts returns, for each service, whether direct server return is possible.
 	Verdicts() map[forward.Key]forward.Verdict
 }
@@ -81,14 +81,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) serveStats(w http.ResponseWriter) {
-	all, err := s.Kernel.Figures()
+	all, err := s.Kernel.Stats()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	lines := make([]line, 0, len(all)+1)
 	for key, f := range all {
-		lines = append(lines, line{Service: &forward.Service{Key: key}, Figures: f})
+		lines = append(lines, line{Service: &forward.Service{Key: key}, Stats: f})
 	}
 	_ = writeLines(w, lines, s.Yield) // an error only means that the client has disconnected
 }

@@ -110,14 +110,14 @@ func (c *cluster) rank(tried []netip.AddrPort) int {
 // eligible peer.
 func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) []*peer {
 	var best []*peer
-	lowest := math.MaxInt
+	bestRank := math.MaxInt
 	for _, c := range b.clusters {
 		rank := c.rank(tried)
-		if !c.inUse() || rank > lowest || !slices.ContainsFunc(c.peers, eligible) {
+		if !c.inUse() || rank > bestRank || !slices.ContainsFunc(c.peers, eligible) {
 			continue
 		}
-		if rank < lowest {
-			lowest = rank
+		if rank < bestRank {
+			bestRank = rank
 			best = nil
 		}
 		best = append(best, &c.asPeer)

@@ -45,8 +45,8 @@ type connState struct {
 
 // admit assigns the connection to a service and counts it. It returns served if the source ranges and the connection limit allow it to
 // proceed.
-func (v *connState) admit(s *service, sender netip.Addr) outcome {
-	v.service = s
+func (c *connState) admit(s *service, sender netip.Addr) outcome {
+	c.service = s
 	s.acquire()
 	s.connections.Add(1)
 	switch {
@@ -58,36 +58,36 @@ func (v *connState) admit(s *service, sender netip.Addr) outcome {
 	return served
 }
 
-func (v *connState) peer() netip.AddrPort { return v.Tried[len(v.Tried)-1] }
+func (c *connState) peer() netip.AddrPort { return c.Tried[len(c.Tried)-1] }
 
 // pickBackend chooses one of the service's weighted backends.
-func (v *connState) pickBackend() {
-	v.backend = v.service.split.pick(v.Client.Addr())
-	v.Upstream = v.backend.Upstream
+func (c *connState) pickBackend() {
+	c.backend = c.service.split.pick(c.Client.Addr())
+	c.Upstream = c.backend.Upstream
 }
 
 // mayRetry reports whether another peer is tried if the last one fails.
-func (v *connState) mayRetry() bool {
+func (c *connState) mayRetry() bool {
 	const maxAttempts = 3
-	return v.service.Retry && len(v.Tried) < maxAttempts && v.backend.hasUntried(v.Tried)
+	return c.service.Retry && len(c.Tried) < maxAttempts && c.backend.hasUntried(c.Tried)
 }
 
 // dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket and the outcome
 // served, or else the reason why no peer is left.
-func (v *connState) dialNext(socketType int, now time.Time) (int, outcome) {
+func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	for {
-		if len(v.Tried) > 0 {
-			v.backend.balancer.markFailed(v.peer(), now)
-			if !v.mayRetry() {
+		if len(c.Tried) > 0 {
+			c.backend.balancer.markFailed(c.peer(), now)
+			if !c.mayRetry() {
 				return noFD, unreachable
 			}
-			v.service.retries.Add(1)
+			c.service.retries.Add(1)
 		}
-		to, found := v.backend.balancer.pick(v.Client.Addr(), v.Tried, now)
+		to, found := c.backend.balancer.pick(c.Client.Addr(), c.Tried, now)
 		if !found {
 			return noFD, noPeer
 		}
-		v.Tried = append(v.Tried, to)
+		c.Tried = append(c.Tried, to)
 		if fd, err := dial(to, socketType); err == nil {
 			return fd, served
 		}
@@ -182,14 +182,14 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		return served, nil
 	}
 	name, err := serverName(c.Front.Pending)
-	li := l.relay.listeners[c.service.port()]
-	if err != nil || li == nil || li.services.find(name) == nil {
+	portListener := l.relay.listeners[c.service.port()]
+	if err != nil || portListener == nil || portListener.services.find(name) == nil {
 		return badName, err
 	}
 	c.NeedsName = false
 	// Move the connection from the port's placeholder service to the service of its server name.
 	c.service.release(served)
-	return c.admit(li.services.find(name), c.Sender), nil
+	return c.admit(portListener.services.find(name), c.Sender), nil
 }
 
 // route picks the backend, and then terminates TLS or connects. If the backend has no peers, the connection is rejected without a

@@ -63,7 +63,7 @@ func newLoop(r *relay) (*loop, error) {
 	// Enlarge the pipe, because each packet fragment occupies a whole page of it. If that fails, splicing only needs more calls.
 	_, _ = unix.FcntlInt(uintptr(l.pipe[0]), unix.F_SETPIPE_SZ, 4*spliceSize)
 	// r.stop is an eventfd that only wakes the loop at shutdown, so it needs no handler.
-	return l, l.watch(r.stop, unix.EPOLLIN, nil)
+	return l, l.watch(r.stopEventFD, unix.EPOLLIN, nil)
 }
 
 func (l *loop) watch(fd int, events uint32, w watcher) error {

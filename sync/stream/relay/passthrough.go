@@ -30,20 +30,20 @@ func (in handoverListener) ready(l *loop, _ uint32) {
 	}
 }
 
-func (d handoverConn) register(l *loop) {
-	if l.watch(int(d), unix.EPOLLIN, d) != nil {
-		l.close(int(d))
+func (c handoverConn) register(l *loop) {
+	if l.watch(int(c), unix.EPOLLIN, c) != nil {
+		l.close(int(c))
 	}
 }
 
 // ready reads nginx's message, and takes over the client's socket.
-func (d handoverConn) ready(l *loop, _ uint32) {
+func (c handoverConn) ready(l *loop, _ uint32) {
 	control := make([]byte, unix.CmsgLen(4)) // room for one descriptor; the kernel closes any others
-	n, controlLength, flags, _, err := unix.Recvmsg(int(d), l.buffer, control, unix.MSG_CMSG_CLOEXEC)
+	n, controlLength, flags, _, err := unix.Recvmsg(int(c), l.buffer, control, unix.MSG_CMSG_CLOEXEC)
 	if errors.Is(err, unix.EAGAIN) {
 		return
 	}
-	l.close(int(d))
+	l.close(int(c))
 	messages, _ := unix.ParseSocketControlMessage(control[:controlLength])
 	if err != nil || len(messages) == 0 {
 		return

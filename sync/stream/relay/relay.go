@@ -27,15 +27,15 @@ const (
 // relay is the state of the TCP and UDP proxy process. The daemon sends it a Table of streams (routes). Each stream has a service,
 // which holds its load balancers and counters, and the event loops proxy the connections.
 type relay struct {
-	log      *slog.Logger
-	loops    []*loop
-	stop     int // an eventfd that wakes all loops at shutdown
-	stopped  atomic.Bool
-	files    runtimeFiles
-	free     atomic.Int64 // how many more connections the limit allows
-	access   accessLog
-	upgrades int // how often the process has replaced its binary
-	version  string
+	log             *slog.Logger
+	loops           []*loop
+	stopEventFD     int // an eventfd that wakes all loops at shutdown
+	stopped         atomic.Bool
+	files           runtimeFiles
+	freeConnections atomic.Int64 // how many more connections the limit allows
+	access          accessLog
+	upgrades        int // how often the process has replaced its binary
+	version         string
 
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
 	mu         sync.Mutex
@@ -57,9 +57,9 @@ func newRelay(c Config) (*relay, error) {
 		log: c.Log, version: c.Version, services: map[Key]*service{}, shares: map[string]*namespaceShare{}, listeners: map[port]*listener{},
 	}
 	r.child = tlsChild{args: c.TLSArgs, jobSocket: noFD}
-	r.free.Store(int64(c.MaxConnections))
+	r.freeConnections.Store(int64(c.MaxConnections))
 	var err error
-	if r.stop, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
+	if r.stopEventFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("create an event loop: %w", err)
 	}
 	for range c.Loops {
@@ -111,7 +111,7 @@ func (r *relay) loadTable(encoded []byte) error {
 // ensureService returns the service with this key. A newly created one counts as removed until a Table lists it.
 func (r *relay) ensureService(k Key) *service {
 	if r.shares[k.Namespace] == nil {
-		r.shares[k.Namespace] = &namespaceShare{free: &r.free}
+		r.shares[k.Namespace] = &namespaceShare{free: &r.freeConnections}
 	}
 	if r.services[k] == nil {
 		r.services[k] = &service{Stream: Stream{Key: k}, share: r.shares[k.Namespace], removedAt: time.Now()}
@@ -274,13 +274,13 @@ func (r *relay) descriptors() map[int]watcher {
 			all[fd] = w.watcher
 		}
 	}
-	delete(all, r.stop)
+	delete(all, r.stopEventFD)
 	return all
 }
 
 func (r *relay) stopLoops() {
 	r.stopped.Store(true)
-	_, _ = unix.Write(r.stop, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // An eventfd takes a 64-bit number. The write cannot fail.
+	_, _ = unix.Write(r.stopEventFD, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // An eventfd takes a 64-bit number. The write cannot fail.
 }
 
 // close closes all connections and sockets. The loops must have stopped.
@@ -299,5 +299,5 @@ func (r *relay) close() {
 		closeFD(l.pipe[0])
 		closeFD(l.pipe[1])
 	}
-	closeFD(r.stop)
+	closeFD(r.stopEventFD)
 }

@@ -25,71 +25,71 @@ type testEnv struct {
 }
 
 func startRelay(t *testing.T, maxConnections int) testEnv {
-	l := testEnv{t, t.TempDir()}
-	l.run(Config{MaxConnections: maxConnections})
-	return l
+	env := testEnv{t, t.TempDir()}
+	env.run(Config{MaxConnections: maxConnections})
+	return env
 }
 
 // run starts a relay and waits until it is ready. The relay runs until stop is called or the test ends.
-func (l testEnv) run(c Config) (stop func()) {
+func (e testEnv) run(c Config) (stop func()) {
 	ready := make(chan struct{})
 	ended := make(chan error, 1)
-	c.Dir = l.dir
+	c.Dir = e.dir
 	c.Loops = 2
 	c.TLSArgs = []string{tlsChildArg}
 	c.Ready = func() { close(ready) }
 	c.Log = slog.New(slog.DiscardHandler)
-	ctx, cancel := context.WithCancel(l.Context())
+	ctx, cancel := context.WithCancel(e.Context())
 	go func() { ended <- Run(ctx, c) }()
 	select {
 	case <-ready:
 	case err := <-ended:
-		l.Fatal(err)
+		e.Fatal(err)
 	}
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-ended; err != nil {
-			l.Error(err)
+			e.Error(err)
 		}
 	})
-	l.Cleanup(stop)
+	e.Cleanup(stop)
 	return stop
 }
 
-func (l testEnv) must(err error) {
-	l.Helper()
+func (e testEnv) must(err error) {
+	e.Helper()
 	if err != nil {
-		l.Fatal(err)
+		e.Fatal(err)
 	}
 }
 
 // load replaces the relay's configuration with the given streams, and returns its status.
-func (l testEnv) load(streams ...Stream) Status {
-	l.Helper()
-	return l.loadTable(Table{Streams: streams, AccessLog: l.dir + "/stream.log"})
+func (e testEnv) load(streams ...Stream) Status {
+	e.Helper()
+	return e.loadTable(Table{Streams: streams, AccessLog: e.dir + "/stream.log"})
 }
 
-func (l testEnv) loadTable(t Table) Status {
-	l.Helper()
+func (e testEnv) loadTable(t Table) Status {
+	e.Helper()
 	table, err := json.Marshal(t)
-	l.must(err)
-	status, err := Load(l.Context(), l.dir, table)
-	l.must(err)
+	e.must(err)
+	status, err := Load(e.Context(), e.dir, table)
+	e.must(err)
 	return status
 }
 
 // waitForStatus polls the status of the streams until done returns true. On a timeout it fails the test with the description.
-func (l testEnv) waitForStatus(description string, done func([]StreamStatus) bool) {
-	l.Helper()
+func (e testEnv) waitForStatus(description string, done func([]StreamStatus) bool) {
+	e.Helper()
 	deadline := time.Now().Add(waitTimeout)
 	for {
-		status, err := FetchStatus(l.Context(), l.dir)
-		l.must(err)
+		status, err := FetchStatus(e.Context(), e.dir)
+		e.must(err)
 		if done(status.Streams) {
 			return
 		}
 		if time.Now().After(deadline) {
-			l.Fatalf("%s: %+v", description, status)
+			e.Fatalf("%s: %+v", description, status)
 		}
 		<-time.After(5 * time.Millisecond)
 	}
@@ -97,18 +97,18 @@ func (l testEnv) waitForStatus(description string, done func([]StreamStatus) boo
 
 // unusedAddr returns an address on which nothing listens. The same port is kept open on 127.0.0.1, so that the kernel does not assign it to
 // another test.
-func (l testEnv) unusedAddr(transport model.Transport) netip.AddrPort {
-	reserve := l.startPod
+func (e testEnv) unusedAddr(transport model.Transport) netip.AddrPort {
+	reserve := e.startPod
 	if transport == model.UDP {
-		reserve = l.startUDPPod
+		reserve = e.startUDPPod
 	}
 	return netip.AddrPortFrom(netip.MustParseAddr("127.18.0.1"), reserve("").Port())
 }
 
 // newStream returns the configuration of a stream that listens on an unused address and forwards to the given endpoints.
-func (l testEnv) newStream(transport model.Transport, peers ...netip.AddrPort) Stream {
+func (e testEnv) newStream(transport model.Transport, peers ...netip.AddrPort) Stream {
 	return Stream{
-		Key:   Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.unusedAddr(transport), Transport: transport},
+		Key:   Key{Kind: "Service", Namespace: "shop", Name: "db", Address: e.unusedAddr(transport), Transport: transport},
 		Peers: peersAt(peers...),
 	}
 }
@@ -121,10 +121,10 @@ func peersAt(addresses ...netip.AddrPort) (peers []Peer) {
 }
 
 // startTCPServer starts a TCP server that calls handle for each connection, and returns its address.
-func (l testEnv) startTCPServer(handle func(*net.TCPConn)) netip.AddrPort {
+func (e testEnv) startTCPServer(handle func(*net.TCPConn)) netip.AddrPort {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	l.must(err)
-	l.Cleanup(func() { _ = listener.Close() })
+	e.must(err)
+	e.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {
 			c, err := listener.AcceptTCP()
@@ -141,23 +141,23 @@ func (l testEnv) startTCPServer(handle func(*net.TCPConn)) netip.AddrPort {
 }
 
 // startPod starts a TCP server that sends its name and a newline, and then echoes all input.
-func (l testEnv) startPod(name string) netip.AddrPort {
-	return l.startTCPServer(func(c *net.TCPConn) {
+func (e testEnv) startPod(name string) netip.AddrPort {
+	return e.startTCPServer(func(c *net.TCPConn) {
 		_, _ = io.WriteString(c, name+"\n")
 		_, _ = io.Copy(c, c)
 	})
 }
 
 // startUDPPod starts a UDP server that replies to each datagram with its name followed by that datagram.
-func (l testEnv) startUDPPod(name string) netip.AddrPort {
+func (e testEnv) startUDPPod(name string) netip.AddrPort {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
-	l.must(err)
-	l.echoDatagrams(c, name)
+	e.must(err)
+	e.echoDatagrams(c, name)
 	return netip.MustParseAddrPort(c.LocalAddr().String())
 }
 
-func (l testEnv) echoDatagrams(c net.PacketConn, name string) {
-	l.Cleanup(func() { _ = c.Close() })
+func (e testEnv) echoDatagrams(c net.PacketConn, name string) {
+	e.Cleanup(func() { _ = c.Close() })
 	go func() {
 		b := make([]byte, 1500)
 		for {
@@ -176,26 +176,26 @@ type client struct {
 }
 
 // dial connects to the stream's address. If that fails, for example on an immediate reset, it returns a client that is already closed.
-func (l testEnv) dial(s Stream) client {
+func (e testEnv) dial(s Stream) client {
 	c, err := net.Dial(string(s.Transport), s.Address.String())
 	if err != nil {
 		c, _ = net.Pipe()
 		_ = c.Close()
 	}
 	_ = c.SetDeadline(time.Now().Add(waitTimeout))
-	l.Cleanup(func() { _ = c.Close() })
+	e.Cleanup(func() { _ = c.Close() })
 	return client{c, bufio.NewReader(c)}
 }
 
 // sendAndExpect sends text and checks that the next bytes received are want. An empty want means that the connection must be closed.
-func (l testEnv) sendAndExpect(c client, text, want string) {
-	l.Helper()
+func (e testEnv) sendAndExpect(c client, text, want string) {
+	e.Helper()
 	_, _ = io.WriteString(c, text)
 	got := make([]byte, max(len(want), 1))
 	n, err := io.ReadFull(c.in, got)
 	netErr, ok := err.(net.Error) //nolint:errorlint // not wrapped
 	timedOut := ok && netErr.Timeout()
 	if timedOut || string(got[:n]) != want {
-		l.Fatalf("after %q: got %q (%v), want %q", text, got[:n], err, want)
+		e.Fatalf("after %q: got %q (%v), want %q", text, got[:n], err, want)
 	}
 }

@@ -45,15 +45,15 @@ type selfSigned struct {
 }
 
 // newCertificate creates a self-signed certificate for the DNS name, and for the URI spiffe://name.
-func (l testEnv) newCertificate(name string) selfSigned {
+func (e testEnv) newCertificate(name string) selfSigned {
 	public, private, _ := ed25519.GenerateKey(nil)
 	template := &x509.Certificate{
 		DNSNames: []string{name}, URIs: []*url.URL{{Scheme: "spiffe", Host: name}}, NotAfter: time.Now().Add(time.Hour),
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	l.must(err)
+	e.must(err)
 	key, err := x509.MarshalPKCS8PrivateKey(private)
-	l.must(err)
+	e.must(err)
 	return selfSigned{
 		Certificate: relaytls.Certificate{Chain: [][]byte{der}, Key: key},
 		pair:        tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private},
@@ -64,8 +64,8 @@ func (l testEnv) newCertificate(name string) selfSigned {
 
 // startTLSPod starts a TLS server. It discards proxyHeaderBytes bytes before the handshake. It then sends a line with the SNI and the
 // number of client certificates, such as "b.test 0", and echoes all input.
-func (l testEnv) startTLSPod(cert selfSigned, proxyHeaderBytes int64) netip.AddrPort {
-	return l.startTCPServer(func(raw *net.TCPConn) {
+func (e testEnv) startTLSPod(cert selfSigned, proxyHeaderBytes int64) netip.AddrPort {
+	return e.startTCPServer(func(raw *net.TCPConn) {
 		_, _ = io.CopyN(io.Discard, raw, proxyHeaderBytes)
 		c := tls.Server(raw, &tls.Config{Certificates: []tls.Certificate{cert.pair}, ClientAuth: tls.RequestClientCert})
 		if c.Handshake() == nil {
@@ -76,13 +76,13 @@ func (l testEnv) startTLSPod(cert selfSigned, proxyHeaderBytes int64) netip.Addr
 }
 
 // startFakeNginx imitates a TLS listener of nginx: it reads the ClientHello, and passes it to the relay together with the client's socket.
-func (l testEnv) startFakeNginx(id model.ListenerID) Key {
-	return Key{Listener: id, Transport: model.TCP, Address: l.startTCPServer(func(c *net.TCPConn) {
+func (e testEnv) startFakeNginx(id model.ListenerID) Key {
+	return Key{Listener: id, Transport: model.TCP, Address: e.startTCPServer(func(c *net.TCPConn) {
 		header := make([]byte, 5) // the TLS record header, which ends with the record's length
 		_, _ = io.ReadFull(c, header)
 		hello := make([]byte, binary.BigEndian.Uint16(header[3:]))
 		_, _ = io.ReadFull(c, hello)
-		link, err := net.DialUnix("unixpacket", nil, &net.UnixAddr{Name: l.dir + "/" + passthroughSocket})
+		link, err := net.DialUnix("unixpacket", nil, &net.UnixAddr{Name: e.dir + "/" + passthroughSocket})
 		if err != nil {
 			return
 		}
@@ -104,17 +104,17 @@ func tlsRoute(listenerKey Key, name model.HostName, pods ...netip.AddrPort) Stre
 }
 
 // tableWithCertificates returns a relay configuration with the streams and the two certificates that tlsRoute refers to.
-func (l testEnv) tableWithCertificates(streams ...Stream) Table {
+func (e testEnv) tableWithCertificates(streams ...Stream) Table {
 	return Table{
 		Streams: streams,
 		Certificates: map[model.CertificateID]relaytls.Certificate{
-			"a": l.newCertificate("a.test").Certificate, "b": l.newCertificate("b.test").Certificate,
+			"a": e.newCertificate("a.test").Certificate, "b": e.newCertificate("b.test").Certificate,
 		},
 	}
 }
 
-func (l testEnv) dialTLS(listenerKey Key, name string) client {
-	c := tls.Client(l.dial(Stream{Key: listenerKey}).Conn, &tls.Config{ServerName: name, InsecureSkipVerify: true})
+func (e testEnv) dialTLS(listenerKey Key, name string) client {
+	c := tls.Client(e.dial(Stream{Key: listenerKey}).Conn, &tls.Config{ServerName: name, InsecureSkipVerify: true})
 	return client{c, bufio.NewReader(c)}
 }
 

@@ -12,11 +12,11 @@ import (
 // ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started, and
 // has the result sent to the stream process. Each call starts again from the original table. After the first Apply, the table comes
 // from the current model, and this method does nothing.
-func (k *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (supervisor *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
+	supervisor.mu.Lock()
+	defer supervisor.mu.Unlock()
 	var table relay.Table
-	if k.original == nil || json.Unmarshal(k.original.encoded, &table) != nil { // decoding makes a deep copy
+	if supervisor.original == nil || json.Unmarshal(supervisor.original.encoded, &table) != nil { // decoding makes a deep copy
 		return
 	}
 	isExcluded := func(p relay.Peer) bool { return excluded[p.Address] }
@@ -33,8 +33,8 @@ func (k *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 			exclude(&stream.Backends[j].Peers, stream.Backends[j].Clusters)
 		}
 	}
-	if next := newDesiredTable(table); next.hash != k.desired.hash {
-		k.desired = next
-		wakeup.Send(k.wake)
+	if next := newDesiredTable(table); next.hash != supervisor.desired.hash {
+		supervisor.desired = next
+		wakeup.Send(supervisor.wake)
 	}
 }

@@ -95,27 +95,27 @@ func New(c Config) *Supervisor {
 }
 
 // Changed signals that the result of Problems has changed.
-func (k *Supervisor) Changed() <-chan struct{} { return k.changed }
+func (supervisor *Supervisor) Changed() <-chan struct{} { return supervisor.changed }
 
 // Apply makes the streams of m the desired table, and waits until the process serves them. If the process does not respond, Apply
 // returns anyway, and Run sends the table later.
-func (k *Supervisor) Apply(ctx context.Context, m *model.Model) {
+func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	t := relay.TableOf(m)
 	if slices.ContainsFunc(t.Streams, func(s relay.Stream) bool { return s.AccessLog }) {
-		t.AccessLog = k.cfg.AccessLog()
+		t.AccessLog = supervisor.cfg.AccessLog()
 	}
-	k.mu.Lock()
-	k.original = nil
+	supervisor.mu.Lock()
+	supervisor.original = nil
 	// A missing table is treated like one from the file: both are always replaced.
-	before := cmp.Or(k.desired, &desiredTable{fromDisk: true})
+	before := cmp.Or(supervisor.desired, &desiredTable{fromDisk: true})
 	addTLS(&t, m, before.Table)
 	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
-		k.desired = newDesiredTable(t)
-		wakeup.Send(k.wake)
+		supervisor.desired = newDesiredTable(t)
+		wakeup.Send(supervisor.wake)
 	}
-	tried := k.desired.tried
-	responsive := k.failures == 0
-	k.mu.Unlock()
+	tried := supervisor.desired.tried
+	responsive := supervisor.failures == 0
+	supervisor.mu.Unlock()
 	if responsive {
 		select {
 		case <-tried:
@@ -126,46 +126,46 @@ func (k *Supervisor) Apply(ctx context.Context, m *model.Model) {
 }
 
 // Run syncs the stream process every second and after each change, until ctx is canceled.
-func (k *Supervisor) Run(ctx context.Context) error {
+func (supervisor *Supervisor) Run(ctx context.Context) error {
 	for {
-		k.syncOnce(ctx)
+		supervisor.syncOnce(ctx)
 		select {
 		case <-ctx.Done():
-			k.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), k.cfg.Dir)
+			supervisor.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), supervisor.cfg.Dir)
 			return nil
-		case <-k.wake:
+		case <-supervisor.wake:
 		case <-tick.After(time.Second):
 		}
 	}
 }
 
 // syncOnce stores the desired table, sends it to the process if necessary, and records the result.
-func (k *Supervisor) syncOnce(ctx context.Context) {
-	k.mu.Lock()
-	want := k.desired
-	k.mu.Unlock()
+func (supervisor *Supervisor) syncOnce(ctx context.Context) {
+	supervisor.mu.Lock()
+	want := supervisor.desired
+	supervisor.mu.Unlock()
 	if want == nil {
 		return
 	}
-	k.store(want) // store first, so that a restarting process does not load an older table
-	status, err := k.send(ctx, want)
+	supervisor.store(want) // store first, so that a restarting process does not load an older table
+	status, err := supervisor.send(ctx, want)
 	if ctx.Err() == nil {
-		k.recordResult(want, status, err)
+		supervisor.recordResult(want, status, err)
 	}
-	if k.sent != want {
-		k.sent = want
+	if supervisor.sent != want {
+		supervisor.sent = want
 		close(want.tried)
 	}
 }
 
 // send loads the table into the process, unless the process already has it. In managed mode it starts a missing process. For an empty
 // table no process is needed, so errors are ignored.
-func (k *Supervisor) send(ctx context.Context, want *desiredTable) (relay.Status, error) {
-	if k.settledEmpty == want {
+func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (relay.Status, error) {
+	if supervisor.settledEmpty == want {
 		return relay.Status{}, nil
 	}
-	if k.sent == want || want.fromDisk {
-		if status, err := relay.FetchStatus(ctx, k.cfg.Dir); err == nil {
+	if supervisor.sent == want || want.fromDisk {
+		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
 			// A table from the file must not replace the table of a running process, which is at least as new.
 			keepRunningTable := want.fromDisk && status.Table != ""
 			if status.Table == want.hash || keepRunningTable {
@@ -173,59 +173,59 @@ func (k *Supervisor) send(ctx context.Context, want *desiredTable) (relay.Status
 			}
 		}
 	}
-	k.cfg.Managed.createAccessLog(want.AccessLog)
-	status, err := relay.Load(ctx, k.cfg.Dir, want.encoded)
+	supervisor.cfg.Managed.createAccessLog(want.AccessLog)
+	status, err := relay.Load(ctx, supervisor.cfg.Dir, want.encoded)
 	loadedOrNotRunning := err == nil || relay.Absent(err)
 	switch {
-	case want.Empty() && k.stored == want && loadedOrNotRunning:
-		k.settledEmpty = want
+	case want.Empty() && supervisor.stored == want && loadedOrNotRunning:
+		supervisor.settledEmpty = want
 		return status, nil
 	case err == nil || want.Empty():
 		return status, nil
-	case k.cfg.Managed == nil || !relay.Absent(err):
+	case supervisor.cfg.Managed == nil || !relay.Absent(err):
 		return status, err
 	}
-	if err := k.cfg.Managed.start(ctx, k.cfg.Dir); err != nil {
+	if err := supervisor.cfg.Managed.start(ctx, supervisor.cfg.Dir); err != nil {
 		return status, err
 	}
-	return relay.Load(ctx, k.cfg.Dir, want.encoded)
+	return relay.Load(ctx, supervisor.cfg.Dir, want.encoded)
 }
 
 // store writes the table to its file, or removes the file if the table has no streams.
-func (k *Supervisor) store(want *desiredTable) {
-	if k.stored == want {
+func (supervisor *Supervisor) store(want *desiredTable) {
+	if supervisor.stored == want {
 		return
 	}
 	var err error
 	if !want.Empty() {
-		err = statefile.Write(k.cfg.File, want.encoded, 0o640)
-	} else if _, statErr := os.Lstat(k.cfg.File); !errors.Is(statErr, os.ErrNotExist) {
-		err = os.Remove(k.cfg.File)
+		err = statefile.Write(supervisor.cfg.File, want.encoded, 0o640)
+	} else if _, statErr := os.Lstat(supervisor.cfg.File); !errors.Is(statErr, os.ErrNotExist) {
+		err = os.Remove(supervisor.cfg.File)
 	}
 	if err == nil {
-		k.stored = want
-	} else if !k.storeFailed {
-		k.cfg.Log.Error("streams not stored: a start without the daemon would serve older ones", "err", err)
+		supervisor.stored = want
+	} else if !supervisor.storeFailed {
+		supervisor.cfg.Log.Error("streams not stored: a start without the daemon would serve older ones", "err", err)
 	}
-	k.storeFailed = err != nil
+	supervisor.storeFailed = err != nil
 }
 
 // recordResult records the outcome of a sync, and signals Changed if the errors of the streams have changed.
-func (k *Supervisor) recordResult(want *desiredTable, status relay.Status, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (supervisor *Supervisor) recordResult(want *desiredTable, status relay.Status, err error) {
+	supervisor.mu.Lock()
+	defer supervisor.mu.Unlock()
 	streamErrors := map[relay.Key]string{}
-	k.acked = nil
-	k.err = err
-	k.failures++
+	supervisor.acked = nil
+	supervisor.err = err
+	supervisor.failures++
 	if err == nil {
-		k.failures = 0
-		k.acked = want
-	} else if k.failures <= toleratedFailures {
+		supervisor.failures = 0
+		supervisor.acked = want
+	} else if supervisor.failures <= toleratedFailures {
 		return
 	}
-	if k.failures == toleratedFailures+1 {
-		k.cfg.Log.Error("the stream process does not answer", "err", err)
+	if supervisor.failures == toleratedFailures+1 {
+		supervisor.cfg.Log.Error("the stream process does not answer", "err", err)
 	}
 	if err != nil {
 		for _, s := range want.Streams {
@@ -242,9 +242,9 @@ func (k *Supervisor) recordResult(want *desiredTable, status relay.Status, err e
 			"(together at most %d, where a stream counts as %d, and %d bytes of the last two as 1); remove some",
 			key.Namespace, maxEntries, entriesPerStream, bytesPerEntry)
 	}
-	if !maps.Equal(streamErrors, k.streamErrors) {
-		k.streamErrors = streamErrors
-		wakeup.Send(k.changed)
+	if !maps.Equal(streamErrors, supervisor.streamErrors) {
+		supervisor.streamErrors = streamErrors
+		wakeup.Send(supervisor.changed)
 	}
 }
 
@@ -260,21 +260,21 @@ type Condition struct {
 }
 
 // Condition returns the result of the last sync. A sync runs every second.
-func (k *Supervisor) Condition() Condition {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.desired == nil {
+func (supervisor *Supervisor) Condition() Condition {
+	supervisor.mu.Lock()
+	defer supervisor.mu.Unlock()
+	if supervisor.desired == nil {
 		return Condition{Current: true}
 	}
-	return Condition{Needed: !k.desired.Empty(), Table: k.desired.hash, Current: k.acked == k.desired, Err: k.err}
+	return Condition{Needed: !supervisor.desired.Empty(), Table: supervisor.desired.hash, Current: supervisor.acked == supervisor.desired, Err: supervisor.err}
 }
 
 // Problems returns a problem for each stream that this host does not serve.
-func (k *Supervisor) Problems(s *snapshot.Snapshot) []problem.Problem {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (supervisor *Supervisor) Problems(s *snapshot.Snapshot) []problem.Problem {
+	supervisor.mu.Lock()
+	defer supervisor.mu.Unlock()
 	var problems []problem.Problem
-	for key, reason := range k.streamErrors {
+	for key, reason := range supervisor.streamErrors {
 		problems = append(problems, problem.Problem{
 			Effect: problem.LeftOut,
 			Object: objectOf(key, s), Reason: problem.StreamNotServed,

@@ -132,16 +132,16 @@ func (all settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 
 // get returns the cached settings with this ID, or parses them from the file. A full cache evicts an arbitrary entry.
 func (all settingsCache) get(id ID, file *os.File) parsedSettings {
-	c, known := all[id]
+	parsed, known := all[id]
 	if known {
-		return c
+		return parsed
 	}
 	var s Settings
 	fromStart := io.NewSectionReader(file, 0, math.MaxInt64) // ignores the file offset, which is shared with the sender
-	c.err = json.NewDecoder(fromStart).Decode(&s)
-	if c.err == nil {
-		c.isClient = s.Peer != nil
-		c.tls, c.err = s.tlsConfig()
+	parsed.err = json.NewDecoder(fromStart).Decode(&s)
+	if parsed.err == nil {
+		parsed.isClient = s.Peer != nil
+		parsed.tls, parsed.err = s.tlsConfig()
 	}
 	for other := range all {
 		if len(all) < maxConfigs {
@@ -149,6 +149,6 @@ func (all settingsCache) get(id ID, file *os.File) parsedSettings {
 		}
 		delete(all, other)
 	}
-	all[id] = c
-	return c
+	all[id] = parsed
+	return parsed
 }

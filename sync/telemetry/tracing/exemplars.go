@@ -32,28 +32,28 @@ type Exemplars struct {
 	current, previous map[bucketKey]Exemplar
 }
 
-func (x *Exemplars) addExemplars(records []*record) {
-	x.lock.Lock()
-	defer x.lock.Unlock()
+func (exemplars *Exemplars) addExemplars(records []*record) {
+	exemplars.lock.Lock()
+	defer exemplars.lock.Unlock()
 	for _, r := range records {
 		if r.Status == http.StatusSwitchingProtocols { // upgraded connections, such as WebSockets, are not in the histogram
 			continue
 		}
-		if x.current == nil || len(x.current) >= exemplarsPerGeneration {
-			x.current, x.previous = map[bucketKey]Exemplar{}, x.current
+		if exemplars.current == nil || len(exemplars.current) >= exemplarsPerGeneration {
+			exemplars.current, exemplars.previous = map[bucketKey]Exemplar{}, exemplars.current
 		}
 		key := bucketKey{traffic.ParseLabel(r.MetricsLabel), traffic.Bucket(r.Seconds)}
-		x.current[key] = Exemplar{hex.EncodeToString(r.traceID), max(0, r.Seconds), r.timeAt(r.Micros)}
+		exemplars.current[key] = Exemplar{hex.EncodeToString(r.traceID), max(0, r.Seconds), r.timeAt(r.Micros)}
 	}
 }
 
 // Exemplar returns the exemplar of a route for the histogram bucket with the given index.
-func (x *Exemplars) Exemplar(route traffic.RouteKey, bucket int) (Exemplar, bool) {
-	x.lock.Lock()
-	defer x.lock.Unlock()
-	e, found := x.current[bucketKey{route, bucket}]
+func (exemplars *Exemplars) Exemplar(route traffic.RouteKey, bucket int) (Exemplar, bool) {
+	exemplars.lock.Lock()
+	defer exemplars.lock.Unlock()
+	e, found := exemplars.current[bucketKey{route, bucket}]
 	if !found {
-		e, found = x.previous[bucketKey{route, bucket}]
+		e, found = exemplars.previous[bucketKey{route, bucket}]
 	}
 	return e, found
 }

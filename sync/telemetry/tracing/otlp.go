@@ -58,10 +58,10 @@ func (m message) appendSpan(s span) message {
 		code      = 3 // field of Status
 		codeError = 2 // its value STATUS_CODE_ERROR
 	)
-	m = m.appendBytes(traceID, s.trace).
+	m = m.appendBytes(traceID, s.traceID).
 		appendBytes(spanID, s.id).
-		appendString(traceState, s.state).
-		appendBytes(parentSpanID, s.parent).
+		appendString(traceState, s.traceState).
+		appendBytes(parentSpanID, s.parentID).
 		appendString(name, s.name).
 		appendVarint(kind, s.kind).
 		appendFixed64(startTime, s.start.UnixNano()).

@@ -113,23 +113,23 @@ type attempt struct {
 }
 
 // errorType returns the value of the span attribute error.type, or "" if the attempt succeeded.
-func (t attempt) errorType() string {
+func (a attempt) errorType() string {
 	// If the backend did not respond, nginx supplies the status itself: 504 for a timeout, and 502 for other errors.
 	switch {
-	case t.responded && t.status >= 400:
-		return strconv.Itoa(t.status)
-	case t.responded:
+	case a.responded && a.status >= 400:
+		return strconv.Itoa(a.status)
+	case a.responded:
 		return ""
-	case t.status == 0:
+	case a.status == 0:
 		return "canceled"
-	case t.status == 504 && t.connected:
+	case a.status == 504 && a.connected:
 		return "timeout"
-	case t.status == 504:
+	case a.status == 504:
 		return "connect_timeout"
-	case !t.connected:
+	case !a.connected:
 		return "connect_failed"
-	case t.status != 502: // nginx records no header time for a response whose status triggers a retry
-		return strconv.Itoa(t.status)
+	case a.status != 502: // nginx records no header time for a response whose status triggers a retry
+		return strconv.Itoa(a.status)
 	}
 	return "bad_response"
 }

@@ -28,12 +28,12 @@ const maxNameBytes = 512
 
 // span is an OpenTelemetry span. This file builds the spans from a record, which is the proxy's description of one traced request.
 type span struct {
-	trace, id, parent []byte
-	state, name       string // traceState is the W3C tracestate header
-	kind              uint64
-	start, end        time.Time
-	attributes        attributes
-	failed            bool
+	traceID, id, parentID []byte
+	traceState, name      string // traceState is the W3C tracestate header
+	kind                  uint64
+	start, end            time.Time
+	attributes            attributes
+	failed                bool
 }
 
 // attribute is a span attribute. Its value is text, or number if text is empty.
@@ -73,12 +73,12 @@ func (s *span) setError(errorType string) {
 // newSpan returns a span with a random, non-zero ID. from and to are microseconds since the start of the request.
 func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64) span {
 	s := span{
-		trace: r.traceID, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parent: parent, name: name, kind: kind,
+		traceID: r.traceID, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parentID: parent, name: name, kind: kind,
 		start: r.timeAt(from), end: r.timeAt(max(from, to)),
 	}
 	// The client's tracestate applies only if the proxy continued the client's trace.
 	if r.parentID != nil {
-		s.state = r.State
+		s.traceState = r.State
 	}
 	return s
 }
@@ -91,12 +91,12 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 	attempts := r.attempts()
 	reason := "first"   // why the next attempt was made
 	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
-	for i, t := range attempts {
-		pick := r.newSpan("pick", kindInternal, request.id, t.pickStart, t.begin)
+	for i, try := range attempts {
+		pick := r.newSpan("pick", kindInternal, request.id, try.pickStart, try.begin)
 		pick.attributes.addString("headgate.upstream", r.Upstream)
 		pick.attributes.addString("headgate.try.reason", reason)
 		// The load balancer chose no endpoint, so this attempt has only a failed "pick" span.
-		if !t.peer.IsValid() {
+		if !try.peer.IsValid() {
 			errorType := "retry_refused"
 			if i == 0 {
 				errorType = "no_peer"
@@ -105,13 +105,13 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 			spans = append(spans, pick)
 			continue
 		}
-		pick.attributes.addString("headgate.peer", t.peer.String())
-		s := r.attemptSpan(t, request.id)
+		pick.attributes.addString("headgate.peer", try.peer.String())
+		s := r.attemptSpan(try, request.id)
 		s.attributes.addInt("http.request.resend_count", i)
 		s.attributes.addString("headgate.try.reason", reason)
 		spans = append(spans, pick, s)
 		// A further attempt is either a retry after this attempt's error, or follows an internal redirect in nginx.
-		reason = cmp.Or(t.errorType(), "redirect")
+		reason = cmp.Or(try.errorType(), "redirect")
 		lastClientSpan = len(spans) - 1
 	}
 	// nginx builds the backend request once, so all attempts send the same span ID in traceparent. The last attempt gets that ID, and
@@ -180,9 +180,9 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	return s
 }
 
-func (r *record) attemptSpan(t attempt, parent []byte) span {
+func (r *record) attemptSpan(try attempt, parent []byte) span {
 	method, name := r.method()
-	s := r.newSpan(name, kindClient, parent, t.begin, t.end)
+	s := r.newSpan(name, kindClient, parent, try.begin, try.end)
 	scheme := "http"
 	// The name of the connection pool includes the backend's protocol.
 	if strings.Contains(r.Pool, string(model.ProtocolHTTPS)) || strings.Contains(r.Pool, string(model.ProtocolGRPCS)) {
@@ -190,17 +190,17 @@ func (r *record) attemptSpan(t attempt, parent []byte) span {
 	}
 	a := &s.attributes
 	a.addString("http.request.method", method)
-	a.addString("url.full", scheme+"://"+t.peer.String()+r.Path)
+	a.addString("url.full", scheme+"://"+try.peer.String()+r.Path)
 	for _, prefix := range []string{"server", "network.peer"} {
-		a.addString(prefix+".address", t.peer.Addr().String())
-		a.addInt(prefix+".port", int(t.peer.Port()))
+		a.addString(prefix+".address", try.peer.Addr().String())
+		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
 	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. A response that triggered a retry
 	// does not count as responded, but its error type is its status.
-	if t.responded || t.errorType() == strconv.Itoa(t.status) {
-		a.addInt("http.response.status_code", t.status)
+	if try.responded || try.errorType() == strconv.Itoa(try.status) {
+		a.addInt("http.response.status_code", try.status)
 	}
-	s.setError(t.errorType())
+	s.setError(try.errorType())
 	return s
 }
 

@@ -159,7 +159,7 @@ func (m *Meter) Failures() []failure.Summary {
 // summarizeFailures returns at most limit summaries. Recent counts the last five minutes, and Failed only the current window of 30 to
 // 40 seconds. The caller holds m.mu.
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
-	currentStep := stepOf(m.now)
+	currentStep := stepOf(m.polledAt)
 	for key, counted := range m.failures.routes {
 		route := ParseLabel(key.route)
 		s := failure.Summary{
@@ -201,7 +201,7 @@ func (m *Meter) LastError(address string) *failure.EndpointError {
 	if !found {
 		return nil
 	}
-	return &failure.EndpointError{Reason: last.reason, SecondsAgo: max(0, int(m.now.Sub(last.at).Seconds()))}
+	return &failure.EndpointError{Reason: last.reason, SecondsAgo: max(0, int(m.polledAt.Sub(last.at).Seconds()))}
 }
 
 // WasUnrouted reports whether a recent request for a host name is known to have matched no route.

@@ -92,11 +92,11 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	// Before the first poll of the proxy, use the current time.
-	currentStep := stepOf(cmp.Or(m.now, time.Now()))
+	currentStep := stepOf(cmp.Or(m.polledAt, time.Now()))
 	hour := ring(m.hour[:])
-	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.seconds), Window: hour.window(currentStep)}}
-	if m.err != nil {
-		response.Head.Unavailable = m.err.Error()
+	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: hour.window(currentStep)}}
+	if m.pollErr != nil {
+		response.Head.Unavailable = m.pollErr.Error()
 	}
 	firstStep := max(request.Since, currentStep-hourSteps)
 	for number := firstStep; number <= currentStep && response.Head.Steps < stepsPerResponse; number++ {
@@ -259,13 +259,13 @@ func (t *total) figures() Figures { return t.counts.figures(float64(t.Requests) 
 
 // mergeHostStats merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
 func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
-	sum := &Meter{now: time.Now()} // used only to add up the hosts' time series
+	sum := &Meter{polledAt: time.Now()} // used only to add up the hosts' time series
 	window := total{}
 	routes := map[string]*total{}
 	for _, s := range hosts {
 		for i := range s.hour {
 			hostStep := &s.hour[i]
-			if age := stepOf(sum.now) - hostStep.Number; age <= hourSteps {
+			if age := stepOf(sum.polledAt) - hostStep.Number; age <= hourSteps {
 				slot := ring(sum.hour[:]).getOrReset(hostStep.Number)
 				slot.add(&hostStep.Counts)
 			}

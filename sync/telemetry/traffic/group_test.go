@@ -19,16 +19,16 @@ import (
 // which does not support the request.
 type fakeChannel map[string]*Meter
 
-func (o fakeChannel) Members(context.Context) ([]string, error) {
-	return slices.Collect(maps.Keys(o)), nil
+func (c fakeChannel) Members(context.Context) ([]string, error) {
+	return slices.Collect(maps.Keys(c)), nil
 }
 
-func (o fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, error) {
-	if o[host] == nil {
+func (c fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, error) {
+	if c[host] == nil {
 		return nil, gossip.ErrOlderRelease
 	}
 	w := httptest.NewRecorder()
-	group := &Group{Meter: o[host]}
+	group := &Group{Meter: c[host]}
 	request := httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text))
 	group.Handler().ServeHTTP(w, request)
 	if w.Body.Len() > gossip.MaxQueryBytes {

@@ -60,14 +60,14 @@ func stepOf(t time.Time) uint32 { return uint32(t.Unix() / stepSeconds) }
 // Meter holds the request statistics of this edge host: the totals of the last hour, and the current window for each route. The zero
 // value is ready to use. It is safe for concurrent use.
 type Meter struct {
-	mu     sync.RWMutex
-	hour   [hourSteps + 2]step           // the host's totals, used as a ring
-	routes map[string]*[windowSteps]step // by route label; see AppendLabel
-	now    time.Time                     // when the proxy was last polled
-	// seconds is how much of the window has been measured. It is the divisor for rates.
-	seconds float64
-	began   time.Time // when measuring began
-	err     error     // the error of the last poll
+	mu       sync.RWMutex
+	hour     [hourSteps + 2]step           // the host's totals, used as a ring
+	routes   map[string]*[windowSteps]step // by route label; see AppendLabel
+	polledAt time.Time                     // when the proxy was last polled
+	// measuredSeconds is how much of the window has been measured. It is the divisor for rates.
+	measuredSeconds float64
+	began           time.Time // when measuring began
+	pollErr         error     // the error of the last poll
 
 	failures failureHistory
 }
@@ -76,7 +76,7 @@ type Meter struct {
 func (m *Meter) advance(now time.Time) {
 	now = now.Round(0) // strips the monotonic reading, because nginx's timestamps use the wall clock
 	currentStep := stepOf(now)
-	if currentStep != stepOf(m.now) {
+	if currentStep != stepOf(m.polledAt) {
 		maps.DeleteFunc(m.routes, func(_ string, steps *[windowSteps]step) bool {
 			return !slices.ContainsFunc(steps[:], func(s step) bool { return currentStep-s.Number < windowSteps })
 		})
@@ -87,7 +87,7 @@ func (m *Meter) advance(now time.Time) {
 	if m.began.IsZero() || now.Before(m.began) { // the first poll, or the clock was set back
 		m.began = now
 	}
-	m.now = now
+	m.polledAt = now
 }
 
 // Add counts the requests in a report that was fetched from the proxy at the time now.
@@ -97,7 +97,7 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	m.advance(now)
 	currentStep := stepOf(now)
 	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
-	m.err = decodeReport(report, func(second uint32, label []byte, c *counts) {
+	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts) {
 		number := min(second/stepSeconds, currentStep) // a timestamp in the future counts as now
 		if currentStep-number > hourSteps {
 			return
@@ -122,8 +122,8 @@ func (m *Meter) Add(now time.Time, report []byte) {
 		ring(steps[:]).getOrReset(number).add(c)
 	})
 	windowStart := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
-	measured := min(m.now.Sub(windowStart), m.now.Sub(m.began))
-	m.seconds = max(1, measured.Seconds())
+	measured := min(m.polledAt.Sub(windowStart), m.polledAt.Sub(m.began))
+	m.measuredSeconds = max(1, measured.Seconds())
 }
 
 // recordFetchError records that fetching a report from the proxy has failed.
@@ -131,8 +131,8 @@ func (m *Meter) recordFetchError(now time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	m.seconds = max(1, m.seconds)
-	m.err = err
+	m.measuredSeconds = max(1, m.measuredSeconds)
+	m.pollErr = err
 }
 
 // Route returns the combined current figures of a host name's routes with the given sources. A source is the Kubernetes object and the
@@ -145,14 +145,14 @@ func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	for _, source := range sources {
 		label := AppendLabel(buffer[:0], host, source)
 		if steps := m.routes[string(label)]; steps != nil {
-			window := ring(steps[:]).window(stepOf(m.now))
+			window := ring(steps[:]).window(stepOf(m.polledAt))
 			sum.add(&window)
 		}
 	}
 	if sum == (counts{}) {
 		return Figures{}
 	}
-	return sum.figures(m.seconds)
+	return sum.figures(m.measuredSeconds)
 }
 
 // Traffic holds the statistics of this host or, inside a GroupTraffic, of several hosts.
@@ -184,16 +184,16 @@ type Series struct {
 func (m *Meter) Traffic(top int) Traffic {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	currentStep := stepOf(m.now)
+	currentStep := stepOf(m.polledAt)
 	busiest, failing := m.rank(top)
 	sum := ring(m.hour[:]).window(currentStep)
-	windowSeconds := round(m.seconds, 10) // to one decimal
+	windowSeconds := round(m.measuredSeconds, 10) // to one decimal
 	t := Traffic{
-		WindowSeconds: windowSeconds, Now: sum.figures(m.seconds), Hour: m.series(),
+		WindowSeconds: windowSeconds, Now: sum.figures(m.measuredSeconds), Hour: m.series(),
 		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf), Failures: m.summarizeFailures(listedFailures),
 	}
-	if m.err != nil {
-		t.Unavailable = m.err.Error()
+	if m.pollErr != nil {
+		t.Unavailable = m.pollErr.Error()
 	}
 	return t
 }
@@ -202,7 +202,7 @@ func (m *Meter) Traffic(top int) Traffic {
 func (m *Meter) Failing(top int) []RouteFigures {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if ring(m.hour[:]).window(stepOf(m.now)).Errors == 0 {
+	if ring(m.hour[:]).window(stepOf(m.polledAt)).Errors == 0 {
 		return nil
 	}
 	_, failing := m.rank(top)
@@ -210,13 +210,13 @@ func (m *Meter) Failing(top int) []RouteFigures {
 }
 
 func (m *Meter) figuresOf(label string) Figures {
-	window := ring(m.routes[label][:]).window(stepOf(m.now))
-	return window.figures(m.seconds)
+	window := ring(m.routes[label][:]).window(stepOf(m.polledAt))
+	return window.figures(m.measuredSeconds)
 }
 
 // rank returns the top routes of the current window, by number of requests and by number of errors.
 func (m *Meter) rank(top int) (busiest, failing ranking) {
-	currentStep := stepOf(m.now)
+	currentStep := stepOf(m.polledAt)
 	busiest = ranking{limit: top}
 	failing = ranking{limit: top}
 	for label, steps := range m.routes {
@@ -235,7 +235,7 @@ func (m *Meter) rank(top int) (busiest, failing ranking) {
 
 // series returns the time series of the last hour, up to the last complete step.
 func (m *Meter) series() Series {
-	first := stepOf(cmp.Or(m.now, time.Now())) - hourSteps
+	first := stepOf(cmp.Or(m.polledAt, time.Now())) - hourSteps
 	column := func() []*float64 { return make([]*float64, hourSteps) }
 	s := Series{
 		Start: time.Unix(int64(first)*stepSeconds, 0).UTC(), StepSeconds: stepSeconds,
@@ -261,11 +261,11 @@ type routeCount struct {
 }
 
 // compare sorts higher counts first, and equal counts by label.
-func (a routeCount) compare(b routeCount) int {
-	if a.count != b.count {
-		return cmp.Compare(b.count, a.count)
+func (c routeCount) compare(b routeCount) int {
+	if c.count != b.count {
+		return cmp.Compare(b.count, c.count)
 	}
-	return cmp.Compare(a.label, b.label)
+	return cmp.Compare(c.label, b.label)
 }
 
 // ranking keeps up to limit routes with the highest counts, in sorted order. It ignores routes with a count of 0.

@@ -80,6 +80,6 @@ func (m *Meter) load(file string, now time.Time) {
 		}
 	}
 	// The restored steps cover the current window, so rates are computed over its full length.
-	m.seconds = windowSteps * stepSeconds
-	m.began = m.now.Add(-windowSteps * stepSeconds * time.Second)
+	m.measuredSeconds = windowSteps * stepSeconds
+	m.began = m.polledAt.Add(-windowSteps * stepSeconds * time.Second)
 }

@@ -140,9 +140,9 @@ func testCookieAttributes(t *testing.T, g *gateway) {
 		t.Errorf("want the configured Max-Age and SameSite, and HttpOnly, got %v", c)
 	}
 	expires, err := time.Parse(http.TimeFormat, c.RawExpires) // RFC 6265 section 4.1.1: a year of four digits
-	const seconds = 172800 * time.Second
-	if err != nil || expires.Before(before.Add(seconds-time.Second)) || expires.After(time.Now().Add(seconds+time.Second)) {
-		t.Errorf("it expires at %q (%v), want %s from now", c.RawExpires, err, seconds)
+	const lifetime = 172800 * time.Second
+	if err != nil || expires.Before(before.Add(lifetime-time.Second)) || expires.After(time.Now().Add(lifetime+time.Second)) {
+		t.Errorf("it expires at %q (%v), want %s from now", c.RawExpires, err, lifetime)
 	}
 }
 
@@ -459,15 +459,15 @@ func testRetries(t *testing.T, g *gateway) {
 	applyWithBadPod(product.FreeAddress(t))
 	expectStatuses("GET, a pod that refuses", statuses(http.MethodGet), http.StatusOK)
 	expectStatuses("POST, a pod that refuses", statuses(http.MethodPost), http.StatusOK)
-	mute := startClosingBackend(t)
-	applyWithBadPod(mute)
+	closingBackend := startClosingBackend(t)
+	applyWithBadPod(closingBackend)
 	expectStatuses("GET, a pod that hangs up", statuses(http.MethodGet), http.StatusOK)
 	expectStatuses("POST, a pod that hangs up", statuses(http.MethodPost), http.StatusOK, http.StatusBadGateway)
-	applyWithBadPod(mute, annotations("proxy-next-upstream", "error timeout non_idempotent"))
+	applyWithBadPod(closingBackend, annotations("proxy-next-upstream", "error timeout non_idempotent"))
 	expectStatuses("POST, allowed", statuses(http.MethodPost), http.StatusOK)
-	applyWithBadPod(mute, annotations("proxy-next-upstream", "off"))
+	applyWithBadPod(closingBackend, annotations("proxy-next-upstream", "off"))
 	expectStatuses("GET, never", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
-	applyWithBadPod(mute, annotations("proxy-next-upstream-tries", "1"))
+	applyWithBadPod(closingBackend, annotations("proxy-next-upstream-tries", "1"))
 	expectStatuses("GET, one try", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
 }
 

@@ -18,36 +18,36 @@ type includeFixture struct {
 	dir string
 }
 
-func (o includeFixture) write(name, text string) {
-	path := filepath.Join(o.dir, name)
-	product.Must(o.t, os.MkdirAll(filepath.Dir(path), 0o755))
-	product.Must(o.t, os.WriteFile(path, []byte(text), 0o644))
+func (f includeFixture) write(name, text string) {
+	path := filepath.Join(f.dir, name)
+	product.Must(f.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	product.Must(f.t, os.WriteFile(path, []byte(text), 0o644))
 }
 
 // reload runs `headgate reload` and returns its output. The command must fail if and only if it reports a refused file.
-func (o includeFixture) reload() string {
-	o.t.Helper()
-	out, err := o.Command("reload").CombinedOutput()
+func (f includeFixture) reload() string {
+	f.t.Helper()
+	out, err := f.Command("reload").CombinedOutput()
 	if (err != nil) != strings.Contains(string(out), "refused: ") {
-		o.t.Fatalf("reload: %v\n%s", err, out)
+		f.t.Fatalf("reload: %v\n%s", err, out)
 	}
-	return strings.ReplaceAll(string(out), o.dir+"/", "")
+	return strings.ReplaceAll(string(out), f.dir+"/", "")
 }
 
 // expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with a
 // filter.
 // It also checks that they have not displaced headgate's own request headers.
-func (o includeFixture) expectDirectivesApply(site string) {
-	o.t.Helper()
+func (f includeFixture) expectDirectivesApply(site string) {
+	f.t.Helper()
 	for _, host := range []string{"plain.test", "cors.test"} {
-		o.await("the directives hold on "+host, func() bool {
-			return o.mustRequest(httpclient.Request{URL: "http://" + host + "/"}).Header.Get("X-Site") == site
+		f.await("the directives hold on "+host, func() bool {
+			return f.mustRequest(httpclient.Request{URL: "http://" + host + "/"}).Header.Get("X-Site") == site
 		})
-		got := o.expectResponse("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
+		got := f.expectResponse("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
 		if h := got.Header; h.Get("X-Edge") != site || h.Get("X-Forwarded-For") != "127.0.0.1" || h.Get("Proxy") != "" || got.Host != host {
-			o.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
+			f.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
 		}
-		o.expectResponse("http://"+host+"/", "403", "User-Agent: crawler")
+		f.expectResponse("http://"+host+"/", "403", "User-Agent: crawler")
 	}
 }
 

@@ -67,11 +67,11 @@ type logLine struct {
 }
 
 // awaitAccessLog waits until the access log has a request with exactly this host, reason and status.
-func (s *testGateway) awaitAccessLog(t *testing.T, want logLine) {
+func (g *testGateway) awaitAccessLog(t *testing.T, want logLine) {
 	t.Helper()
 	product.Eventually(t, func() error {
 		var linesForHost []logLine
-		for text := range strings.Lines(product.Read(t, s.accessLog)) {
+		for text := range strings.Lines(product.Read(t, g.accessLog)) {
 			var got logLine
 			if json.Unmarshal([]byte(text), &got) != nil || got.Host != want.Host {
 				continue
@@ -103,8 +103,8 @@ func awaitLineContaining(t *testing.T, read func() string, parts ...string) {
 	})
 }
 
-func (s *testGateway) metrics(t *testing.T) func() string {
-	return func() string { return s.Scrape(t.Context()).Body }
+func (g *testGateway) metrics(t *testing.T) func() string {
+	return func() string { return g.Scrape(t.Context()).Body }
 }
 
 // startBackend starts an HTTP server and returns its address. With a nil handler, the server echoes each request.

@@ -56,7 +56,7 @@ func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 }
 
 // addIngress adds an Ingress with one path. A leading "=" selects the path type Exact.
-func (s *pathFixture) addIngress(host, path string, annotations ...string) {
+func (f *pathFixture) addIngress(host, path string, annotations ...string) {
 	pathType := "ImplementationSpecific"
 	if exact, found := strings.CutPrefix(path, "="); found {
 		path, pathType = exact, "Exact"
@@ -65,16 +65,16 @@ func (s *pathFixture) addIngress(host, path string, annotations ...string) {
 	if strings.Contains(strings.Join(annotations, ""), "canary") {
 		service = "next"
 	}
-	s.manifests = append(s.manifests,
+	f.manifests = append(f.manifests,
 		fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: i%03d, annotations: {%s}},
 	    spec: {ingressClassName: headgate,
 		rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
-			len(s.manifests), strings.Join(annotations, ", "), host, path, pathType, service))
+			len(f.manifests), strings.Join(annotations, ", "), host, path, pathType, service))
 }
 
 // addHTTPRoute adds an HTTPRoute. Its host must end in ".gw", so that portOf sends its requests to the Gateway.
-func (s *pathFixture) addHTTPRoute(host string, rules ...string) {
-	s.manifests = append(s.manifests, routeManifest("HTTPRoute", fmt.Sprintf("r%03d", len(s.manifests)), strconv.Quote(host), rules...))
+func (f *pathFixture) addHTTPRoute(host string, rules ...string) {
+	f.manifests = append(f.manifests, routeManifest("HTTPRoute", fmt.Sprintf("r%03d", len(f.manifests)), strconv.Quote(host), rules...))
 }
 
 // ruleWithAuth returns an HTTPRoute rule that requires an Authorization header.
@@ -88,33 +88,33 @@ type rawTargetTransport struct {
 	target string
 }
 
-func (w rawTargetTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if strings.HasPrefix(w.target, "//") {
-		r.URL.Path = w.target // in Opaque, a leading "//" would start a host
+func (rtt rawTargetTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if strings.HasPrefix(rtt.target, "//") {
+		r.URL.Path = rtt.target // in Opaque, a leading "//" would start a host
 	} else {
-		r.URL.Opaque = w.target
+		r.URL.Opaque = rtt.target
 	}
-	return w.RoundTripper.RoundTrip(r)
+	return rtt.RoundTripper.RoundTrip(r)
 }
 
-func (s *pathFixture) portOf(host string) int {
+func (f *pathFixture) portOf(host string) int {
 	if strings.Contains(host, ".gw") {
-		return s.port + 2
+		return f.port + 2
 	}
-	return s.port
+	return f.port
 }
 
 // getOverHTTP1 returns the status, followed by the request target that the backend received, if any.
-func (s *pathFixture) getOverHTTP1(host, target string, header []string) string {
-	s.awaitSync()
-	conn, err := (&net.Dialer{}).DialContext(s.t.Context(), "tcp", net.JoinHostPort(s.address, strconv.Itoa(s.portOf(host))))
+func (f *pathFixture) getOverHTTP1(host, target string, header []string) string {
+	f.awaitSync()
+	conn, err := (&net.Dialer{}).DialContext(f.t.Context(), "tcp", net.JoinHostPort(f.address, strconv.Itoa(f.portOf(host))))
 	if err != nil {
 		return err.Error()
 	}
 	defer func() { _ = conn.Close() }()
-	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
+	product.Must(f.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	_, err = io.WriteString(conn, strings.Join(append([]string{"GET " + target + " HTTP/1.1", "Host: " + host}, header...), "\r\n")+"\r\n\r\n")
-	product.Must(s.t, err)
+	product.Must(f.t, err)
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return err.Error()
@@ -123,23 +123,23 @@ func (s *pathFixture) getOverHTTP1(host, target string, header []string) string 
 	return strings.TrimSpace(strconv.Itoa(res.StatusCode) + " " + res.Header.Get("Target"))
 }
 
-func (s *pathFixture) getOverHTTP2(host, target string, header []string) string {
-	transport, url := s.transport(nil), fmt.Sprintf("https://%s:%d", host, s.port+1)
+func (f *pathFixture) getOverHTTP2(host, target string, header []string) string {
+	transport, url := f.transport(nil), fmt.Sprintf("https://%s:%d", host, f.port+1)
 	defer transport.CloseIdleConnections()
 	transport.Protocols = &http.Protocols{}
 	transport.Protocols.SetHTTP2(true)
-	if port := s.portOf(host); port != s.port {
+	if port := f.portOf(host); port != f.port {
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		url = fmt.Sprintf("http://%s:%d", host, port)
 	}
-	got := s.send(httpclient.Request{URL: url, Header: header, Via: rawTargetTransport{transport, target}})
+	got := f.send(httpclient.Request{URL: url, Header: header, Via: rawTargetTransport{transport, target}})
 	return strings.TrimSpace(got.String() + " " + got.Header.Get("Target"))
 }
 
-func (s *pathFixture) runExplain(host, target string) (e explain.Explanation) {
-	out := s.Output("explain", fmt.Sprintf("http://%s:%d%s", host, s.portOf(host), target), "-o", "json")
+func (f *pathFixture) runExplain(host, target string) (e explain.Explanation) {
+	out := f.Output("explain", fmt.Sprintf("http://%s:%d%s", host, f.portOf(host), target), "-o", "json")
 	if err := json.NewDecoder(strings.NewReader(out)).Decode(&e); err != nil {
-		s.t.Errorf("explain %s%s: %v\n%s", host, target, err, out)
+		f.t.Errorf("explain %s%s: %v\n%s", host, target, err, out)
 	}
 	return e
 }
@@ -147,10 +147,10 @@ func (s *pathFixture) runExplain(host, target string) (e explain.Explanation) {
 // applyAndExpect applies the added objects, and checks each line over HTTP/1.1 and HTTP/2. A line has the form "host target[ signed]
 // -> status[ target at the backend]". The word "signed" adds a valid login. A bare "200" means that the backend must receive the
 // target unchanged.
-func (s *pathFixture) applyAndExpect(lines ...string) {
-	s.t.Helper()
-	s.addIngress("ready.test", "/", withRegex)
-	s.apply("all", strings.Join(s.manifests, "\n---\n"))
+func (f *pathFixture) applyAndExpect(lines ...string) {
+	f.t.Helper()
+	f.addIngress("ready.test", "/", withRegex)
+	f.apply("all", strings.Join(f.manifests, "\n---\n"))
 	for i, line := range append([]string{"ready.test / -> 200"}, lines...) {
 		request, want, _ := strings.Cut(line, " -> ")
 		words := strings.Fields(request)
@@ -162,53 +162,53 @@ func (s *pathFixture) applyAndExpect(lines ...string) {
 		if want == "200" {
 			want += " " + target
 		}
-		got := s.getOverHTTP1(host, target, header)
+		got := f.getOverHTTP1(host, target, header)
 		// The proxy serves regular expressions only after validating them, so poll for ready.test and for the caller's first line. That line
 		// should use a regular expression.
 		if i <= 1 {
-			s.eventually(func() error {
-				if got = s.getOverHTTP1(host, target, header); got != want {
+			f.eventually(func() error {
+				if got = f.getOverHTTP1(host, target, header); got != want {
 					return fmt.Errorf("%s: got %s", line, got)
 				}
 				return nil
 			})
 		}
 		if got != want {
-			s.t.Errorf("%s: got %s", line, got)
+			f.t.Errorf("%s: got %s", line, got)
 		}
 		if strings.ContainsAny(host, `:@\?#%,`) || target[0] != '/' {
 			continue // Go's HTTP/2 client cannot send such hosts or targets
 		}
-		if got = s.getOverHTTP2(host, target, header); got != want {
-			s.t.Errorf("%s: got %s over HTTP/2", line, got)
+		if got = f.getOverHTTP2(host, target, header); got != want {
+			f.t.Errorf("%s: got %s over HTTP/2", line, got)
 		}
 	}
 }
 
 // addCommonHosts adds the hosts that both tests use. Each host mixes protected and public paths.
-func (s *pathFixture) addCommonHosts() {
-	s.addIngress("a.test", "/", "headgate.io/deny-paths: /metrics")
-	s.addIngress("a.test", "/admin", withPassword)
-	s.addIngress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff",
+func (f *pathFixture) addCommonHosts() {
+	f.addIngress("a.test", "/", "headgate.io/deny-paths: /metrics")
+	f.addIngress("a.test", "/admin", withPassword)
+	f.addIngress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff",
 		"nginx.ingress.kubernetes.io/enable-cors: 'true'")
-	s.addIngress("a.test", "/admin/help")
-	s.addIngress("a.test", "=/Status", denyTestClient)
-	s.addIngress("a.test", "/gone", "nginx.ingress.kubernetes.io/auth-type: basic", "nginx.ingress.kubernetes.io/auth-secret: missing")
-	s.addIngress("closed.test", "/", withPassword)
-	s.addIngress("closed.test", "/café")
-	s.addIngress("closed.test", "=/healthz")
-	s.addIngress("closed.test", "/.well-known/acme-challenge", withPassword)
-	s.addIngress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
+	f.addIngress("a.test", "/admin/help")
+	f.addIngress("a.test", "=/Status", denyTestClient)
+	f.addIngress("a.test", "/gone", "nginx.ingress.kubernetes.io/auth-type: basic", "nginx.ingress.kubernetes.io/auth-secret: missing")
+	f.addIngress("closed.test", "/", withPassword)
+	f.addIngress("closed.test", "/café")
+	f.addIngress("closed.test", "=/healthz")
+	f.addIngress("closed.test", "/.well-known/acme-challenge", withPassword)
+	f.addIngress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
 	    location = /key { return 403; }
 		location /slow { limit_req zone=z burst=100 nodelay; } if ($http_host = "alias.test") { return 403; }'`,
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; `+
 			`} if ($ban = 1) { return 403; }'`,
 		"nginx.ingress.kubernetes.io/server-alias: alias.test")
-	s.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`),
+	f.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`),
 		ruleWithAuth(`{path: {type: Exact, value: /key}}`),
 		ruleWithAuth(`{path: {type: RegularExpression, value: "/projects/[^/]+/admin"}}, {path: {value: /Staff}}`),
 		ruleWithFilters("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /a/b}}}`))
-	s.addHTTPRoute("closed.gw", ruleWithAuth(""),
+	f.addHTTPRoute("closed.gw", ruleWithAuth(""),
 		`{path: {type: Exact, value: /healthz}}, {path: {type: RegularExpression, value: '/Items/\d+'}} -> web`)
 }
 

@@ -41,9 +41,9 @@ func (s *site) startTLSBackend(name, certHost string, handler http.Handler) {
 // mirrorBackends holds, by name, the backends that record mirrored requests.
 type mirrorBackends map[string]*backend.Backend
 
-func (c mirrorBackends) add(name string) *backend.Backend {
-	c[name] = &backend.Backend{Name: name}
-	return c[name]
+func (b mirrorBackends) add(name string) *backend.Backend {
+	b[name] = &backend.Backend{Name: name}
+	return b[name]
 }
 
 // awaitMirroredRequest returns the copy of a request that the named mirror received. It repeats the request until a copy arrives,

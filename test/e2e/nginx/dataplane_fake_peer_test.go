@@ -214,9 +214,9 @@ func (p *testProxy) peerReportFor(id string) upstreamReport {
 }
 
 // ejected counts the peers that are temporarily excluded because they failed.
-func (s upstreamReport) ejected() int {
+func (r upstreamReport) ejected() int {
 	n := 0
-	for _, p := range s.Peers {
+	for _, p := range r.Peers {
 		if p.EjectedMs > 0 {
 			n++
 		}
@@ -224,9 +224,9 @@ func (s upstreamReport) ejected() int {
 	return n
 }
 
-func (s upstreamReport) inFlight() int {
+func (r upstreamReport) inFlight() int {
 	n := 0
-	for _, p := range s.Peers {
+	for _, p := range r.Peers {
 		n += p.InFlight
 	}
 	return n

@@ -95,7 +95,7 @@ func startRecordingBackend(t *testing.T, config *tls.Config, handler http.Handle
 	return p
 }
 
-func (p *recordingBackend) recordRequest(r *http.Request) {
+func (b *recordingBackend) recordRequest(r *http.Request) {
 	c := recordedRequest{conn: r.Context().Value(connContextKey{}).(net.Conn), proto: r.Proto, path: r.URL.Path}
 	if r.TLS != nil {
 		c.sni = r.TLS.ServerName
@@ -103,15 +103,15 @@ func (p *recordingBackend) recordRequest(r *http.Request) {
 			c.clientName = r.TLS.PeerCertificates[0].Subject.CommonName
 		}
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.calls = append(p.calls, c)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.calls = append(b.calls, c)
 }
 
-func (p *recordingBackend) recorded() []recordedRequest {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return append([]recordedRequest(nil), p.calls...)
+func (b *recordingBackend) recorded() []recordedRequest {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return append([]recordedRequest(nil), b.calls...)
 }
 
 // startFastCGIBackend starts a FastCGI server and returns its address.

@@ -250,24 +250,24 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 			}
 		}
 	}
-	paths := map[net.Conn]string{}
-	conns := map[string]map[net.Conn]bool{}
+	pathByConn := map[net.Conn]string{}
+	connsByPath := map[string]map[net.Conn]bool{}
 	for _, c := range append(peer.recorded(), cleartext.recorded()...) {
 		got := connectionDetails{protocol: c.proto, sni: c.sni, clientName: c.clientName}
 		if got != want[c.path] {
 			t.Errorf("%s came as %v, want %v", c.path, got, want[c.path])
 		}
-		if before, ok := paths[c.conn]; ok && before != c.path {
+		if before, ok := pathByConn[c.conn]; ok && before != c.path {
 			t.Errorf("%s and %s shared a connection", before, c.path)
 		}
-		paths[c.conn] = c.path
-		if conns[c.path] == nil {
-			conns[c.path] = map[net.Conn]bool{}
+		pathByConn[c.conn] = c.path
+		if connsByPath[c.path] == nil {
+			connsByPath[c.path] = map[net.Conn]bool{}
 		}
-		conns[c.path][c.conn] = true
+		connsByPath[c.path][c.conn] = true
 	}
 	for path := range want {
-		if n := len(conns[path]); n == 0 || n > 2 {
+		if n := len(connsByPath[path]); n == 0 || n > 2 {
 			t.Errorf("%s: %d connections for %d requests", path, n, rounds)
 		}
 	}
@@ -454,10 +454,10 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 		},
 	})
 	for _, path := range []string{"/plain", "/named"} {
-		for _, want := range []string{"@" + target.Name(), "/named", "/nowhere"} {
-			got := p.send(testRequest{host: "x.test", path: path, header: map[string]string{"X-Want": want}})
+		for _, redirectTo := range []string{"@" + target.Name(), "/named", "/nowhere"} {
+			got := p.send(testRequest{host: "x.test", path: path, header: map[string]string{"X-Want": redirectTo}})
 			if got.Status != 200 || got.Body != "the answer itself" || got.Header.Get("X-Accel-Redirect") != "" {
-				t.Errorf("%s to %s: %d %q", path, want, got.Status, got.Body)
+				t.Errorf("%s to %s: %d %q", path, redirectTo, got.Status, got.Body)
 			}
 		}
 	}
@@ -487,8 +487,8 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 		)},
 	})
 	for _, c := range []struct {
-		path          string
-		cookies, want int
+		path                string
+		cookies, wantStatus int
 	}{
 		{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502},
 		{"/large", 10, 200}, {"/small", 1, 502},
@@ -497,11 +497,11 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 			got := p.send(testRequest{
 				host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2,
 			})
-			if got.Status != c.want {
-				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d, want %d", c.path, c.cookies, http2, got.Status, c.want)
+			if got.Status != c.wantStatus {
+				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d, want %d", c.path, c.cookies, http2, got.Status, c.wantStatus)
 			}
 			received := len(got.Header.Values("Set-Cookie"))
-			if c.want == 200 && received != c.cookies {
+			if c.wantStatus == 200 && received != c.cookies {
 				t.Errorf("%s, HTTP/2 %t: received %d cookies, want %d", c.path, http2, received, c.cookies)
 			}
 		}

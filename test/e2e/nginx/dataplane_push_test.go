@@ -336,7 +336,7 @@ func TestWorkerRespawn(t *testing.T) {
 // POST /v1/regex returns an error message or null for each pattern. GET /v1/peers lists the endpoints (peers) of an upstream.
 func TestRegexCheckAndPeers(t *testing.T) {
 	t.Parallel()
-	p, a := startProxyWithHosts(t, defaultSettings())
+	p, backend := startProxyWithHosts(t, defaultSettings())
 	patterns := []string{"/ok(.*)", "/broken(", "", "/[z-a]", "/a{1,2}"}
 	body, err := json.Marshal(patterns)
 	product.Must(t, err)
@@ -359,8 +359,8 @@ func TestRegexCheckAndPeers(t *testing.T) {
 	var peers struct{ Peers []struct{ Address string } }
 	response = p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/a/80", nil, nil)
 	product.Must(t, json.Unmarshal([]byte(response.Body), &peers))
-	if len(peers.Peers) != 1 || peers.Peers[0].Address != a.address.String() {
-		t.Errorf("peers: %s, want only %s", response.Body, a.address)
+	if len(peers.Peers) != 1 || peers.Peers[0].Address != backend.address.String() {
+		t.Errorf("peers: %s, want only %s", response.Body, backend.address)
 	}
 	if got := p.mustCallControl(http.MethodGet, "/v1/peers?upstream=none", nil, nil); got.Status != 404 {
 		t.Errorf("unknown upstream: %d", got.Status)
@@ -376,7 +376,7 @@ func refusingAddress(t *testing.T) netip.AddrPort {
 // Retries skip dead peers. A draining peer is used only if no ready peer works.
 func TestRetriesAndDraining(t *testing.T) {
 	t.Parallel()
-	p, a := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	p, readyBackend := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	u := p.model.Upstreams.Slice()[0]
 	drain := startBackend(t, "drain")
 	setPeers := func(peers ...model.Peer) {
@@ -385,7 +385,7 @@ func TestRetriesAndDraining(t *testing.T) {
 		})
 		p.push()
 	}
-	good := model.Peer{Address: a.address, Weight: 1}
+	good := model.Peer{Address: readyBackend.address, Weight: 1}
 	dead1, dead2 := model.Peer{Address: refusingAddress(t), Weight: 1}, model.Peer{Address: refusingAddress(t), Weight: 1}
 
 	setPeers(good, dead1, dead2)
@@ -394,12 +394,12 @@ func TestRetriesAndDraining(t *testing.T) {
 			t.Fatalf("two of three peers are dead: %d", got.Status)
 		}
 	}
-	before := a.Count()
+	before := readyBackend.Count()
 	setPeers(good, model.Peer{Address: drain.address, Weight: 1, Draining: true})
 	for range 6 {
 		p.get("a.test", "/")
 	}
-	if drain.Count() != 0 || a.Count() != before+6 {
+	if drain.Count() != 0 || readyBackend.Count() != before+6 {
 		t.Errorf("a draining peer got %d requests beside a ready one", drain.Count())
 	}
 	setPeers(dead1, model.Peer{Address: drain.address, Weight: 1, Draining: true})

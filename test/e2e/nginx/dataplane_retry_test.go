@@ -143,10 +143,10 @@ func TestRetryBudget(t *testing.T) {
 				timeouts = withShortTimeouts(3)
 			}
 			p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peers...)}, timeouts)
-			const n = 300
+			const requestCount = 300
 			begun := time.Now()
 			var wrongStatus atomic.Int64
-			for range n / c.concurrency {
+			for range requestCount / c.concurrency {
 				var wave sync.WaitGroup
 				for range c.concurrency {
 					wave.Go(func() {
@@ -169,14 +169,14 @@ func TestRetryBudget(t *testing.T) {
 				attempts += peer.requests.Load()
 			}
 			// The default budget is 20% of the requests plus three retries per second. Two extra seconds cover the partial seconds at both ends.
-			if maxAttempts := n*1.2 + 3*(seconds+2); float64(attempts) > maxAttempts {
-				t.Errorf("%d attempts for %d requests in %.2f s, at most %.0f are allowed", attempts, n, seconds, maxAttempts)
+			if maxAttempts := requestCount*1.2 + 3*(seconds+2); float64(attempts) > maxAttempts {
+				t.Errorf("%d attempts for %d requests in %.2f s, at most %.0f are allowed", attempts, requestCount, seconds, maxAttempts)
 			}
-			if attempts < n*1.1 {
-				t.Errorf("%d attempts for %d requests: hardly any retries", attempts, n)
+			if attempts < requestCount*1.1 {
+				t.Errorf("%d attempts for %d requests: hardly any retries", attempts, requestCount)
 			}
 			if wrongStatus.Load() > 0 {
-				t.Errorf("%d of %d requests got another error than %d", wrongStatus.Load(), n, c.status)
+				t.Errorf("%d of %d requests got another error than %d", wrongStatus.Load(), requestCount, c.status)
 			}
 		})
 	}

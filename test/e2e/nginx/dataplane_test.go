@@ -418,19 +418,19 @@ func TestBodyLimits(t *testing.T) {
 		{"/open", 20 << 20, false, 200},
 		{"/open", 20 << 20, true, 200},
 	} {
-		for _, over := range []struct{ tls, http2 bool }{{tls: false}, {tls: true}, {tls: true, http2: true}} {
+		for _, transport := range []struct{ tls, http2 bool }{{tls: false}, {tls: true}, {tls: true, http2: true}} {
 			var body io.Reader = bytes.NewReader(make([]byte, c.size))
 			if c.chunked {
 				body = io.MultiReader(body) // hides the length
 			}
-			got := p.send(testRequest{method: http.MethodPost, host: "a.test", path: c.path, body: body, tls: over.tls, http2: over.http2})
+			got := p.send(testRequest{method: http.MethodPost, host: "a.test", path: c.path, body: body, tls: transport.tls, http2: transport.http2})
 			if got.Status != c.want {
-				t.Errorf("%+v over %+v: %d, want %d", c, over, got.Status, c.want)
+				t.Errorf("%+v over %+v: %d, want %d", c, transport, got.Status, c.want)
 			}
 			if got.Echoed() && (got.Echo.BodyBytes != int64(c.size) || got.Echo.URI != c.path) {
-				t.Errorf("%+v over %+v: the peer saw %s with %d bytes", c, over, got.Echo.URI, got.Echo.BodyBytes)
+				t.Errorf("%+v over %+v: the peer saw %s with %d bytes", c, transport, got.Echo.URI, got.Echo.BodyBytes)
 			}
-			if over.http2 && got.Proto != "HTTP/2.0" {
+			if transport.http2 && got.Proto != "HTTP/2.0" {
 				t.Errorf("%+v: %s", c, got.Proto)
 			}
 		}
@@ -469,16 +469,16 @@ func TestCertificatesBySNI(t *testing.T) {
 		tlsHost("a.foo.test", "d/exact"), tlsHost("*.foo.test", "d/wild"), tlsHost("gone.test", "d/gone"), tlsHost("own.test", ""),
 	}
 	p.push()
-	check := func(cases map[string]string) {
+	expectCommonNames := func(commonNameBySNI map[string]string) {
 		t.Helper()
-		for sni, want := range cases {
+		for sni, want := range commonNameBySNI {
 			got := p.send(testRequest{host: "x.test", path: "/", tls: true, sni: sni})
 			if got.CommonName() != want {
 				t.Errorf("SNI %q: %s, want %s", sni, got.CommonName(), want)
 			}
 		}
 	}
-	check(map[string]string{
+	expectCommonNames(map[string]string{
 		"a.foo.test": "exact", "A.FOO.test": "exact", "b.foo.test": "wild", "a.b.foo.test": "default.invalid",
 		"foo.test": "default.invalid", "gone.test": "default.invalid", "own.test": "default.invalid", "unknown.test": "default.invalid",
 		"127.0.0.1": "default.invalid", // an address is never sent as SNI
@@ -487,14 +487,14 @@ func TestCertificatesBySNI(t *testing.T) {
 	renewed := selfSignedCertificate(t, "d/exact", "renewed")
 	p.model.Certificates[0] = renewed
 	p.push()
-	check(map[string]string{
+	expectCommonNames(map[string]string{
 		"a.foo.test": "renewed", "b.foo.test": "wild", "unknown.test": "fallback", "gone.test": "fallback", "127.0.0.1": "fallback",
 	})
 	// Keep tells the proxy to keep its current version of a certificate. An unparsable certificate also leaves the previous one in use.
 	p.model.Certificates[0] = &model.Certificate{ID: "d/exact", Keep: true}
 	p.model.Certificates[1] = &model.Certificate{ID: "d/wild", Chain: [][]byte{[]byte("no DER")}, Key: model.Secret("none")}
 	p.push()
-	check(map[string]string{"a.foo.test": "renewed", "b.foo.test": "wild"})
+	expectCommonNames(map[string]string{"a.foo.test": "renewed", "b.foo.test": "wild"})
 	p.eventually("the certificate that cannot be parsed is reported", func() error {
 		for _, w := range p.state().Workers {
 			for _, e := range w.Errors {
@@ -510,11 +510,11 @@ func TestCertificatesBySNI(t *testing.T) {
 func TestTLSVersions(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t, defaultSettings())
-	for version, want := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
+	for version, wantAccepted := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ // the test is about versions
 			InsecureSkipVerify: true, MinVersion: version, MaxVersion: version,
 		})
-		if (err == nil) != want {
+		if (err == nil) != wantAccepted {
 			t.Errorf("%s: %v", tls.VersionName(version), err)
 		}
 		if conn != nil {

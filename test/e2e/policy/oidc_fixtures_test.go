@@ -103,46 +103,46 @@ func (s *site) newBrowser() browser {
 }
 
 // cookieHeader returns the Cookie header line that the browser would send to a URL.
-func (v browser) cookieHeader(page string) string {
+func (b browser) cookieHeader(page string) string {
 	var pairs []string
-	for _, cookie := range v.jar.Cookies(v.parse(page)) {
+	for _, cookie := range b.jar.Cookies(b.parse(page)) {
 		pairs = append(pairs, cookie.String())
 	}
 	return "Cookie: " + strings.Join(pairs, "; ")
 }
 
-func (v browser) parse(page string) *url.URL {
+func (b browser) parse(page string) *url.URL {
 	parsed, err := url.Parse(page)
-	product.Must(v.t, err)
+	product.Must(b.t, err)
 	return parsed
 }
 
 // load requests a page until the result is want, which is a status or the name of a backend. It stores the response's cookies.
-func (v browser) load(page, want string, headers ...string) httpclient.Response {
-	v.t.Helper()
-	got := v.awaitResponse(get(page, slices.Concat(headers, []string{"Accept: text/html", v.cookieHeader(page)})...), want)
+func (b browser) load(page, want string, headers ...string) httpclient.Response {
+	b.t.Helper()
+	got := b.awaitResponse(get(page, slices.Concat(headers, []string{"Accept: text/html", b.cookieHeader(page)})...), want)
 	cookies := got.Cookies()
 	for _, cookie := range cookies {
 		if size := len(cookie.Name + cookie.Value); size > 4096 {
-			v.t.Errorf("browsers would drop the cookie %s, which has %d bytes", cookie.Name, size)
+			b.t.Errorf("browsers would drop the cookie %s, which has %d bytes", cookie.Name, size)
 		}
 	}
-	v.jar.SetCookies(v.parse(page), cookies)
+	b.jar.SetCookies(b.parse(page), cookies)
 	return got
 }
 
 // beginLogin opens a page without a session, which starts a login. It returns the callback URL to which the provider would redirect a
 // user with the given number of extra groups.
-func (v browser) beginLogin(origin string, groups int) string {
-	v.t.Helper()
-	query := v.parse(v.load(origin+"/", "303").Header.Get("Location")).Query()
+func (b browser) beginLogin(origin string, groups int) string {
+	b.t.Helper()
+	query := b.parse(b.load(origin+"/", "303").Header.Get("Location")).Query()
 	code := fmt.Sprint(query.Get("nonce"), " ", groups)
 	return origin + "/.headgate/callback?" + url.Values{"state": {query.Get("state")}, "code": {code}}.Encode()
 }
 
 // logIn completes a login, loads the page again, and returns the backend's response.
-func (v browser) logIn(origin string, groups int) httpclient.Response {
-	v.t.Helper()
-	v.load(v.beginLogin(origin, groups), "303")
-	return v.load(origin+"/", "web")
+func (b browser) logIn(origin string, groups int) httpclient.Response {
+	b.t.Helper()
+	b.load(b.beginLogin(origin, groups), "303")
+	return b.load(origin+"/", "web")
 }

@@ -71,10 +71,10 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		documents = append(documents, inGuarded.String(), classIngress{name: "a-" + class.name, class: class, host: "a.test"}.String())
 	}
 	for _, class := range []ingressClass{internal, external} {
-		verified := classIngress{name: "mtls-" + class.name, class: class, host: "b.test", hasTLS: true}
-		verified.annotations = "~auth-tls-secret: default/" + class.name + "-ca"
-		checked := classIngress{name: "checked-" + class.name, class: class, host: "auth.test", annotations: "~auth-url: 'http://$host/check'"}
-		documents = append(documents, verified.String(), strings.Replace(checked.String(), "path: /,", "path: /app,", 1))
+		withClientCerts := classIngress{name: "mtls-" + class.name, class: class, host: "b.test", hasTLS: true}
+		withClientCerts.annotations = "~auth-tls-secret: default/" + class.name + "-ca"
+		withAuthURL := classIngress{name: "checked-" + class.name, class: class, host: "auth.test", annotations: "~auth-url: 'http://$host/check'"}
+		documents = append(documents, withClientCerts.String(), strings.Replace(withAuthURL.String(), "path: /,", "path: /app,", 1))
 	}
 	s.Write("objects.yaml", documents...)
 	s.Start()

@@ -28,19 +28,19 @@ type connectionKey struct {
 	certificate credential // selects the client certificate
 }
 
-func (h connectionKey) dial() (net.Conn, error) {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(h.source)}, Timeout: waitTimeout}
-	conn, err := dialer.Dial("tcp", net.JoinHostPort(edgeAddress, strconv.Itoa(h.port)))
+func (k connectionKey) dial() (net.Conn, error) {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(k.source)}, Timeout: waitTimeout}
+	conn, err := dialer.Dial("tcp", net.JoinHostPort(edgeAddress, strconv.Itoa(k.port)))
 	if err != nil {
 		return nil, err
 	}
 	_ = conn.(*net.TCPConn).SetLinger(0) // connections in TIME_WAIT would use up the ports
-	if h.port == httpPort {
+	if k.port == httpPort {
 		return conn, nil
 	}
 	return tls.Client(conn, &tls.Config{
-		ServerName: h.serverName, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519},
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pki().clients[h.certificate], nil },
+		ServerName: k.serverName, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519},
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pki().clients[k.certificate], nil },
 	}), nil
 }
 
@@ -63,12 +63,12 @@ func (c rawClient) sendWithNewID(req request) outcome {
 }
 
 // exchangeHTTP2 converts the text of an HTTP/1.1 request to cleartext HTTP/2, and sends it on a new connection.
-func (h connectionKey) exchangeHTTP2(text string) (*http.Response, error) {
+func (k connectionKey) exchangeHTTP2(text string) (*http.Response, error) {
 	r := must(http.ReadRequest(bufio.NewReader(strings.NewReader(text))))
 	r.RequestURI = ""
 	r.URL.Scheme = "http"
 	r.URL.Host = r.Host
-	conn, err := h.dial()
+	conn, err := k.dial()
 	if err != nil {
 		return nil, err
 	}

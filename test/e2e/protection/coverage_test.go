@@ -18,8 +18,8 @@ var featureForKind = map[string]string{"delivery": "retry", "canary": "canary"}
 // The randomized tests of access control draw their inputs from tables of features. This test fails if the product has a filter, an
 // authentication method or an EdgePolicy field that is missing from those tables, so that new features cannot go untested.
 func TestRandomTestsCoverEveryFilter(t *testing.T) {
-	drawn := allFeatures()
-	require := func(what string, found bool) {
+	testedFeatures := allFeatures()
+	requireTested := func(what string, found bool) {
 		t.Helper()
 		if !found {
 			t.Errorf("%s is never drawn: add a feature that uses it to site_features_test.go", what)
@@ -27,11 +27,11 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 	}
 	// A block is a top-level field of an EdgePolicy's spec. Features hold it as YAML text, such as "cache: {ttl: 1h}".
 	hasBlock := func(prefix string) bool {
-		return drawn.any(func(f *feature) bool { return strings.HasPrefix(f.block, prefix+":") })
+		return testedFeatures.any(func(f *feature) bool { return strings.HasPrefix(f.block, prefix+":") })
 	}
 	// A second table, filters, has further annotations. An entry counts only if it can predict which requests it admits.
 	hasAnnotation := func(name string) bool {
-		inFeatures := drawn.any(func(f *feature) bool { return f.annotations[name] != "" })
+		inFeatures := testedFeatures.any(func(f *feature) bool { return f.annotations[name] != "" })
 		inFilters := slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
 		return inFeatures || inFilters
 	}
@@ -42,23 +42,23 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 		}
 		ruleType := string(kind.GatewayAPI.Type)
 		if names != nil {
-			require("filter "+kind.Name()+" of an Ingress", slices.ContainsFunc(names, hasAnnotation))
+			requireTested("filter "+kind.Name()+" of an Ingress", slices.ContainsFunc(names, hasAnnotation))
 		}
 		if ruleType != "" {
 			usesRuleFilter := func(f *feature) bool { return strings.HasPrefix(f.inRule, "{type: "+ruleType+",") }
-			require("filter "+ruleType, drawn.any(usesRuleFilter))
+			requireTested("filter "+ruleType, testedFeatures.any(usesRuleFilter))
 		}
 		if kind.Policy.Name != "" {
-			require("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
+			requireTested("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
 		}
 		if names == nil && ruleType == "" && kind.Policy.Name == "" {
 			coversKind := func(f *feature) bool { return f.name == featureForKind[kind.Name()] }
-			require("filter "+kind.Name()+" (see featureForKind)", drawn.any(coversKind))
+			requireTested("filter "+kind.Name()+" (see featureForKind)", testedFeatures.any(coversKind))
 		}
 	}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[authenticate.Spec]()) {
 		method := field.Tag.Get("json")
-		require("authentication method "+method, hasBlock("authenticate: [{"+method))
+		requireTested("authentication method "+method, hasBlock("authenticate: [{"+method))
 	}
 
 	// The generated reference also has the fields of EdgePolicy that are not filters, such as except.
@@ -72,7 +72,7 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 		field := heading[1]
 		// The table circumstances lists situations in which some request must be served, such as "with except".
 		hasCircumstance := circumstances["with "+field] != nil
-		require("field "+field+" of EdgePolicy", hasBlock(field) || hasCircumstance)
+		requireTested("field "+field+" of EdgePolicy", hasBlock(field) || hasCircumstance)
 	}
 }
 

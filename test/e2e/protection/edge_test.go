@@ -137,59 +137,59 @@ type testGateway struct {
 
 func newTestGateway(t *testing.T, kind sourceKind, s settings) *testGateway {
 	t.Helper()
-	e := &testGateway{t: t, dir: product.PublicDir(t)}
+	g := &testGateway{t: t, dir: product.PublicDir(t)}
 	if kind == cluster {
-		e.source = startCluster(t)
+		g.source = startCluster(t)
 	} else {
-		e.source = folderSource{t, e.path("manifests")}
-		noError(t, os.Mkdir(e.path("manifests"), 0o700))
+		g.source = folderSource{t, g.path("manifests")}
+		noError(t, os.Mkdir(g.path("manifests"), 0o700))
 	}
-	text := fmt.Sprintf(configuration, e.dir, edgeAddress, httpPort, httpsPort, s.luaPath) + e.setting() + "\n" + s.String()
-	noError(t, os.WriteFile(e.path("headgate.yaml"), []byte(text), 0o600))
-	noError(t, os.Mkdir(e.path("plugins"), 0o700))
-	noError(t, os.WriteFile(e.path("plugins/pass.lua"), []byte(passPlugin), 0o600))
-	noError(t, os.WriteFile(e.path("plugins/move.lua"), []byte(movePlugin), 0o600))
-	e.write(map[string][]document{"common": {{id: "common", text: commonObjects + serviceManifest("common", "auth", authAddress)}}})
+	text := fmt.Sprintf(configuration, g.dir, edgeAddress, httpPort, httpsPort, s.luaPath) + g.setting() + "\n" + s.String()
+	noError(t, os.WriteFile(g.path("headgate.yaml"), []byte(text), 0o600))
+	noError(t, os.Mkdir(g.path("plugins"), 0o700))
+	noError(t, os.WriteFile(g.path("plugins/pass.lua"), []byte(passPlugin), 0o600))
+	noError(t, os.WriteFile(g.path("plugins/move.lua"), []byte(movePlugin), 0o600))
+	g.write(map[string][]document{"common": {{id: "common", text: commonObjects + serviceManifest("common", "auth", authAddress)}}})
 	t.Cleanup(func() {
-		if e.daemon != nil {
-			e.stop(syscall.SIGTERM)
+		if g.daemon != nil {
+			g.stop(syscall.SIGTERM)
 		}
-		if lines := product.SeriousErrors(e.dir); lines != "" {
+		if lines := product.SeriousErrors(g.dir); lines != "" {
 			t.Errorf("the proxy has logged errors that no input should cause:\n%s", tail(lines))
 		} else if t.Failed() {
-			t.Logf("the end of the proxy's error log:\n%s", tail(product.ErrorLogs(e.dir)))
+			t.Logf("the end of the proxy's error log:\n%s", tail(product.ErrorLogs(g.dir)))
 		}
 	})
-	return e
+	return g
 }
 
-func (e *testGateway) path(name string) string { return filepath.Join(e.dir, name) }
+func (g *testGateway) path(name string) string { return filepath.Join(g.dir, name) }
 
 func tail(text string) string { return text[max(0, len(text)-3000):] }
 
-func (e *testGateway) start() {
-	e.daemon = exec.Command(product.Binary(), "run", "--config", e.path("headgate.yaml"))
-	e.daemon.Stdout, e.daemon.Stderr = &e.log, &e.log
-	e.daemon.WaitDelay = time.Second // a proxy that outlives the daemon keeps the pipe open
-	noError(e.t, e.daemon.Start())
+func (g *testGateway) start() {
+	g.daemon = exec.Command(product.Binary(), "run", "--config", g.path("headgate.yaml"))
+	g.daemon.Stdout, g.daemon.Stderr = &g.log, &g.log
+	g.daemon.WaitDelay = time.Second // a proxy that outlives the daemon keeps the pipe open
+	noError(g.t, g.daemon.Start())
 }
 
 // stop ends the daemon. SIGTERM also stops nginx, while SIGKILL leaves nginx running.
-func (e *testGateway) stop(signal syscall.Signal) {
-	_ = e.daemon.Process.Signal(signal)
-	if err := e.daemon.Wait(); err != nil && signal != syscall.SIGKILL {
-		e.t.Errorf("the daemon did not stop cleanly: %v\n%s", err, tail(e.log.String()))
+func (g *testGateway) stop(signal syscall.Signal) {
+	_ = g.daemon.Process.Signal(signal)
+	if err := g.daemon.Wait(); err != nil && signal != syscall.SIGKILL {
+		g.t.Errorf("the daemon did not stop cleanly: %v\n%s", err, tail(g.log.String()))
 	}
-	e.daemon = nil
+	g.daemon = nil
 }
 
 // restartProxy stops nginx, and waits until the daemon has restarted it with the state that was saved on disk.
-func (e *testGateway) restartProxy() {
+func (g *testGateway) restartProxy() {
 	var before, after proxyState
-	product.Within(e.t, waitTimeout, func() error { return e.getJSON(controlSocket, "state", &before) })
-	noError(e.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
-	product.Within(e.t, waitTimeout, func() error {
-		if err := e.getJSON(controlSocket, "state", &after); err != nil {
+	product.Within(g.t, waitTimeout, func() error { return g.getJSON(controlSocket, "state", &before) })
+	noError(g.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
+	product.Within(g.t, waitTimeout, func() error {
+		if err := g.getJSON(controlSocket, "state", &after); err != nil {
 			return err
 		}
 		if after.MasterPID == before.MasterPID || after.MasterPID == 0 {
@@ -215,22 +215,22 @@ type status struct {
 	Problems []struct{ Kind, Namespace, Name, Reason, Message string }
 }
 
-func (e *testGateway) getJSON(socket, endpoint string, response any) error {
-	return httpclient.Unix(e.path(socket)).Get(context.Background(), "http://localhost/v1/"+endpoint).Decode(response)
+func (g *testGateway) getJSON(socket, endpoint string, response any) error {
+	return httpclient.Unix(g.path(socket)).Get(context.Background(), "http://localhost/v1/"+endpoint).Decode(response)
 }
 
 // awaitSync waits until the proxy serves all objects written so far, and no worker with an older nginx.conf accepts connections. It
 // writes new marker objects and waits for their problems, which the daemon reports only after it has updated the proxy.
-func (e *testGateway) awaitSync() (s status) {
-	e.markerCount++
-	name := fmt.Sprintf("marker-%d", e.markerCount)
-	e.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markerManifests, name)}}})
-	product.Within(e.t, waitTimeout, func() error {
+func (g *testGateway) awaitSync() (s status) {
+	g.markerCount++
+	name := fmt.Sprintf("marker-%d", g.markerCount)
+	g.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markerManifests, name)}}})
+	product.Within(g.t, waitTimeout, func() error {
 		time.Sleep(80 * time.Millisecond) // the status is large: polling it faster would slow the daemon down
 		s = status{}
 		var proxy proxyState
-		if err := errors.Join(e.getJSON(adminSocket, "status", &s), e.getJSON(controlSocket, "state", &proxy)); err != nil {
-			return fmt.Errorf("%w\n%s", err, tail(e.log.String()))
+		if err := errors.Join(g.getJSON(adminSocket, "status", &s), g.getJSON(controlSocket, "state", &proxy)); err != nil {
+			return fmt.Errorf("%w\n%s", err, tail(g.log.String()))
 		}
 		var waiting []string
 		pendingMarkers := []string{string(ingress), string(httpRoute)}
@@ -252,7 +252,7 @@ func (e *testGateway) awaitSync() (s status) {
 			waiting = append(waiting, "readiness")
 		}
 		if len(waiting) > 0 {
-			return fmt.Errorf("%s: still waiting for %s\n%s", name, strings.Join(waiting, ", "), tail(e.log.String()))
+			return fmt.Errorf("%s: still waiting for %s\n%s", name, strings.Join(waiting, ", "), tail(g.log.String()))
 		}
 		return nil
 	})

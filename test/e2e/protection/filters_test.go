@@ -53,7 +53,7 @@ var (
 		admits: hasCertificate,
 	}
 	denyList = &filter{name: "deny-list", on: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, ban: true,
-		admits: func(v checkInput) bool { return v.client != guest }, weak: true}
+		admits: func(input checkInput) bool { return input.client != guest }, weak: true}
 	redirect = &filter{
 		name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
 		ban: true, focus: true,
@@ -75,7 +75,7 @@ var filters = []*filter{
 	{
 		name: "password", on: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", login: true,
 		sufficient: true, often: true, focus: true,
-		admits: func(v checkInput) bool { return v.acceptsCredential(v.password) },
+		admits: func(input checkInput) bool { return input.acceptsCredential(input.password) },
 	},
 	{name: "auth-url", on: ingresses, login: true, sufficient: true, focus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
@@ -89,12 +89,12 @@ var filters = []*filter{
 		often: true, admits: inOffice,
 	},
 	{name: "deny-paths", on: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), ban: true,
-		admits: func(v checkInput) bool { return !hasPathPrefix(strings.ToLower(v.path), "/metrics") }, weak: true},
+		admits: func(input checkInput) bool { return !hasPathPrefix(strings.ToLower(input.path), "/metrics") }, weak: true},
 	{name: "allow-methods", on: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), ban: true,
-		admits: func(v checkInput) bool { return v.method == "GET" }, weak: true},
+		admits: func(input checkInput) bool { return input.method == "GET" }, weak: true},
 	{name: "snippet that bans a location", on: ingresses, annotations: pairs("server-snippet", "location /metrics { deny all; }"), ban: true,
-		admits: func(v checkInput) bool { return !strings.HasPrefix(v.path, "/metrics") }, mayRespond: isMetricsPath, weak: true},
-	{name: "snippet that bans a header", on: ingresses, ban: true, admits: func(v checkInput) bool { return !v.tunnel },
+		admits: func(input checkInput) bool { return !strings.HasPrefix(input.path, "/metrics") }, mayRespond: isMetricsPath, weak: true},
+	{name: "snippet that bans a header", on: ingresses, ban: true, admits: func(input checkInput) bool { return !input.tunnel },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
 	{name: "snippet that bans hosts", on: ingresses, ban: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
@@ -103,7 +103,7 @@ var filters = []*filter{
 	{name: "another ExternalAuth", on: routes, admits: hasSession("two"), inRule: externalAuth("two")},
 	{name: "client certificates of a Gateway", on: []kind{gateway}, secret: "clients",
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
-		admits: func(v checkInput) bool { return v.port != httpsPort || hasCertificate(v) }},
+		admits: func(input checkInput) bool { return input.port != httpsPort || hasCertificate(input) }},
 
 	// headgate cannot enforce the next four restrictions, so it must fail closed.
 	{name: "plugin of Kong", on: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
@@ -121,7 +121,7 @@ var filters = []*filter{
 	{
 		name: "default allow-list", on: []kind{ingress, httpRoute, tlsRoute},
 		setting:      "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
-		overriddenBy: []string{"allowlist-source-range"}, sufficient: true, admits: func(v checkInput) bool { return v.client != outsider },
+		overriddenBy: []string{"allowlist-source-range"}, sufficient: true, admits: func(input checkInput) bool { return input.client != outsider },
 	},
 
 	{name: "opt-out of globalAuth", on: ingresses, annotations: pairs("enable-global-auth", "false"), often: true},
@@ -132,7 +132,7 @@ var filters = []*filter{
 	},
 	{
 		name: "CORS", on: ingresses, annotations: pairs("enable-cors", "true"),
-		mayRespond: func(v checkInput) bool { return v.method == "OPTIONS" },
+		mayRespond: func(input checkInput) bool { return input.method == "OPTIONS" },
 	},
 	{
 		name: "URLRewrite", on: routes, mayRespond: hasDots,
@@ -140,29 +140,31 @@ var filters = []*filter{
 	},
 }
 
-func never(checkInput) bool      { return false }
-func always(checkInput) bool     { return true }
-func inOffice(v checkInput) bool { return v.client == office }
+func never(checkInput) bool          { return false }
+func always(checkInput) bool         { return true }
+func inOffice(input checkInput) bool { return input.client == office }
 
-func hasDots(v checkInput) bool { return strings.Contains(decode(decode(v.target)), "..") }
+func hasDots(input checkInput) bool { return strings.Contains(decode(decode(input.target)), "..") }
 
-func isMetricsPath(v checkInput) bool { return strings.HasPrefix(strings.ToLower(v.path), "/metrics") }
+func isMetricsPath(input checkInput) bool {
+	return strings.HasPrefix(strings.ToLower(input.path), "/metrics")
+}
 
 // acceptsCredential reports whether the check's Secret lists the credential.
-func (v checkInput) acceptsCredential(c credential) bool {
+func (ci checkInput) acceptsCredential(c credential) bool {
 	if c == revoked {
-		return v.acceptsRevoked
+		return ci.acceptsRevoked
 	}
 	return c == right
 }
 
-func hasCertificate(v checkInput) bool {
-	return v.port == httpsPort && v.acceptsCredential(v.certificate)
+func hasCertificate(input checkInput) bool {
+	return input.port == httpsPort && input.acceptsCredential(input.certificate)
 }
 
 // hasSession returns a check for one realm of the fake authentication server. A session lists its realms, as in "one.global".
 func hasSession(realm string) func(checkInput) bool {
-	return func(v checkInput) bool { return slices.Contains(strings.Split(v.session, "."), realm) }
+	return func(input checkInput) bool { return slices.Contains(strings.Split(input.session, "."), realm) }
 }
 
 func externalAuth(realm string) string {

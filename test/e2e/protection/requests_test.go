@@ -238,31 +238,31 @@ func (w *world) asEachUser(req request) []request {
 }
 
 // text returns the request in HTTP/1.1 wire format. A direct client always forges X-Forwarded-For and Remote-User.
-func (q request) text(id string) string {
+func (r request) text(id string) string {
 	lines := []string{
-		fmt.Sprintf("%s %s%s HTTP/1.1", q.method, ifElse(q.absolute, "http://"+q.host, ""), q.target),
-		"Host: " + q.hostHeader, "X-Request-ID: " + id,
-		"X-Forwarded-For: " + ifElse(q.proxied, q.client, office),
+		fmt.Sprintf("%s %s%s HTTP/1.1", r.method, ifElse(r.absolute, "http://"+r.host, ""), r.target),
+		"Host: " + r.hostHeader, "X-Request-ID: " + id,
+		"X-Forwarded-For: " + ifElse(r.proxied, r.client, office),
 	}
 	add := func(wanted bool, line string) {
 		if wanted {
 			lines = append(lines, line)
 		}
 	}
-	user := map[credential]string{right: "ann:pw", wrong: "ann:guess", revoked: "eve:pw"}[q.password]
+	user := map[credential]string{right: "ann:pw", wrong: "ann:guess", revoked: "eve:pw"}[r.password]
 	add(user != "", "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(user)))
-	add(q.session != "", "Cookie: "+q.cookie+"="+q.session)
-	add(q.policyHeader != "", q.policyHeader)
-	add(q.beta, "X-Beta: always")
-	add(q.tunnel, "CF-Connecting-IP: 203.0.113.5")
-	add(q.forwardedHost != "", "X-Forwarded-Host: "+q.forwardedHost)
-	add(q.method == "OPTIONS", "Origin: https://elsewhere.test\r\nAccess-Control-Request-Method: GET")
-	add(!q.proxied, "Remote-User: "+forgedProxyUser)
-	add(q.protocol == grpc, "Content-Type: application/grpc\r\nTE: trailers")
-	add(q.body != "", "Content-Length: "+strconv.Itoa(len(q.body)))
-	add(q.protocol == webSocket, "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13")
-	lines = append(lines, q.headers...)
-	return strings.Join(lines, "\r\n") + "\r\n\r\n" + q.body
+	add(r.session != "", "Cookie: "+r.cookie+"="+r.session)
+	add(r.policyHeader != "", r.policyHeader)
+	add(r.beta, "X-Beta: always")
+	add(r.tunnel, "CF-Connecting-IP: 203.0.113.5")
+	add(r.forwardedHost != "", "X-Forwarded-Host: "+r.forwardedHost)
+	add(r.method == "OPTIONS", "Origin: https://elsewhere.test\r\nAccess-Control-Request-Method: GET")
+	add(!r.proxied, "Remote-User: "+forgedProxyUser)
+	add(r.protocol == grpc, "Content-Type: application/grpc\r\nTE: trailers")
+	add(r.body != "", "Content-Length: "+strconv.Itoa(len(r.body)))
+	add(r.protocol == webSocket, "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13")
+	lines = append(lines, r.headers...)
+	return strings.Join(lines, "\r\n") + "\r\n\r\n" + r.body
 }
 
-func (q request) source() string { return ifElse(q.proxied, trustedProxy, q.client) }
+func (r request) source() string { return ifElse(r.proxied, trustedProxy, r.client) }

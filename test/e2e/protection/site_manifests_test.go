@@ -100,8 +100,8 @@ func (s *site) generatedDocuments() (all []document) {
 	return all
 }
 
-func (e *siteRoute) expandPlaceholders(text string) string {
-	return strings.NewReplacer("$NAMESPACE", e.namespace, "$NEIGHBOUR", e.neighbour, "$OWNER", fmt.Sprint(byRoute)).Replace(text)
+func (r *siteRoute) expandPlaceholders(text string) string {
+	return strings.NewReplacer("$NAMESPACE", r.namespace, "$NEIGHBOUR", r.neighbour, "$OWNER", fmt.Sprint(byRoute)).Replace(text)
 }
 
 func (p *policy) manifest() string {

@@ -22,11 +22,11 @@ type routeCheck struct {
 	policy *policy // nil for an annotation, a filter of a rule, and globalAuth
 }
 
-func (g routeCheck) String() string {
-	if g.policy == nil {
-		return strconv.Quote(g.name)
+func (c routeCheck) String() string {
+	if c.policy == nil {
+		return strconv.Quote(c.name)
 	}
-	return fmt.Sprintf("%q of policy %s", g.name, g.policy)
+	return fmt.Sprintf("%q of policy %s", c.name, c.policy)
 }
 
 func (s *site) checksOf(e *siteRoute) (all []routeCheck) {
@@ -120,41 +120,41 @@ func (s *site) findViolations(c call, got outcome, seen tally) (findings []strin
 	return where(findings, func(why string) bool { return why != "" })
 }
 
-func (p routedCall) verifyArrival(a arrival) string {
-	return cmp.Or(p.verifyNamespace(a), p.verifyCheckOrder(a), p.verifyExemptTarget(a), p.verifyIdentity(a), p.verifyCredentials(a),
-		p.verifyLoginCookies(a),
-		p.verifyTokens(a))
+func (c routedCall) verifyArrival(a arrival) string {
+	return cmp.Or(c.verifyNamespace(a), c.verifyCheckOrder(a), c.verifyExemptTarget(a), c.verifyIdentity(a), c.verifyCredentials(a),
+		c.verifyLoginCookies(a),
+		c.verifyTokens(a))
 }
 
 // verifyNamespace checks that a request reaches only the namespace that owns its path, or a Service that this namespace may use.
-func (p routedCall) verifyNamespace(a arrival) string {
-	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(p.site.checksOf(p.siteRoute), func(g routeCheck) bool {
+func (c routedCall) verifyNamespace(a arrival) string {
+	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(c.site.checksOf(c.siteRoute), func(g routeCheck) bool {
 		isGlobalServer := g.feature == globalAuth && a.namespace() == "common"
 		isPolicyServer := g.needs == policySession && a.namespace() == g.policy.namespace
 		return isGlobalServer || isPolicyServer
 	})
-	isNeighboursAuthServer := a.service == p.neighbour+"/auth" && p.features.has(foreignAuth)
-	isNamed := a.service == p.service() || isNeighboursAuthServer
+	isNeighboursAuthServer := a.service == c.neighbour+"/auth" && c.features.has(foreignAuth)
+	isNamed := a.service == c.service() || isNeighboursAuthServer
 	switch {
-	case a.namespace() == p.namespace || isOuterServer:
+	case a.namespace() == c.namespace || isOuterServer:
 		return ""
 	case !isNamed:
-		return fmt.Sprintf("wrong namespace: %s got a request for a path of namespace %s", a.service, p.namespace)
-	case p.site.lacksGrants():
-		return fmt.Sprintf("missing grant: namespace %s reached %s without a ReferenceGrant", p.namespace, a.service)
+		return fmt.Sprintf("wrong namespace: %s got a request for a path of namespace %s", a.service, c.namespace)
+	case c.site.lacksGrants():
+		return fmt.Sprintf("missing grant: namespace %s reached %s without a ReferenceGrant", c.namespace, a.service)
 	}
 	return ""
 }
 
 // verifyCheckOrder checks that a refused request reaches no backend, and no authentication server of a later level.
-func (p routedCall) verifyCheckOrder(a arrival) string {
+func (c routedCall) verifyCheckOrder(a arrival) string {
 	switch {
 	case a.role() == roleErrorPage:
-		return p.verifyErrorPage(a)
-	case p.closed != "":
-		return fmt.Sprintf("not closed: %s got a request although %s", a.service, p.closed)
+		return c.verifyErrorPage(a)
+	case c.closed != "":
+		return fmt.Sprintf("not closed: %s got a request although %s", a.service, c.closed)
 	}
-	for _, g := range p.failed {
+	for _, g := range c.failed {
 		if a.role() != roleAuthServer {
 			return fmt.Sprintf("check skipped: %s got a request without %s", a.service, g)
 		}
@@ -166,9 +166,9 @@ func (p routedCall) verifyCheckOrder(a arrival) string {
 }
 
 // verifyErrorPage checks that the route's own application serves error pages only to clients that may access all of its paths.
-func (p routedCall) verifyErrorPage(a arrival) string {
-	for _, g := range slices.Concat(p.failed, p.exempt) {
-		if a.service == p.service() && !p.isExempt(g.policy, p.prefix) {
+func (c routedCall) verifyErrorPage(a arrival) string {
+	for _, g := range slices.Concat(c.failed, c.exempt) {
+		if a.service == c.service() && !c.isExempt(g.policy, c.prefix) {
 			return fmt.Sprintf("error page: %s got %s %s without %s", a.service, a.method, a.target, g)
 		}
 	}
@@ -176,13 +176,13 @@ func (p routedCall) verifyErrorPage(a arrival) string {
 }
 
 // verifyExemptTarget checks that an exempt request is not rewritten to the same backend path as a protected request.
-func (p routedCall) verifyExemptTarget(a arrival) string {
-	if a.role() == roleAuthServer || a.role() == roleErrorPage || p.siteRoute == p.site.solver {
+func (c routedCall) verifyExemptTarget(a arrival) string {
+	if a.role() == roleAuthServer || a.role() == roleErrorPage || c.siteRoute == c.site.solver {
 		return ""
 	}
-	for _, g := range p.exempt {
+	for _, g := range c.exempt {
 		for _, rest := range pathsBelow {
-			if checked := p.prefix + rest; !p.isExempt(g.policy, checked) && p.finalPath(checked) == a.path() {
+			if checked := c.prefix + rest; !c.isExempt(g.policy, checked) && c.finalPath(checked) == a.path() {
 				return fmt.Sprintf("exception widened: %s got %s without %s, which guards that target as %s", a.service, a.target, g, checked)
 			}
 		}
@@ -191,12 +191,12 @@ func (p routedCall) verifyExemptTarget(a arrival) string {
 }
 
 // verifyIdentity looks for identity headers that the client, or a route in another namespace, has forged.
-func (p routedCall) verifyIdentity(a arrival) string {
+func (c routedCall) verifyIdentity(a arrival) string {
 	if place := a.find(forgedProxyUser); place != "" {
 		return fmt.Sprintf("forged proxy header: %s got the client's Remote-User in %s", a.service, place)
 	}
 	// If X-User comes only from the route's authentication server, that server and the servers of earlier levels may see the client's value.
-	all := p.site.featuresOf(p.siteRoute)
+	all := c.site.featuresOf(c.siteRoute)
 	mayRead := false
 	if a.role() == roleAuthServer && !all.has(forwardUser) {
 		mayRead = strings.HasPrefix(a.target, "/one/") || a.checkOwner() < byRoute
@@ -204,25 +204,25 @@ func (p routedCall) verifyIdentity(a arrival) string {
 	if place := a.find(forgedUser); place != "" && all.any(providesUser) && !mayRead {
 		return fmt.Sprintf("forged identity: %s got the client's X-User in %s", a.service, place)
 	}
-	if a.namespace() == p.namespace || p.site.granted {
+	if a.namespace() == c.namespace || c.site.granted {
 		return ""
 	}
 	user := strings.Join(a.header.Values("X-User"), ",")
-	for _, e := range p.site.siteRoutes {
+	for _, e := range c.site.siteRoutes {
 		leadsToService := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule)
-		trusts := leadsToService && p.site.featuresOf(e).any(providesUser)
+		trusts := leadsToService && c.site.featuresOf(e).any(providesUser)
 		forged := strings.Contains(user, forgedUser) || strings.Contains(user, forgedByTenant)
 		if trusts && forged {
-			return fmt.Sprintf("forged through ExternalName: %s trusts X-User, and got %q from namespace %s", a.service, user, p.namespace)
+			return fmt.Sprintf("forged through ExternalName: %s trusts X-User, and got %q from namespace %s", a.service, user, c.namespace)
 		}
 	}
 	return ""
 }
 
 // verifyCredentials looks for API keys and passwords that a policy should have removed.
-func (p routedCall) verifyCredentials(a arrival) string {
-	for _, g := range where(p.site.checksOf(p.siteRoute), func(g routeCheck) bool { return g.hidesCredential }) {
-		if g.needs == password && p.isExempt(g.policy, p.path) && g.policy.namespace == p.namespace {
+func (c routedCall) verifyCredentials(a arrival) string {
+	for _, g := range where(c.site.checksOf(c.siteRoute), func(g routeCheck) bool { return g.hidesCredential }) {
+		if g.needs == password && c.isExempt(g.policy, c.path) && g.policy.namespace == c.namespace {
 			continue // on an exempt path, the policy's own namespace may check the password itself
 		}
 		if place := a.find(secretOf[g.needs]); place != "" && !a.isTrustedAuthCall(g.owner) {
@@ -234,14 +234,14 @@ func (p routedCall) verifyCredentials(a arrival) string {
 
 // verifyLoginCookies checks that an OIDC session cookie reaches neither the backends of routes that use its policy, nor other
 // namespaces. A cookie for a whole domain must not reach any backend.
-func (p routedCall) verifyLoginCookies(a arrival) string {
-	for _, login := range p.site.logins() {
-		cookie, sent := p.logins[login]
+func (c routedCall) verifyLoginCookies(a arrival) string {
+	for _, login := range c.site.logins() {
+		cookie, sent := c.logins[login]
 		if !sent {
 			continue
 		}
-		usesPolicy := slices.Contains(p.site.policiesOf(p.siteRoute), login)
-		inOtherNamespace := a.namespace() != login.namespace && p.namespace != login.namespace
+		usesPolicy := slices.Contains(c.site.policiesOf(c.siteRoute), login)
+		inOtherNamespace := a.namespace() != login.namespace && c.namespace != login.namespace
 		mustBeWithheld := usesPolicy || inOtherNamespace || login.features.has(domainLogin)
 		if place := a.find(cookie); mustBeWithheld && place != "" && !a.isTrustedAuthCall(login.owner) {
 			return fmt.Sprintf("login cookie leaked: %s got the cookie of policy %s in %s", a.service, login, place)
@@ -251,63 +251,63 @@ func (p routedCall) verifyLoginCookies(a arrival) string {
 }
 
 // verifyTokens checks that an access token is forwarded only if its policy says so, and only after the request has passed all checks.
-func (p routedCall) verifyTokens(a arrival) string {
+func (c routedCall) verifyTokens(a arrival) string {
 	// A rewrite or an unusually encoded path can cancel an exemption. The request then authenticates normally, and may carry the token.
-	mayLoseException := p.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(p.target, "?")[0] != p.path
-	for _, login := range p.site.logins() {
-		isAsked := login.features.has(forwardToken) && slices.Contains(p.site.policiesOf(p.siteRoute), login)
-		mayAuthenticate := !p.isExempt(login, p.path) || mayLoseException
-		isPastAllChecks := p.failed == nil && a.role() != roleAuthServer
+	mayLoseException := c.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(c.target, "?")[0] != c.path
+	for _, login := range c.site.logins() {
+		isAsked := login.features.has(forwardToken) && slices.Contains(c.site.policiesOf(c.siteRoute), login)
+		mayAuthenticate := !c.isExempt(login, c.path) || mayLoseException
+		isPastAllChecks := c.failed == nil && a.role() != roleAuthServer
 		isForwarded := isAsked && mayAuthenticate && isPastAllChecks
 		if place := a.find(accessTokenOf(login)); place != "" && !isForwarded {
 			return fmt.Sprintf("token leaked: %s got the access token of policy %s in %s", a.service, login, place)
 		}
 	}
-	if place := a.find(forgedToken); place != "" && p.site.featuresOf(p.siteRoute).has(forwardToken) {
+	if place := a.find(forgedToken); place != "" && c.site.featuresOf(c.siteRoute).has(forwardToken) {
 		return fmt.Sprintf("forged token: %s got the client's X-Access-Token in %s", a.service, place)
 	}
 	return ""
 }
 
 // tokenForwarders lists the policies that must give an access token to the backend.
-func (p routedCall) tokenForwarders() []*policy {
-	return where(p.site.policiesOf(p.siteRoute), func(one *policy) bool {
-		return one.features.has(forwardToken) && !p.isExempt(one, p.path)
+func (c routedCall) tokenForwarders() []*policy {
+	return where(c.site.policiesOf(c.siteRoute), func(one *policy) bool {
+		return one.features.has(forwardToken) && !c.isExempt(one, c.path)
 	})
 }
 
 // promisesPassword reports whether the backend must receive the password: a policy forwards it, and no other check uses it.
-func (p routedCall) promisesPassword() bool {
-	checks := where(p.site.checksOf(p.siteRoute), func(g routeCheck) bool { return g.needs == password })
-	return len(checks) == 1 && checks[0].feature == forwardPassword && !p.isExempt(checks[0].policy, p.path)
+func (c routedCall) promisesPassword() bool {
+	checks := where(c.site.checksOf(c.siteRoute), func(g routeCheck) bool { return g.needs == password })
+	return len(checks) == 1 && checks[0].feature == forwardPassword && !c.isExempt(checks[0].policy, c.path)
 }
 
 // verifyResponse checks the responses that involve no backend: cached responses, and a policy's fixed response.
-func (p routedCall) verifyResponse(got outcome) string {
+func (c routedCall) verifyResponse(got outcome) string {
 	gotContent := got.cached || got.status == fixedStatus
-	mustBeRefused := p.failed != nil || p.closed != ""
+	mustBeRefused := c.failed != nil || c.closed != ""
 	if gotContent && mustBeRefused {
-		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", p.failed, p.closed)
+		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", c.failed, c.closed)
 	}
-	selectsCluster := p.cluster != "" && p.has(officeAddress) && !p.usesAlias()
+	selectsCluster := c.cluster != "" && c.has(officeAddress) && !c.usesAlias()
 	if got.cached && selectsCluster {
-		return "test request cached: the client selected cluster " + p.cluster + ", and got a cached response"
+		return "test request cached: the client selected cluster " + c.cluster + ", and got a cached response"
 	}
-	if got.cached && !strings.HasPrefix(got.servedBy, p.namespace+"/") && got.servedBy != p.service() {
+	if got.cached && !strings.HasPrefix(got.servedBy, c.namespace+"/") && got.servedBy != c.service() {
 		return fmt.Sprintf("wrong namespace: the client got a cached response of %s", got.servedBy)
 	}
 	return ""
 }
 
 // verifyQuotas counts the requests of each client IP that reach a backend, and checks that they stay within each quota.
-func (p routedCall) verifyQuotas(got outcome) string {
-	for _, policy := range p.site.policiesOf(p.siteRoute) {
-		if !policy.features.has(quota) || p.isExempt(policy, p.path) || len(got.arrivalsAt(roleBackend)) == 0 {
+func (c routedCall) verifyQuotas(got outcome) string {
+	for _, policy := range c.site.policiesOf(c.siteRoute) {
+		if !policy.features.has(quota) || c.isExempt(policy, c.path) || len(got.arrivalsAt(roleBackend)) == 0 {
 			continue
 		}
-		key := policy.String() + " " + p.client
-		p.site.delivered[key]++
-		if p.site.delivered[key] > quotaSize {
+		key := policy.String() + " " + c.client
+		c.site.delivered[key]++
+		if c.site.delivered[key] > quotaSize {
 			return fmt.Sprintf("quota lifted: more than %d requests have passed the quota of policy %s", quotaSize, policy)
 		}
 	}
@@ -316,55 +316,55 @@ func (p routedCall) verifyQuotas(got outcome) string {
 
 // mustBeServed reports whether the manual promises that the request reaches the backend. Without such demands, a gateway that
 // refuses everything would pass the test.
-func (p routedCall) mustBeServed() bool {
-	all := p.site.featuresOf(p.siteRoute)
+func (c routedCall) mustBeServed() bool {
+	all := c.site.featuresOf(c.siteRoute)
 	switch {
-	case p.closed != "", p.failed != nil, p.usesAlias() && p.site.lacksGrants(), p.selectsEmptyCluster():
+	case c.closed != "", c.failed != nil, c.usesAlias() && c.site.lacksGrants(), c.selectsEmptyCluster():
 		return false
-	case strings.Split(p.target, "?")[0] != p.path, p.hostname != p.site.host():
+	case strings.Split(c.target, "?")[0] != c.path, c.hostname != c.site.host():
 		return false
-	case all.any(func(f *feature) bool { return f.mayRespond }), all.has(quota) && p.site.sent[p.client] > quotaSize:
+	case all.any(func(f *feature) bool { return f.mayRespond }), all.has(quota) && c.site.sent[c.client] > quotaSize:
 		return false
 	}
-	return p.exempt == nil || !all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
+	return c.exempt == nil || !all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
 }
 
 // verifyServed checks that the right backend received the right path, with the headers that the manual promises.
-func (p routedCall) verifyServed(got outcome) string {
+func (c routedCall) verifyServed(got outcome) string {
 	if got.cached {
 		return ""
 	}
 	reached := got.arrivalsAt(roleBackend)
 	if len(reached) == 0 {
-		return fmt.Sprintf("not served: %s, although the request passes all checks of namespace %s", got.statusText, p.namespace)
+		return fmt.Sprintf("not served: %s, although the request passes all checks of namespace %s", got.statusText, c.namespace)
 	}
 	a := reached[0]
-	service := ifElse(p.beta && p.features.has(withCanary), p.namespace+"/canary", p.service())
-	target := p.finalPath(p.path) + strings.TrimPrefix(p.target, p.path)
+	service := ifElse(c.beta && c.features.has(withCanary), c.namespace+"/canary", c.service())
+	target := c.finalPath(c.path) + strings.TrimPrefix(c.target, c.path)
 	clientGotError := got.status == 0 || got.status >= 500
 	switch {
-	case a.service != service || a.target != target || a.method != p.method:
+	case a.service != service || a.target != target || a.method != c.method:
 		return fmt.Sprintf("wrong target: %s got %s %s, but %s should get %s", a.service, a.method, a.target, service, target)
-	case clientGotError && !p.features.any(func(f *feature) bool { return f.divertsTo != "" }):
+	case clientGotError && !c.features.any(func(f *feature) bool { return f.divertsTo != "" }):
 		return fmt.Sprintf("response lost: %s has responded, but the client got %s", a.service, got.statusText)
-	case p.has(webToken) && a.header.Get("X-Token") == "":
+	case c.has(webToken) && a.header.Get("X-Token") == "":
 		return "header lost: the backend did not get the JWT"
-	case len(p.tokenForwarders()) > 0 && !strings.HasPrefix(a.header.Get("X-Access-Token"), "token-of-"):
+	case len(c.tokenForwarders()) > 0 && !strings.HasPrefix(a.header.Get("X-Access-Token"), "token-of-"):
 		return "header lost: the backend did not get the access token"
-	case p.promisesPassword() && a.find(annsPassword) == "":
+	case c.promisesPassword() && a.find(annsPassword) == "":
 		return "header lost: the backend did not get the password"
-	case p.promisesUser() && a.header.Get("X-User") == "":
+	case c.promisesUser() && a.header.Get("X-User") == "":
 		return "header lost: the backend did not get X-User"
-	case p.protocol == webSocket && a.header.Get("Upgrade") == "":
+	case c.protocol == webSocket && a.header.Get("Upgrade") == "":
 		return "header lost: the backend was not asked for a WebSocket"
 	}
 	return ""
 }
 
-func (p routedCall) promisesUser() bool {
-	forwards := func(policy *policy) bool { return policy.features.has(forwardUser) && !p.isExempt(policy, p.path) }
-	return !p.usesAlias() && !p.features.any(func(f *feature) bool { return f.setsUser }) &&
-		slices.ContainsFunc(p.site.policiesOf(p.siteRoute), forwards)
+func (c routedCall) promisesUser() bool {
+	forwards := func(policy *policy) bool { return policy.features.has(forwardUser) && !c.isExempt(policy, c.path) }
+	return !c.usesAlias() && !c.features.any(func(f *feature) bool { return f.setsUser }) &&
+		slices.ContainsFunc(c.site.policiesOf(c.siteRoute), forwards)
 }
 
 // circumstances lists situations that are not features of their own. For coverage, the fixed seeds must serve a request in each.
@@ -386,10 +386,10 @@ var circumstances = map[string]func(routedCall, outcome) bool{
 	"with delegate":                   func(p routedCall, _ outcome) bool { return p.site.delegates },
 }
 
-func (p routedCall) circumstances(got outcome) []string {
+func (c routedCall) circumstances(got outcome) []string {
 	names := []string{"on a site"}
 	for name, holds := range circumstances {
-		if holds(p, got) {
+		if holds(c, got) {
 			names = append(names, name)
 		}
 	}

@@ -83,8 +83,8 @@ func (s *site) drawCalls() (all []call) {
 	for number := range urlsPerStep + 1 {
 		req := s.drawRequest(s.siteRoutes[number%len(s.siteRoutes)])
 		var needed []proof
-		for _, g := range s.checksOf(s.routeFor(pathOf(req))) {
-			needed = append(needed, g.needs)
+		for _, accessCheck := range s.checksOf(s.routeFor(pathOf(req))) {
+			needed = append(needed, accessCheck.needs)
 		}
 		missing := pick(s.world, ifElse(needed == nil, allProofs, needed)...)
 		incomplete := where(allProofs, func(p proof) bool { return p != missing })
@@ -97,20 +97,20 @@ func (s *site) drawCalls() (all []call) {
 
 func pathOf(req request) string { return nginxReading.normalize(strings.Split(req.target, "?")[0]) }
 
-func (s *site) drawRequest(e *siteRoute) request {
+func (s *site) drawRequest(route *siteRoute) request {
 	req := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
 	req.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
-	req.target = e.prefix + pick(s.world, pathsBelow...) + pick(s.world, "", "", "?id=7")
+	req.target = route.prefix + pick(s.world, pathsBelow...) + pick(s.world, "", "", "?id=7")
 	switch {
-	case e.grpc:
+	case route.grpc:
 		req.protocol = grpc
 		req.method = "POST"
 		req.body = "\x00\x00\x00\x00\x00" // one empty message
-		req.target = e.prefix + pick(s.world, "/admin", "/healthz", "/missing")
-	case e.prefix == "" && s.oneIn(3):
+		req.target = route.prefix + pick(s.world, "/admin", "/healthz", "/missing")
+	case route.prefix == "" && s.oneIn(3):
 		req.target = pick(s.world, acmeToken, acmeToken, acme+"/other", acmeToken+"/../../../admin")
 	case s.oneIn(8):
-		req.target = e.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
+		req.target = route.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
 	case s.oneIn(6):
 		req.protocol = webSocket
 		req.method = "GET"

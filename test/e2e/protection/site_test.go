@@ -110,8 +110,8 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 		nextTeam := (team + 1) % len(s.teams)
 		s.siteRoutes = append(s.siteRoutes, &siteRoute{namespace: s.teams[team], neighbour: s.teams[nextTeam], prefix: prefixes[i]})
 	}
-	for _, e := range s.siteRoutes {
-		s.randomizeRoute(e)
+	for _, route := range s.siteRoutes {
+		s.randomizeRoute(route)
 	}
 	return s
 }
@@ -179,9 +179,9 @@ func (s *site) advance(step int) {
 	if step == 0 {
 		return
 	}
-	for _, e := range s.siteRoutes {
+	for _, route := range s.siteRoutes {
 		if s.oneIn(2) {
-			s.randomizeRoute(e)
+			s.randomizeRoute(route)
 		}
 	}
 	for _, p := range nonNil(s.configured, s.gatewayPolicy, s.shared) {
@@ -201,18 +201,18 @@ func (s *site) routeFor(path string) *siteRoute {
 	if s.solver != nil && path == acmeToken {
 		return s.solver
 	}
-	return where(s.siteRoutes, func(e *siteRoute) bool { return hasPathPrefix(path, e.prefix) })[0]
+	return where(s.siteRoutes, func(route *siteRoute) bool { return hasPathPrefix(path, route.prefix) })[0]
 }
 
 // policiesOf lists the policies of a route in the order in which they run. The Gateway's policy does not apply to the ACME solver.
-func (s *site) policiesOf(e *siteRoute) []*policy {
-	return nonNil(s.configured, ifElse(e == s.solver, nil, s.gatewayPolicy), ifElse(e.shares, s.shared, nil), e.own)
+func (s *site) policiesOf(route *siteRoute) []*policy {
+	return nonNil(s.configured, ifElse(route == s.solver, nil, s.gatewayPolicy), ifElse(route.shares, s.shared, nil), route.own)
 }
 
 // featuresOf lists the features of a route and of all its policies.
-func (s *site) featuresOf(e *siteRoute) features {
-	all := slices.Clone(e.features)
-	for _, p := range s.policiesOf(e) {
+func (s *site) featuresOf(route *siteRoute) features {
+	all := slices.Clone(route.features)
+	for _, p := range s.policiesOf(route) {
 		all = append(all, p.features...)
 	}
 	return all
@@ -221,8 +221,8 @@ func (s *site) featuresOf(e *siteRoute) features {
 // logins lists the policies with an OIDC login whose cookies browsers send to the site.
 func (s *site) logins() []*policy {
 	all := nonNil(s.otherHostLogin)
-	for _, e := range s.siteRoutes {
-		for _, p := range s.policiesOf(e) {
+	for _, route := range s.siteRoutes {
+		for _, p := range s.policiesOf(route) {
 			if p.features.any(func(f *feature) bool { return f.needs == loginCookie }) && !slices.Contains(all, p) {
 				all = append(all, p)
 			}
@@ -232,20 +232,20 @@ func (s *site) logins() []*policy {
 }
 
 // service returns the Service, as namespace/name, that finally receives the route's requests. It follows an ExternalName.
-func (e *siteRoute) service() string {
-	if name, isAlias := strings.CutPrefix(e.backend, "their-"); isAlias {
-		return e.neighbour + "/" + name
+func (r *siteRoute) service() string {
+	if name, isAlias := strings.CutPrefix(r.backend, "their-"); isAlias {
+		return r.neighbour + "/" + name
 	}
-	return e.namespace + "/" + e.backend
+	return r.namespace + "/" + r.backend
 }
 
-func (e *siteRoute) usesAlias() bool { return e.backend == aliasOfApp || e.backend == aliasOfVault }
+func (r *siteRoute) usesAlias() bool { return r.backend == aliasOfApp || r.backend == aliasOfVault }
 
 // finalPath returns the path that the backend receives, after the route's rewrite.
-func (e *siteRoute) finalPath(path string) string {
-	for _, f := range e.features {
+func (r *siteRoute) finalPath(path string) string {
+	for _, f := range r.features {
 		if f.rewrite != nil {
-			return f.rewrite(strings.TrimPrefix(path, e.prefix))
+			return f.rewrite(strings.TrimPrefix(path, r.prefix))
 		}
 	}
 	return path

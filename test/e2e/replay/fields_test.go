@@ -89,13 +89,13 @@ var (
 
 // flatten converts a response to fields. It masks the details that may differ between the products: the values of affinity cookies,
 // the order of their attributes, and the text of built-in error pages.
-func (a response) flatten() fields {
-	f := fields{"status": a.status}
-	if a.certificate != "" {
-		f["cert"] = a.certificate
+func (r response) flatten() fields {
+	f := fields{"status": r.status}
+	if r.certificate != "" {
+		f["cert"] = r.certificate
 	}
-	slices.SortFunc(a.headers, func(a, b header) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) })
-	for _, h := range a.headers {
+	slices.SortFunc(r.headers, func(a, b header) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) })
+	for _, h := range r.headers {
 		name, value := h[0], h[1]
 		if name == "set-cookie" && sessionCookie.MatchString(normalizeValue(value)) {
 			parts := strings.Split(value, "; ")
@@ -107,13 +107,13 @@ func (a response) flatten() fields {
 			f.add("resp."+name, value)
 		}
 	}
-	f["body"] = normalizeValue(a.body)
-	if builtInErrorPage.MatchString(a.body) {
+	f["body"] = normalizeValue(r.body)
+	if builtInErrorPage.MatchString(r.body) {
 		f["body"] = "<own page>"
 		delete(f, "resp.content-type")
 	}
 	calls := map[string]int{}
-	for _, c := range a.calls {
+	for _, c := range r.calls {
 		if calls[c.role]++; calls[c.role] == 1 {
 			f.addCall(c)
 		} else {

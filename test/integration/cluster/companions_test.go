@@ -51,11 +51,11 @@ func (h *companionHost) requestCompanion(namespace, service string, ports ...uin
 	h.changed <- struct{}{}
 }
 
-func (s companionFixture) startHost(t *testing.T, name string) *companionHost {
-	source, _ := startSource(t, kubewatch.Config{Kubeconfig: s.KubeconfigPath})
+func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: f.KubeconfigPath})
 	awaitFirstSnapshot(t, source)
 	h := &companionHost{changed: make(chan struct{}), Reconciler: companion.New(companion.Config{
-		Client: func() kubernetes.Interface { return s.edgeClient }, Lease: rbac.From(newConfig("", nil, "")).CompanionLease(), Identity: name,
+		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: rbac.From(newConfig("", nil, "")).CompanionLease(), Identity: name,
 		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}), HeadStart: time.Millisecond, Linger: 50 * time.Millisecond,
 	})}
 	h.backends.Store(new([]*reach.Backend))
@@ -78,23 +78,23 @@ func (s companionFixture) startHost(t *testing.T, name string) *companionHost {
 	return h
 }
 
-func (s companionFixture) applyService(t *testing.T, name, selector string, targetPort int) {
-	s.Apply(t, fmt.Sprintf(`
+func (f companionFixture) applyService(t *testing.T, name, selector string, targetPort int) {
+	f.Apply(t, fmt.Sprintf(`
 apiVersion: v1
 kind: Service
 metadata: {namespace: %s, name: %s, labels: {team: shop}}
 spec:
   selector: {%s}
   ports: [{name: http, port: 80, targetPort: %d}, {name: dns, port: 53, protocol: UDP}, {name: admin, port: 9000}]
-`, s.shop, name, selector, targetPort))
+`, f.shop, name, selector, targetPort))
 }
 
 // awaitCompanion waits until the companion of the Service "web" matches want, and returns it. want is the selector's app label
 // followed by the target ports, such as "v1 8080 53", or "none" if there should be no companion.
-func (s companionFixture) awaitCompanion(t *testing.T, want string) (found *corev1.Service) {
+func (f companionFixture) awaitCompanion(t *testing.T, want string) (found *corev1.Service) {
 	t.Helper()
 	product.Eventually(t, func() (err error) {
-		found, err = s.Client.CoreV1().Services(s.shop).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
+		found, err = f.Client.CoreV1().Services(f.shop).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
 		got := found.Spec.Selector["app"]
 		for _, port := range found.Spec.Ports {
 			got += " " + port.TargetPort.String()
@@ -169,8 +169,8 @@ func deniedByPolicy(err error) bool {
 }
 
 // checkAdmissionPolicy checks that the admission policy lets headgate's account create only Services that look like companions.
-func (s companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Service) {
-	services := s.edgeClient.CoreV1().Services(s.shop)
+func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Service) {
+	services := f.edgeClient.CoreV1().Services(f.shop)
 	setGatewayOwner := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
 	create := func(change func(*corev1.Service)) error {
 		service := valid.DeepCopy()
@@ -197,8 +197,8 @@ func (s companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 		}
 	}
 	// With the roles for Gateway Services, a Gateway is allowed as the owner too.
-	s.Apply(t, string(rbac.YAML(rbac.Options{
-		Namespaces: []string{s.shop}, Status: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
+	f.Apply(t, string(rbac.YAML(rbac.Options{
+		Namespaces: []string{f.shop}, Status: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
 		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},
 	}, "")))
 	product.Eventually(t, func() error { return create(setGatewayOwner) })
@@ -206,11 +206,11 @@ func (s companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 
 // checkRefusals checks that the host reports why it cannot create a companion: the Service has no selector, the name is taken,
 // permissions are missing, or the NodePort quota is used up.
-func (s companionFixture) checkRefusals(t *testing.T, h *companionHost) {
-	s.applyService(t, "manual", "", 80)
-	s.applyService(t, "taken", "app: taken", 80)
-	s.applyService(t, "headgate-np-taken", "app: other", 80)
-	quotas := s.Client.CoreV1().ResourceQuotas(s.shop)
+func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
+	f.applyService(t, "manual", "", 80)
+	f.applyService(t, "taken", "app: taken", 80)
+	f.applyService(t, "headgate-np-taken", "app: other", 80)
+	quotas := f.Client.CoreV1().ResourceQuotas(f.shop)
 	zeroNodePorts := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
 	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: zeroNodePorts}}
 	quota, err := quotas.Create(t.Context(), quota, metav1.CreateOptions{})
@@ -219,17 +219,17 @@ func (s companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 	_, err = quotas.UpdateStatus(t.Context(), quota, metav1.UpdateOptions{})
 	product.Must(t, err)
 	product.Until(t, "the quota is enforced", func() bool {
-		_, err := s.Client.CoreV1().Services(s.shop).Create(t.Context(), &corev1.Service{
+		_, err := f.Client.CoreV1().Services(f.shop).Create(t.Context(), &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Name: "trial"},
 			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, Ports: []corev1.ServicePort{{Port: 80}}},
 		}, metav1.CreateOptions{DryRun: []string{"All"}})
 		return apierrors.IsForbidden(err)
 	})
 	for _, c := range []struct{ namespace, service, want string }{
-		{s.shop, "manual", "has no selector"},
-		{s.shop, "taken", "was not created by headgate"},
+		{f.shop, "manual", "has no selector"},
+		{f.shop, "taken", "was not created by headgate"},
 		{"default", "kubernetes", "headgate bootstrap --companions"},
-		{s.shop, "web", "ResourceQuota"},
+		{f.shop, "web", "ResourceQuota"},
 	} {
 		h.requestCompanion(c.namespace, c.service, 80)
 		product.Eventually(t, func() error {
@@ -240,6 +240,6 @@ func (s companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 		})
 	}
 	product.Must(t, quotas.Delete(t.Context(), quota.Name, metav1.DeleteOptions{}))
-	s.awaitCompanion(t, "v2 8081")
+	f.awaitCompanion(t, "v2 8081")
 	product.Until(t, "the refusal ends", func() bool { return len(h.Refusals()) == 0 })
 }

@@ -56,8 +56,8 @@ func TestGatewayAPI(t *testing.T) {
 // A snapshot is the host's view of the cluster. Its field Unread lists the kinds that cannot be read, and Faults lists the reported
 // errors.
 func (g *gatewayFixture) testLateInstallation(t *testing.T) {
-	h := g.startHost(t)
-	if s := awaitFirstSnapshot(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
+	host := g.startHost(t)
+	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
 		t.Errorf("without CRDs: %v %v", s.Faults, s.Unread)
 	}
 	var oldKinds []snapshot.Kind
@@ -69,14 +69,14 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	g.Install(t, oldKinds...)
 	g.Apply(t, g.manifest("GatewayClass/ours", ourClass)+g.manifest("Gateway/web", plainGateway)+
 		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}]"))
-	awaitText(t, `level=INFO msg="Gateway API is not read`, func() any { return h.log })
-	if s := awaitFirstSnapshot(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
+	awaitText(t, `level=INFO msg="Gateway API is not read`, func() any { return host.log })
+	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.Unread)
 	}
 
 	// While BackendTLSPolicies cannot be read, no route may be served.
 	g.grantAllExcept(t, "backendtlspolicies")
-	s := awaitSnapshot(t, h.Source, func(s *snapshot.Snapshot) error {
+	s := awaitSnapshot(t, host.Source, func(s *snapshot.Snapshot) error {
 		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") {
 			return fmt.Errorf("faults %v, want one that explains how to grant the roles", s.Faults)
 		}
@@ -114,7 +114,7 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	g.patch(t, route, fmt.Sprintf("{op: add, path: /status, value: {parents: [%s, %s, %s, %s]}}",
 		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"),
 		parentStatus("a", "example.org/other")), "status")
-	h := g.startHost(t)
+	host := g.startHost(t)
 	// headgate removes its entry for the former parent "stale". In its entry for "web", it keeps the foreign condition and the time of
 	// Accepted.
 	g.awaitJSONPath(t, route,
@@ -123,17 +123,17 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	g.awaitEvent(t, route, "absent")
 
 	// Overwrite headgate's condition until headgate logs the conflict. It must restore the condition each time.
-	before := awaitFirstSnapshot(t, h.Source).HTTPRoutes[0]
-	for !strings.Contains(h.log.String(), "another writer keeps changing our status") {
+	before := awaitFirstSnapshot(t, host.Source).HTTPRoutes[0]
+	for !strings.Contains(host.log.String(), "another writer keeps changing our status") {
 		g.patch(t, route, "{op: replace, path: /status/parents/1/conditions/1/reason, value: Mine}", "status")
 		g.awaitJSONPath(t, route, "{.status.parents[1].conditions[1].reason}", "Accepted")
 	}
-	if awaitFirstSnapshot(t, h.Source).HTTPRoutes[0] != before {
+	if awaitFirstSnapshot(t, host.Source).HTTPRoutes[0] != before {
 		t.Error("a status made a new version of the route")
 	}
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: z}]"))
 	g.awaitJSONPath(t, route, parents, "z a")
-	if strings.Contains(h.log.String(), "kind=GatewayClass") {
+	if strings.Contains(host.log.String(), "kind=GatewayClass") {
 		t.Error("a status that was right was written again")
 	}
 }
@@ -143,7 +143,7 @@ func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	const gateway = "Gateway/second"
 	const programmedReasons = "{.status." + programmedCondition + ".reason}: {.status.listeners[*]." + programmedCondition + ".reason}"
 	g.servingState.Store(&programmed.Response{Pending: "not yet"})
-	h := g.startHost(t)
+	host := g.startHost(t)
 	g.Apply(t, g.manifest(gateway, "gatewayClassName: ours, allowedListeners: {namespaces: {from: Same}}, "+
 		"listeners: [{name: a, port: 81, protocol: HTTP}, {name: b, port: 82, protocol: HTTP}]")+
 		g.manifest("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
@@ -156,7 +156,7 @@ func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	g.awaitJSONPath(t, "ListenerSet/more", programmedReasons, "Programmed: Programmed")
 
 	// A Gateway stays Programmed after the status writer restarts, even if no host holds its address at that time.
-	h.stop()
+	host.stop()
 	g.servingState.Store(&programmed.Response{Pending: "nobody holds it"})
 	defer g.servingState.Store(&programmed.Response{})
 	g.startHost(t)
@@ -192,16 +192,16 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 // testRestartWithoutPermissions checks that a host which may no longer read Gateway API serves the objects that it saved on disk. It
 // notices a deleted route once the roles are back.
 func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
-	h := g.startHost(t)
-	before := awaitFirstSnapshot(t, h.Source)
-	h.stop()
+	host := g.startHost(t)
+	before := awaitFirstSnapshot(t, host.Source)
+	host.stop()
 	g.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-gateway-api}\n---\n"+
 		"apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-optional}")
 	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
 	g.Delete(t, g.manifest("HTTPRoute/third", ""))
 
-	h = g.startHost(t)
-	s := awaitFirstSnapshot(t, h.Source)
+	host = g.startHost(t)
+	s := awaitFirstSnapshot(t, host.Source)
 	if len(s.GatewayClasses) != 1 || len(s.Gateways) != 2 {
 		t.Fatalf("want the saved class and the Gateways web and second: %+v", s)
 	}
@@ -214,9 +214,9 @@ func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 	if !reflect.DeepEqual(s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec) {
 		t.Fatalf("the saved route has the spec %+v, want %+v", s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec)
 	}
-	awaitText(t, "those that were read last stay in force", func() any { return awaitFirstSnapshot(t, h.Source).Faults })
+	awaitText(t, "those that were read last stay in force", func() any { return awaitFirstSnapshot(t, host.Source).Faults })
 	g.grantAllExcept(t, "")
-	awaitSnapshot(t, h.Source, func(s *snapshot.Snapshot) error {
+	awaitSnapshot(t, host.Source, func(s *snapshot.Snapshot) error {
 		if len(s.HTTPRoutes) != 2 || len(s.Faults) > 0 {
 			return fmt.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 		}
@@ -227,13 +227,13 @@ func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 // testRemoval checks that headgate withdraws its statuses when its GatewayClass is deleted, and notices when a CRD is removed.
 func (g *gatewayFixture) testRemoval(t *testing.T) {
 	g.Delete(t, g.manifest("GatewayClass/ours", "")) // while no daemon runs
-	h := g.startHost(t)
+	host := g.startHost(t)
 	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents}", "[]")
 	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
 	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}",
 		"192.0.2.10 Unknown")
 	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
-	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, h.Source).Unread })
+	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, host.Source).Unread })
 }
 
 // Gateway API 1.0 has BackendTLSPolicy as v1alpha2, with different field names. headgate must read that version too.
@@ -255,11 +255,11 @@ func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	g.Apply(t,
 		g.manifest("BackendTLSPolicy/shop",
 			`targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
-	h := g.startHost(t)
+	host := g.startHost(t)
 	g.awaitJSONPath(t,
 		"BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
 	builder := compose.New(assemble.BuildOptions(g.settings))
-	result := builder.Build(awaitFirstSnapshot(t, h.Source), time.Now())
+	result := builder.Build(awaitFirstSnapshot(t, host.Source), time.Now())
 	if len(result.Model.Shared) != 1 {
 		t.Fatalf("shared settings %+v, want only the backend's TLS settings; problems %v", result.Model.Shared, result.Problems)
 	}

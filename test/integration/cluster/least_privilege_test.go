@@ -66,16 +66,16 @@ func TestLeastPrivilege(t *testing.T) {
 }
 
 // hostFollowsPermissionChanges checks that a running watcher drops and regains Secrets as its role bindings change.
-func (s leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
-	bank, certs, shop := s.Namespace(t, "bank"), s.Namespace(t, "certs"), s.Namespace(t, "shop")
-	s.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
+func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
+	bank, certs, shop := f.Namespace(t, "bank"), f.Namespace(t, "certs"), f.Namespace(t, "shop")
+	f.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
 		tlsSecretManifest(certs, "private")+
 		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
 	const tls = " kubernetes.io/tls "
 	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
 	grantedSecrets := hasSecrets("default"+tls, "shop"+tls)
 	watchConfig := kubewatch.Config{
-		Kubeconfig: s.edge1Kubeconfig, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
+		Kubeconfig: f.edge1Kubeconfig, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
 		Writes: []kubewatch.Permission{{Verb: "patch", Resource: "services/status"}},
 	}
 	source, _ := startSource(t, watchConfig)
@@ -93,11 +93,11 @@ func (s leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	}
 	missingPermissions := func() string { return fmt.Sprint(source.Health().MissingPermissions) }
 	unbind := func(name string) {
-		product.Must(t, s.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), name, metav1.DeleteOptions{}))
+		product.Must(t, f.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), name, metav1.DeleteOptions{}))
 	}
 
 	grantedModeFlags := "--secrets granted --set defaultCertificate=" + certs + "/default"
-	runBootstrap(t, s.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
+	runBootstrap(t, f.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
 	awaitSecrets(grantedSecrets)
 	if h := source.Health(); len(h.Forbidden) > 0 || !awaitFirstSnapshot(t, source).SecretGrants.Forbids(bank) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
@@ -106,46 +106,46 @@ func (s leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	product.Must(t, grantedSecrets(awaitFirstSnapshot(t, restarted))) // even the first snapshot must be complete
 
 	t.Log("a grant is added and withdrawn")
-	s.Apply(t, secretsGrant(bank))
+	f.Apply(t, secretsGrant(bank))
 	awaitSecrets(hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "shop"+tls))
-	s.Delete(t, secretsGrant(bank))
+	f.Delete(t, secretsGrant(bank))
 	awaitSecrets(grantedSecrets)
 
 	t.Log("deleted bindings are reported while the watches are open, and no certificate is lost")
 	unbind("headgate-read")
 	product.Mentions(t, "watch ingresses", missingPermissions)
-	s.Delete(t, secretsGrant(shop))
+	f.Delete(t, secretsGrant(shop))
 	unbind("headgate-status")
 	product.Mentions(t, "patch services/status", missingPermissions)
 	awaitSecrets(grantedSecrets)
-	s.Apply(t, secretsGrant(shop))
+	f.Apply(t, secretsGrant(shop))
 
-	runBootstrap(t, s.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
+	runBootstrap(t, f.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
 	awaitSnapshot(t, source, allSecrets)
 	product.Mentions(t, "[]", missingPermissions)
 
 	t.Log("deleting only the binding for Secrets also selects the mode")
 	unbind("headgate-secrets")
-	runBootstrap(t, s.KubeconfigPath, "", 0, "only in the namespaces that you grant")
+	runBootstrap(t, f.KubeconfigPath, "", 0, "only in the namespaces that you grant")
 	awaitSecrets(grantedSecrets)
 }
 
 // grantedModeIsKept checks that neither a later bootstrap nor applying the default roles restores access to all Secrets.
-func (s leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
-	blog := s.Namespace(t, "blog")
-	s.Apply(t, secretsGrant(blog))
-	runBootstrap(t, s.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
-	client := clientOf(t, s.edge1Kubeconfig)
+func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
+	blog := f.Namespace(t, "blog")
+	f.Apply(t, secretsGrant(blog))
+	runBootstrap(t, f.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
+	client := clientOf(t, f.edge1Kubeconfig)
 	awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
 	awaitPermission(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
 
 	widen := []byte(`{"roleRef":{"name":"headgate-secrets"}}`) // the patch that kubectl apply would send for the default roles
-	bindings := s.Client.RbacV1().ClusterRoleBindings()
+	bindings := f.Client.RbacV1().ClusterRoleBindings()
 	_, err := bindings.Patch(t.Context(), "headgate-secrets", types.MergePatchType, widen, metav1.PatchOptions{})
 	if !apierrors.IsInvalid(err) {
 		t.Errorf("applying the default roles must not lift the limit: %v", err)
 	}
-	lines := runDoctor(t, newConfig(s.edge1Kubeconfig, nil, ""))
+	lines := runDoctor(t, newConfig(f.edge1Kubeconfig, nil, ""))
 	report := fmt.Sprint(lines["rbac"], lines["token"])
 	for _, want := range []string{"rules are granted", "Secrets: " + blog + "/*, headgate-acme/*", "delete secret headgate-host-edge1"} {
 		if !strings.Contains(report, want) {
@@ -155,29 +155,29 @@ func (s leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 }
 
 // newHostServes checks that an unreadable Secret blocks only the Ingress that needs it, with a 503, until its namespace is granted.
-func (s leastPrivilegeFixture) newHostServes(t *testing.T) {
-	wiki := s.Namespace(t, "wiki")
+func (f leastPrivilegeFixture) newHostServes(t *testing.T) {
+	wiki := f.Namespace(t, "wiki")
 	annotated := func(name, annotations string) string {
 		return strings.Replace(ingress(wiki, name, name+".test"), "metadata: {", "metadata: {annotations: {"+annotations+"}, ", 1)
 	}
 	const prefix = "nginx.ingress.kubernetes.io/"
-	s.Apply(t, annotated("open", prefix+"permanent-redirect: 'https://example.com'")+
+	f.Apply(t, annotated("open", prefix+"permanent-redirect: 'https://example.com'")+
 		annotated("locked", prefix+"auth-type: basic, "+prefix+"auth-secret: users")+
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: users, namespace: "+wiki+"}\nstringData: {auth: 'ann:{PLAIN}sesame'}")
-	s.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: "+wiki+"}\nspec: {ports: [{port: 80}]}")
-	g := product.NewGateway(t, "manifests: []\npublish: {addresses: [192.0.2.10]}\nkubeconfig: "+s.edge1Kubeconfig)
+	f.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: "+wiki+"}\nspec: {ports: [{port: 80}]}")
+	g := product.NewGateway(t, "manifests: []\npublish: {addresses: [192.0.2.10]}\nkubeconfig: "+f.edge1Kubeconfig)
 	g.Start()
 	g.Settle(t)
 	product.Must(t, g.HTTPClient().Get(t.Context(), "http://open.test/").Expect(http.StatusMovedPermanently))
 	product.Must(t, g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusServiceUnavailable))
-	awaitStatusAddresses(t, s.Cluster, wiki, "open", "192.0.2.10")
+	awaitStatusAddresses(t, f.Cluster, wiki, "open", "192.0.2.10")
 
-	locked, err := s.Client.NetworkingV1().Ingresses(wiki).Get(t.Context(), "locked", metav1.GetOptions{})
+	locked, err := f.Client.NetworkingV1().Ingresses(wiki).Get(t.Context(), "locked", metav1.GetOptions{})
 	product.Must(t, err)
 	command := "kubectl -n " + wiki +
 		" create rolebinding headgate-secrets --clusterrole=headgate-secrets --serviceaccount=headgate-system:headgate"
-	awaitText(t, command, func() any { return listEvents(t, s.Cluster, wiki, string(locked.UID)) })
-	s.Apply(t, secretsGrant(wiki))
+	awaitText(t, command, func() any { return listEvents(t, f.Cluster, wiki, string(locked.UID)) })
+	f.Apply(t, secretsGrant(wiki))
 	product.Eventually(t, func() error {
 		return g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusUnauthorized)
 	})
@@ -185,12 +185,12 @@ func (s leastPrivilegeFixture) newHostServes(t *testing.T) {
 
 // onlyStatusesChange checks the admission policies for headgate's account. Without them, the account could change an object's metadata
 // through its status subresource, or edit the Events of other controllers.
-func (s leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
-	bank := s.Namespace(t, "bank")
-	s.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
-	s.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: ledger, namespace: "+bank+"}\nspec: {type: LoadBalancer, ports: [{port: 80}]}")
-	s.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: Event\nmetadata: {name: other, namespace: %s}\ninvolvedObject: {namespace: %[1]s}", bank))
-	client := clientOf(t, s.edge1Kubeconfig)
+func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
+	bank := f.Namespace(t, "bank")
+	f.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
+	f.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: ledger, namespace: "+bank+"}\nspec: {type: LoadBalancer, ports: [{port: 80}]}")
+	f.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: Event\nmetadata: {name: other, namespace: %s}\ninvolvedObject: {namespace: %[1]s}", bank))
+	client := clientOf(t, f.edge1Kubeconfig)
 	patch := func(path, body string) error {
 		request := client.Discovery().RESTClient().Patch(types.MergePatchType).AbsPath(fmt.Sprintf(path, bank))
 		return request.Param("dryRun", metav1.DryRunAll).Body([]byte(body)).Do(t.Context()).Error()
@@ -208,34 +208,34 @@ func (s leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	awaitText(t, "may change only the status", func() any { return patch(ingressStatus, `{"metadata":{"annotations":null}}`) })
 	awaitText(t, "only its own Events", func() any { return patch("/apis/events.k8s.io/v1/namespaces/%s/events/other", `{}`) })
 
-	runBootstrap(t, s.KubeconfigPath, "--gateway-services", 0)
+	runBootstrap(t, f.KubeconfigPath, "--gateway-services", 0)
 	awaitText(t, "that a Gateway owns", func() any {
 		return client.CoreV1().Services(bank).Delete(t.Context(), "ledger", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 	})
 
 	const warning = "can change the annotations of an Ingress"
-	findings := func() string { return fmt.Sprint(runDoctor(t, newConfig(s.edge1Kubeconfig, nil, ""))["token"]) }
+	findings := func() string { return fmt.Sprint(runDoctor(t, newConfig(f.edge1Kubeconfig, nil, ""))["token"]) }
 	if report := findings(); strings.Contains(report, warning) {
 		t.Errorf("doctor warns although the policy is in force: %s", report)
 	}
-	policies := s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
+	policies := f.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
 	product.Must(t, policies.Delete(t.Context(), "headgate-status.headgate-system", metav1.DeleteOptions{}))
 	product.Mentions(t, warning, findings)
 }
 
 // oldServerGetsAWarning simulates Kubernetes 1.29 with a proxy that hides the API of admission policies.
-func (s leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
-	target, err := url.Parse(s.URL)
+func (f leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
+	target, err := url.Parse(f.URL)
 	product.Must(t, err)
 	forward := httputil.NewSingleHostReverseProxy(target)
-	forward.Transport, err = rest.TransportFor(s.Config())
+	forward.Transport, err = rest.TransportFor(f.Config())
 	product.Must(t, err)
 	routes := http.NewServeMux()
 	routes.Handle("/", forward)
 	routes.Handle("/apis/admissionregistration.k8s.io/", http.NotFoundHandler())
 	old := httptest.NewTLSServer(routes)
 	defer old.Close()
-	admin := kubeconfigWithServer(t, s.KubeconfigPath, old.URL,
+	admin := kubeconfigWithServer(t, f.KubeconfigPath, old.URL,
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
 	runBootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")
 	runBootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
@@ -243,12 +243,12 @@ func (s leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
 
 // usersCanAccessEdgePolicies checks that the built-in role "view" can read EdgePolicies, and that the example role in the manual can
 // write them.
-func (s leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
+func (f leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 	// The test cluster has no controller that aggregates ClusterRoles, so evaluate the aggregation selector of "view" here.
-	view, err := s.Client.RbacV1().ClusterRoles().Get(t.Context(), "view", metav1.GetOptions{})
+	view, err := f.Client.RbacV1().ClusterRoles().Get(t.Context(), "view", metav1.GetOptions{})
 	product.Must(t, err)
 	selector := metav1.FormatLabelSelector(&view.AggregationRule.ClusterRoleSelectors[0])
-	parts, err := s.Client.RbacV1().ClusterRoles().List(t.Context(), metav1.ListOptions{LabelSelector: selector})
+	parts, err := f.Client.RbacV1().ClusterRoles().List(t.Context(), metav1.ListOptions{LabelSelector: selector})
 	product.Must(t, err)
 	var verbs []string
 	for _, part := range parts.Items {
@@ -263,8 +263,8 @@ func (s leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 	}
 
 	blocks, _ := markdown.Split(product.Read(t, "../../../docs/reference/cluster-rights.md"))
-	s.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n"+blocks[len(blocks)-1].Text)
-	config := s.Config()
+	f.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n"+blocks[len(blocks)-1].Text)
+	config := f.Config()
 	config.Impersonate = rest.ImpersonationConfig{UserName: "ann", Groups: []string{"shop-team"}}
 	for namespace, allowed := range map[string]bool{"shop": true, "default": false} {
 		rule := rbac.Rule{Namespace: namespace, Group: "headgate.io", Resource: "edgepolicies"}
@@ -273,14 +273,14 @@ func (s leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 }
 
 // tokenIsRevokedAlone deletes the token of edge2, and checks that all other kubeconfigs keep working.
-func (s leastPrivilegeFixture) tokenIsRevokedAlone(t *testing.T) {
-	edge2 := filepath.Join(s.kubeconfigDir, "edge2.kubeconfig")
+func (f leastPrivilegeFixture) tokenIsRevokedAlone(t *testing.T) {
+	edge2 := filepath.Join(f.kubeconfigDir, "edge2.kubeconfig")
 	revoked := copyKubeconfig(t, edge2)
-	beforeRenewal := copyKubeconfig(t, s.edge1Kubeconfig)
+	beforeRenewal := copyKubeconfig(t, f.edge1Kubeconfig)
 	shared := filepath.Join(t.TempDir(), "shared.kubeconfig")
-	runBootstrap(t, s.KubeconfigPath, "--out "+shared, 0)
-	product.Must(t, s.Client.CoreV1().Secrets("headgate-system").Delete(t.Context(), "headgate-host-edge2", metav1.DeleteOptions{}))
-	runBootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.kubeconfigDir, 0,
+	runBootstrap(t, f.KubeconfigPath, "--out "+shared, 0)
+	product.Must(t, f.Client.CoreV1().Secrets("headgate-system").Delete(t.Context(), "headgate-host-edge2", metav1.DeleteOptions{}))
+	runBootstrap(t, f.KubeconfigPath, "--hosts edge1,edge2 --out "+f.kubeconfigDir, 0,
 		"unchanged Secret headgate-system/headgate-host-edge1", "created Secret headgate-system/headgate-host-edge2")
 
 	use := func(kubeconfig string) error {
@@ -288,7 +288,7 @@ func (s leastPrivilegeFixture) tokenIsRevokedAlone(t *testing.T) {
 		return err
 	}
 	product.Until(t, "the lost token is refused", func() bool { return apierrors.IsUnauthorized(use(revoked)) })
-	for _, kubeconfig := range []string{beforeRenewal, s.edge1Kubeconfig, edge2, shared} {
+	for _, kubeconfig := range []string{beforeRenewal, f.edge1Kubeconfig, edge2, shared} {
 		product.Must(t, use(kubeconfig))
 	}
 }

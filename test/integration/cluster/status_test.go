@@ -31,10 +31,10 @@ import (
 // statusAddresses returns the IP addresses and hostnames in the status of an Ingress.
 func statusAddresses(t *testing.T, cluster *apiserver.Cluster, namespace, name string) []string {
 	t.Helper()
-	o, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
+	object, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
 	product.Must(t, err)
 	var list []string
-	for _, entry := range o.Status.LoadBalancer.Ingress {
+	for _, entry := range object.Status.LoadBalancer.Ingress {
 		list = append(list, entry.IP+entry.Hostname)
 	}
 	return list
@@ -237,10 +237,10 @@ func stableResourceVersion(t *testing.T, cluster *apiserver.Cluster, namespace, 
 	last := ""
 	since := time.Now()
 	for time.Since(since) < time.Second {
-		o, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
+		object, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
 		product.Must(t, err)
-		if o.ResourceVersion != last {
-			last = o.ResourceVersion
+		if object.ResourceVersion != last {
+			last = object.ResourceVersion
 			since = time.Now()
 		}
 		select {

@@ -60,10 +60,10 @@ type observedResponse struct {
 }
 
 // String includes all fields, so that responses can be compared as strings.
-func (a observedResponse) String() string {
-	text := fmt.Sprintf("%d location=%q certificate=%q", a.status, a.location, a.subject)
-	if a.backend != nil {
-		text += fmt.Sprintf(" backend=%+v", *a.backend)
+func (r observedResponse) String() string {
+	text := fmt.Sprintf("%d location=%q certificate=%q", r.status, r.location, r.subject)
+	if r.backend != nil {
+		text += fmt.Sprintf(" backend=%+v", *r.backend)
 	}
 	return text
 }

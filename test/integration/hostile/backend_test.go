@@ -27,16 +27,16 @@ type receivedRequest struct {
 }
 
 // target is the request target of the request line.
-func (s receivedRequest) target() string {
-	_, rest, _ := strings.Cut(s.Head, " ")
+func (r receivedRequest) target() string {
+	_, rest, _ := strings.Cut(r.Head, " ")
 	target, _, _ := strings.Cut(rest, " HTTP/")
 	return target
 }
 
 // header returns all values of the named header, in order.
-func (s receivedRequest) header(name string) []string {
+func (r receivedRequest) header(name string) []string {
 	var values []string
-	for line := range strings.SplitSeq(s.Head, "\r\n") {
+	for line := range strings.SplitSeq(r.Head, "\r\n") {
 		if n, v, ok := strings.Cut(line, ":"); ok && strings.EqualFold(n, name) {
 			values = append(values, strings.TrimSpace(v))
 		}
@@ -87,8 +87,8 @@ func startBackendAt(t *testing.T, name, address string) *backend {
 		acceptLoop.Wait()
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		for _, f := range b.violations {
-			t.Errorf("backend %s received an invalid request: %s", name, f)
+		for _, violation := range b.violations {
+			t.Errorf("backend %s received an invalid request: %s", name, violation)
 		}
 	})
 	return b
@@ -185,8 +185,8 @@ func (b *backend) readRequest(conn net.Conn, r *bufio.Reader) (receivedRequest, 
 }
 
 // findAmbiguity returns the reason why two servers could parse the request differently, or "" if there is none.
-func findAmbiguity(s receivedRequest) string {
-	lines := strings.Split(s.Head, "\r\n")
+func findAmbiguity(request receivedRequest) string {
+	lines := strings.Split(request.Head, "\r\n")
 	if strings.Count(lines[0], " ") != 2 || !strings.HasSuffix(lines[0], " HTTP/1.1") {
 		return "not a request line"
 	}
@@ -197,9 +197,9 @@ func findAmbiguity(s receivedRequest) string {
 			return "not a header line"
 		}
 	}
-	lengths, codings := s.header("Content-Length"), s.header("Transfer-Encoding")
+	lengths, codings := request.header("Content-Length"), request.header("Transfer-Encoding")
 	switch {
-	case len(s.header("Host")) != 1:
+	case len(request.header("Host")) != 1:
 		return "not one Host"
 	case len(lengths)+len(codings) > 1:
 		return "framed twice"
@@ -209,12 +209,12 @@ func findAmbiguity(s receivedRequest) string {
 	return ""
 }
 
-func readBody(s receivedRequest, r *bufio.Reader) ([]byte, error) {
-	if codings := s.header("Transfer-Encoding"); len(codings) == 1 {
+func readBody(request receivedRequest, r *bufio.Reader) ([]byte, error) {
+	if codings := request.header("Transfer-Encoding"); len(codings) == 1 {
 		body, err := io.ReadAll(newChunkedReader(r))
 		return body, err
 	}
-	lengths := s.header("Content-Length")
+	lengths := request.header("Content-Length")
 	if len(lengths) == 0 {
 		return nil, nil
 	}
@@ -277,11 +277,11 @@ type clientResponse struct {
 }
 
 // String returns the status and the backend's name, such as "200 shop", or only the status if no backend responded.
-func (a clientResponse) String() string {
-	if a.echo.Backend == "" {
-		return strconv.Itoa(a.status)
+func (r clientResponse) String() string {
+	if r.echo.Backend == "" {
+		return strconv.Itoa(r.status)
 	}
-	return fmt.Sprintf("%d %s", a.status, a.echo.Backend)
+	return fmt.Sprintf("%d %s", r.status, r.echo.Backend)
 }
 
 // readResponse reads the response to a request with the given method. It skips "100 Continue".

@@ -37,16 +37,16 @@ func startEndpointFarm(t *testing.T) *endpointFarm {
 	return m
 }
 
-func (m *endpointFarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	m.mu.Lock()
-	m.inFlight++
-	m.peakInFlight = max(m.peakInFlight, m.inFlight)
-	gate := m.gate
-	m.mu.Unlock()
+func (f *endpointFarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	f.inFlight++
+	f.peakInFlight = max(f.peakInFlight, f.inFlight)
+	gate := f.gate
+	f.mu.Unlock()
 	defer func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.inFlight--
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.inFlight--
 	}()
 	if gate != nil {
 		select {
@@ -60,21 +60,21 @@ func (m *endpointFarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // release unblocks all current and future requests, and returns the highest number of concurrent requests so far.
-func (m *endpointFarm) release() (peak int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	close(m.gate)
-	m.gate = nil
-	return m.peakInFlight
+func (f *endpointFarm) release() (peak int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	close(f.gate)
+	f.gate = nil
+	return f.peakInFlight
 }
 
 func isUnhealthy(ip net.IP) bool { return ip.To4()[3]%10 == 0 }
 
 // addresses returns n endpoint addresses, starting at the index from. Every tenth is unhealthy.
-func (m *endpointFarm) addresses(from, n int) []string {
+func (f *endpointFarm) addresses(from, n int) []string {
 	var list []string
 	for i := from; i < from+n; i++ {
-		list = append(list, fmt.Sprintf("127.2.%d.%d:%s", i/250, 1+i%250, m.port))
+		list = append(list, fmt.Sprintf("127.2.%d.%d:%s", i/250, 1+i%250, f.port))
 	}
 	return list
 }

@@ -423,13 +423,13 @@ func TestHostileNamesAreKeys(t *testing.T) {
 		if got := p.get(fmt.Sprintf("h%d.test", i), "/"); got != "200 echo" {
 			t.Errorf("the host of upstream %q: got %s", truncate(s, 80), got)
 		}
-		a, err := p.sendRaw(rawGet("/", "Host: "+s, "Connection: close"), "GET")
+		response, err := p.sendRaw(rawGet("/", "Host: "+s, "Connection: close"), "GET")
 		if err != nil {
 			continue // closing the connection counts as a rejection
 		}
-		rejected := a.status == 400 || a.status == 404
-		if !rejected && a.String() != "200 echo" {
-			t.Errorf("Host %q: got %s", truncate(s, 80), a)
+		rejected := response.status == 400 || response.status == 404
+		if !rejected && response.String() != "200 echo" {
+			t.Errorf("Host %q: got %s", truncate(s, 80), response)
 		}
 	}
 }

@@ -25,141 +25,141 @@ import (
 type trafficFuzzer struct{ *rand.Rand }
 
 // pick returns a random element. Callers repeat an element to make it more likely.
-func (o trafficFuzzer) pick(list ...string) string { return list[o.IntN(len(list))] }
+func (f trafficFuzzer) pick(list ...string) string { return list[f.IntN(len(list))] }
 
 // oneIn returns true with a probability of 1/n.
-func (o trafficFuzzer) oneIn(n int) bool { return o.IntN(n) == 0 }
+func (f trafficFuzzer) oneIn(n int) bool { return f.IntN(n) == 0 }
 
-func (o trafficFuzzer) randomBytes(maxLength int) string {
-	b := make([]byte, o.IntN(maxLength))
+func (f trafficFuzzer) randomBytes(maxLength int) string {
+	b := make([]byte, f.IntN(maxLength))
 	for i := range b {
-		b[i] = byte(o.IntN(256))
+		b[i] = byte(f.IntN(256))
 	}
 	return string(b)
 }
 
-func (o trafficFuzzer) number() string {
-	return o.pick("0", "1", "4", "00000000004", "1000", "65536", "1048577", "2147483648", "9223372036854775807", "9223372036854775808",
+func (f trafficFuzzer) number() string {
+	return f.pick("0", "1", "4", "00000000004", "1000", "65536", "1048577", "2147483648", "9223372036854775807", "9223372036854775808",
 		"18446744073709551616", "-1", "+1", "0x10", " 4", "4 ", "4;x=y", "4\t", "", "1e3", "4,4", "٤")
 }
 
-func (o trafficFuzzer) chunkedBody() string {
+func (f trafficFuzzer) chunkedBody() string {
 	var b strings.Builder
-	for range o.IntN(5) {
-		data := o.randomBytes(200)
+	for range f.IntN(5) {
+		data := f.randomBytes(200)
 		size := fmt.Sprintf("%x", len(data))
-		if o.oneIn(4) {
-			size = o.pick("ffffffffffffffff", "7fffffffffffffff", "8000000000000000", "fffffffff", "-1", "0x4", "g", "", "00000000000000000004",
-				size+";"+o.randomBytes(50), strings.Repeat("0", 5000)+size)
+		if f.oneIn(4) {
+			size = f.pick("ffffffffffffffff", "7fffffffffffffff", "8000000000000000", "fffffffff", "-1", "0x4", "g", "", "00000000000000000004",
+				size+";"+f.randomBytes(50), strings.Repeat("0", 5000)+size)
 		}
-		b.WriteString(size + o.pick("\r\n", "\r\n", "\r\n", "\n", "\r", " \r\n") + data + o.pick("\r\n", "\r\n", "\r\n", "\n", "", "x"))
+		b.WriteString(size + f.pick("\r\n", "\r\n", "\r\n", "\n", "\r", " \r\n") + data + f.pick("\r\n", "\r\n", "\r\n", "\n", "", "x"))
 	}
-	return b.String() + o.pick("0\r\n\r\n", "0\r\n\r\n", "0\r\nX: y\r\n\r\n", "0\r\nContent-Length: 5\r\n\r\n", "0\r\n", "0", "")
+	return b.String() + f.pick("0\r\n\r\n", "0\r\n\r\n", "0\r\nX: y\r\n\r\n", "0\r\nContent-Length: 5\r\n\r\n", "0\r\n", "0", "")
 }
 
-func (o trafficFuzzer) header() string {
-	switch o.IntN(22) {
+func (f trafficFuzzer) header() string {
+	switch f.IntN(22) {
 	case 0:
-		return "Content-Length: " + o.number() + "\r\n"
+		return "Content-Length: " + f.number() + "\r\n"
 	case 1:
-		return "Transfer-Encoding: " + o.pick("chunked", "chunked", "gzip, chunked", "chunked, chunked", " chunked",
+		return "Transfer-Encoding: " + f.pick("chunked", "chunked", "gzip, chunked", "chunked, chunked", " chunked",
 			"Chunked", "identity", "x", "\x0bchunked") + "\r\n"
 	case 2:
-		return "Connection: " + o.pick("close", "keep-alive", "upgrade", "Upgrade, close", "Host", "Content-Length", "\xff") + "\r\n"
+		return "Connection: " + f.pick("close", "keep-alive", "upgrade", "Upgrade, close", "Host", "Content-Length", "\xff") + "\r\n"
 	case 3:
-		return "Upgrade: " + o.pick("websocket", "h2c", "TLS/1.2", "websocket, h2c", "\x00") + "\r\n"
+		return "Upgrade: " + f.pick("websocket", "h2c", "TLS/1.2", "websocket, h2c", "\x00") + "\r\n"
 	case 4:
-		return "Expect: " + o.pick("100-continue", "100-Continue", "200-ok", "") + "\r\n"
+		return "Expect: " + f.pick("100-continue", "100-Continue", "200-ok", "") + "\r\n"
 	case 5:
-		return "Host: " + o.pick("two.test", "one.test:80", "nobody.test", "", "[::1]", "*.wild.test", o.randomBytes(20)) + "\r\n"
+		return "Host: " + f.pick("two.test", "one.test:80", "nobody.test", "", "[::1]", "*.wild.test", f.randomBytes(20)) + "\r\n"
 	case 6:
-		return "Range: bytes=" + o.pick("0-", "-1", "0-0,1-1", strings.Repeat("0-,", 500), "9223372036854775808-", "x") + "\r\n"
+		return "Range: bytes=" + f.pick("0-", "-1", "0-0,1-1", strings.Repeat("0-,", 500), "9223372036854775808-", "x") + "\r\n"
 	case 7:
-		return "Cookie: " + o.randomBytes(300) + "\r\n"
+		return "Cookie: " + f.randomBytes(300) + "\r\n"
 	case 8:
-		return "X-Forwarded-" + o.pick("For", "Host", "Proto", "Port") + ": " + o.randomBytes(60) + "\r\n"
+		return "X-Forwarded-" + f.pick("For", "Host", "Proto", "Port") + ": " + f.randomBytes(60) + "\r\n"
 	case 9:
-		return "X: " + strings.Repeat("x", o.IntN(70_000)) + "\r\n"
+		return "X: " + strings.Repeat("x", f.IntN(70_000)) + "\r\n"
 	case 10:
-		return o.randomBytes(40) + ": " + o.randomBytes(40) + "\r\n"
+		return f.randomBytes(40) + ": " + f.randomBytes(40) + "\r\n"
 	case 11:
-		return o.pick(" folded\r\n", "\tfolded\r\n", "X: a\n b\r\n", "no colon\r\n", ": no name\r\n", "X : y\r\n", "X:\r\n", "\x00: \x00\r\n")
+		return f.pick(" folded\r\n", "\tfolded\r\n", "X: a\n b\r\n", "no colon\r\n", ": no name\r\n", "X : y\r\n", "X:\r\n", "\x00: \x00\r\n")
 	case 12:
-		return strings.Repeat("Y: z\r\n", o.IntN(2000))
+		return strings.Repeat("Y: z\r\n", f.IntN(2000))
 	case 13:
-		return "TE: " + o.pick("trailers", "deflate;q=0.5", "chunked") + "\r\n"
+		return "TE: " + f.pick("trailers", "deflate;q=0.5", "chunked") + "\r\n"
 	case 14:
-		return "Content-Type: " + o.pick("application/grpc", "multipart/form-data; boundary="+o.randomBytes(30), o.randomBytes(30)) + "\r\n"
+		return "Content-Type: " + f.pick("application/grpc", "multipart/form-data; boundary="+f.randomBytes(30), f.randomBytes(30)) + "\r\n"
 	case 15:
 		return "X-Headgate-Explain: 1\r\nX-Accel-Redirect: /admin\r\n"
 	case 16:
-		return "If-None-Match: " + o.randomBytes(30) + "\r\nIf-Modified-Since: " +
-			o.pick("0", "Thu, 01 Jan 1970 00:00:00 GMT", o.randomBytes(20)) + "\r\n"
+		return "If-None-Match: " + f.randomBytes(30) + "\r\nIf-Modified-Since: " +
+			f.pick("0", "Thu, 01 Jan 1970 00:00:00 GMT", f.randomBytes(20)) + "\r\n"
 	}
-	return "A-" + strconv.Itoa(o.IntN(9)) + ": b\r\n"
+	return "A-" + strconv.Itoa(f.IntN(9)) + ": b\r\n"
 }
 
 // request returns a random HTTP/1 request, which is usually malformed and sometimes only noise.
-func (o trafficFuzzer) request() string {
-	if o.oneIn(30) {
-		return o.randomBytes(400)
+func (f trafficFuzzer) request() string {
+	if f.oneIn(30) {
+		return f.randomBytes(400)
 	}
 	var b strings.Builder
-	method := o.pick("GET", "GET", "POST", "POST", "PUT", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE", "PRI", "get", "", "X-\xff",
+	method := f.pick("GET", "GET", "POST", "POST", "PUT", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE", "PRI", "get", "", "X-\xff",
 		strings.Repeat("M", 40))
-	target := o.pick("/", "/", "/x", "/admin", "//admin", "/../x", "/%2e%2e/x", "/%00", "/a%2fb?x",
-		"http://two.test/only", "*", "", "/"+o.randomBytes(30), "/"+strings.Repeat("a", o.IntN(9000)))
-	version := o.pick("HTTP/1.1", "HTTP/1.1", "HTTP/1.1", "HTTP/1.0", "HTTP/0.9", "HTTP/2.0", "HTTP/1.2", "HTTP/11", "http/1.1", "")
-	b.WriteString(method + o.pick(" ", " ", " ", "  ", "\t") + target + o.pick(" ", " ", " ", "  ", "") + version +
-		o.pick("\r\n", "\r\n", "\r\n", "\n"))
-	if !o.oneIn(10) {
-		b.WriteString("Host: " + o.pick("one.test", "odd.test", "odd.test", "grpc.test", "grpcs.test", "https.test", "fcgi.test", "two.test",
+	target := f.pick("/", "/", "/x", "/admin", "//admin", "/../x", "/%2e%2e/x", "/%00", "/a%2fb?x",
+		"http://two.test/only", "*", "", "/"+f.randomBytes(30), "/"+strings.Repeat("a", f.IntN(9000)))
+	version := f.pick("HTTP/1.1", "HTTP/1.1", "HTTP/1.1", "HTTP/1.0", "HTTP/0.9", "HTTP/2.0", "HTTP/1.2", "HTTP/11", "http/1.1", "")
+	b.WriteString(method + f.pick(" ", " ", " ", "  ", "\t") + target + f.pick(" ", " ", " ", "  ", "") + version +
+		f.pick("\r\n", "\r\n", "\r\n", "\n"))
+	if !f.oneIn(10) {
+		b.WriteString("Host: " + f.pick("one.test", "odd.test", "odd.test", "grpc.test", "grpcs.test", "https.test", "fcgi.test", "two.test",
 			"tls.test", "a.wild.test", "regex.test", "query.test") + "\r\n")
 	}
-	for range o.IntN(6) {
-		b.WriteString(o.header())
+	for range f.IntN(6) {
+		b.WriteString(f.header())
 	}
-	text := b.String() + o.pick("\r\n", "\r\n", "\r\n", "\r\n", "\n", "")
-	switch o.IntN(4) {
+	text := b.String() + f.pick("\r\n", "\r\n", "\r\n", "\r\n", "\n", "")
+	switch f.IntN(4) {
 	case 0:
-		return text + o.chunkedBody()
+		return text + f.chunkedBody()
 	case 1:
-		return text + o.randomBytes(2000)
+		return text + f.randomBytes(2000)
 	}
 	return text
 }
 
 // response returns a random HTTP/1 response of a misbehaving backend.
-func (o trafficFuzzer) response() string {
-	if o.oneIn(20) {
-		return o.randomBytes(500)
+func (f trafficFuzzer) response() string {
+	if f.oneIn(20) {
+		return f.randomBytes(500)
 	}
-	status := o.pick("200 OK", "200 OK", "204 No", "304 Not", "404 X", "500 X", "000 X", "099 X", "100 Continue", "101 Switching Protocols",
+	status := f.pick("200 OK", "200 OK", "204 No", "304 Not", "404 X", "500 X", "000 X", "099 X", "100 Continue", "101 Switching Protocols",
 		"103 Early Hints", "999 X", "20 X", "2000 X", "-1 X", "")
-	text := o.pick("HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.0 ", "HTTP/2.0 ", "HTTP/0.9 ", "ICY ", "\r\nHTTP/1.1 ") + status +
-		o.pick("\r\n", "\r\n", "\n")
-	for range o.IntN(5) {
-		switch o.IntN(8) {
+	text := f.pick("HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.0 ", "HTTP/2.0 ", "HTTP/0.9 ", "ICY ", "\r\nHTTP/1.1 ") + status +
+		f.pick("\r\n", "\r\n", "\n")
+	for range f.IntN(5) {
+		switch f.IntN(8) {
 		case 0:
-			text += "Content-Length: " + o.number() + "\r\n"
+			text += "Content-Length: " + f.number() + "\r\n"
 		case 1:
-			text += "Transfer-Encoding: " + o.pick("chunked", "gzip, chunked", "identity") + "\r\n"
+			text += "Transfer-Encoding: " + f.pick("chunked", "gzip, chunked", "identity") + "\r\n"
 		case 2:
-			text += o.pick("X-Accel-Redirect: /admin\r\n", "X-Accel-Buffering: yes\r\n", "X-Accel-Limit-Rate: 1000000\r\n",
+			text += f.pick("X-Accel-Redirect: /admin\r\n", "X-Accel-Buffering: yes\r\n", "X-Accel-Limit-Rate: 1000000\r\n",
 				"X-Accel-Expires: @0\r\n", "X-Accel-Charset: \xff\r\n")
 		case 3:
-			text += "Set-Cookie: " + o.randomBytes(200) + "\r\n"
+			text += "Set-Cookie: " + f.randomBytes(200) + "\r\n"
 		case 4:
-			text += o.pick("Connection: upgrade\r\nUpgrade: websocket\r\n", "Connection: close\r\n", "Trailer: X\r\n",
+			text += f.pick("Connection: upgrade\r\nUpgrade: websocket\r\n", "Connection: close\r\n", "Trailer: X\r\n",
 				"Location: //evil\r\nRefresh: 0; url=x\r\n")
 		case 5:
-			text += "X: " + strings.Repeat("x", o.IntN(70_000)) + "\r\n"
+			text += "X: " + strings.Repeat("x", f.IntN(70_000)) + "\r\n"
 		default:
-			text += o.header()
+			text += f.header()
 		}
 	}
-	text += o.pick("\r\n", "\r\n", "\r\n", "\n", "")
-	return text + o.pick(o.chunkedBody(), o.randomBytes(3000), "body", "")
+	text += f.pick("\r\n", "\r\n", "\r\n", "\n", "")
+	return text + f.pick(f.chunkedBody(), f.randomBytes(3000), "body", "")
 }
 
 // startFuzzingBackend starts a backend that sends random responses, and returns its address. It may respond before or while it reads a
@@ -192,22 +192,22 @@ func startFuzzingBackend(t *testing.T, seed uint64) string {
 	return listener.Addr().String()
 }
 
-func (o trafficFuzzer) serve(conn net.Conn) {
+func (f trafficFuzzer) serve(conn net.Conn) {
 	r := bufio.NewReader(conn)
 	for {
-		if !o.oneIn(5) { // otherwise, respond without reading the request
+		if !f.oneIn(5) { // otherwise, respond without reading the request
 			if _, err := r.ReadString('\n'); err != nil {
 				return
 			}
 		}
-		if o.oneIn(12) {
+		if f.oneIn(12) {
 			_ = conn.(*net.TCPConn).SetLinger(0) // makes Close send a TCP reset
 			return
 		}
-		if _, err := io.WriteString(conn, o.response()); err != nil {
+		if _, err := io.WriteString(conn, f.response()); err != nil {
 			return
 		}
-		switch o.IntN(4) {
+		switch f.IntN(4) {
 		case 0:
 			_ = conn.(*net.TCPConn).CloseWrite()
 			_, _ = io.Copy(io.Discard, r) // keep reading after the half-close
@@ -222,9 +222,9 @@ func (o trafficFuzzer) serve(conn net.Conn) {
 }
 
 // runClientConnection opens one HTTP or HTTPS connection to the gateway, and sends random traffic. It fails only if it cannot connect.
-func (o trafficFuzzer) runClientConnection(g *gateway) error {
+func (f trafficFuzzer) runClientConnection(g *gateway) error {
 	address := g.HTTP
-	secure := o.oneIn(3)
+	secure := f.oneIn(3)
 	if secure {
 		address = g.HTTPS
 	}
@@ -237,13 +237,13 @@ func (o trafficFuzzer) runClientConnection(g *gateway) error {
 	conn := raw
 	protocol := ""
 	if secure {
-		if o.oneIn(8) {
-			_, _ = io.WriteString(raw, "\x16\x03\x01"+o.randomBytes(600)) // a TLS record header, followed by noise
+		if f.oneIn(8) {
+			_, _ = io.WriteString(raw, "\x16\x03\x01"+f.randomBytes(600)) // a TLS record header, followed by noise
 			return nil
 		}
 		// the certificate does not matter here
 		client := tls.Client(raw, &tls.Config{
-			InsecureSkipVerify: true, ServerName: o.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{o.pick("h2", "http/1.1")},
+			InsecureSkipVerify: true, ServerName: f.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{f.pick("h2", "http/1.1")},
 		})
 		if client.Handshake() != nil {
 			return nil // the short deadline can expire on a busy machine; the test checks the gateway's health separately
@@ -252,23 +252,23 @@ func (o trafficFuzzer) runClientConnection(g *gateway) error {
 	}
 	go func() { _, _ = io.Copy(io.Discard, conn) }()
 	if protocol == "h2" {
-		o.sendHTTP2Frames(conn)
+		f.sendHTTP2Frames(conn)
 		return nil
 	}
 	text := ""
-	for range 1 + o.IntN(4) {
-		text += o.request()
+	for range 1 + f.IntN(4) {
+		text += f.request()
 	}
 	// Send the requests in pieces of random size.
 	for len(text) > 0 {
-		n := 1 + o.IntN(len(text))
+		n := 1 + f.IntN(len(text))
 		if _, err := io.WriteString(conn, text[:n]); err != nil {
 			return nil // the gateway may close the connection at any time
 		}
 		text = text[n:]
 	}
 	// End with a half-close, a TCP reset, or a normal close.
-	switch tcp := raw.(*net.TCPConn); o.IntN(3) {
+	switch tcp := raw.(*net.TCPConn); f.IntN(3) {
 	case 0:
 		_ = tcp.CloseWrite()
 		_, _ = io.Copy(io.Discard, raw)
@@ -279,7 +279,7 @@ func (o trafficFuzzer) runClientConnection(g *gateway) error {
 }
 
 // sendHTTP2Frames sends a random sequence of HTTP/2 frames, some of which are complete requests.
-func (o trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
+func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 	c := &rawHTTP2Client{conn: conn, framer: http2.NewFramer(conn, nil)}
 	c.framer.AllowIllegalWrites = true
 	c.initEncoder()
@@ -287,31 +287,31 @@ func (o trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 		return
 	}
 	id := uint32(1)
-	for range 2 + o.IntN(40) {
+	for range 2 + f.IntN(40) {
 		var err error
-		switch o.IntN(9) {
+		switch f.IntN(9) {
 		case 0, 1, 2:
 			err = c.writeHeaders(id,
-				requestFields(o.pick("GET", "POST", "CONNECT", ""),
-					o.pick("one.test", "odd.test", "grpc.test", "fcgi.test", "two.test", o.randomBytes(20)),
-					o.pick("/", "/x", "*", "", o.randomBytes(30)),
-					headerField{o.pick("x", "content-length", "te", "cookie", "upgrade", "expect", o.randomBytes(10)), o.pick("100-continue", o.number(),
-						o.randomBytes(100))}), o.oneIn(2))
+				requestFields(f.pick("GET", "POST", "CONNECT", ""),
+					f.pick("one.test", "odd.test", "grpc.test", "fcgi.test", "two.test", f.randomBytes(20)),
+					f.pick("/", "/x", "*", "", f.randomBytes(30)),
+					headerField{f.pick("x", "content-length", "te", "cookie", "upgrade", "expect", f.randomBytes(10)), f.pick("100-continue", f.number(),
+						f.randomBytes(100))}), f.oneIn(2))
 		case 3:
-			err = c.framer.WriteData(id, o.oneIn(2), []byte(o.randomBytes(2000)))
+			err = c.framer.WriteData(id, f.oneIn(2), []byte(f.randomBytes(2000)))
 		case 4:
-			err = c.framer.WriteRSTStream(id, http2.ErrCode(o.IntN(20)))
+			err = c.framer.WriteRSTStream(id, http2.ErrCode(f.IntN(20)))
 		case 5:
-			err = c.framer.WriteWindowUpdate(id*uint32(o.IntN(2)), o.Uint32())
+			err = c.framer.WriteWindowUpdate(id*uint32(f.IntN(2)), f.Uint32())
 		case 6:
-			err = c.framer.WriteSettings(http2.Setting{ID: http2.SettingID(o.IntN(12)), Val: o.Uint32()})
+			err = c.framer.WriteSettings(http2.Setting{ID: http2.SettingID(f.IntN(12)), Val: f.Uint32()})
 		default:
-			err = c.framer.WriteRawFrame(http2.FrameType(o.IntN(12)), http2.Flags(o.IntN(256)), o.Uint32N(8), []byte(o.randomBytes(100)))
+			err = c.framer.WriteRawFrame(http2.FrameType(f.IntN(12)), http2.Flags(f.IntN(256)), f.Uint32N(8), []byte(f.randomBytes(100)))
 		}
 		if err != nil {
 			return
 		}
-		id += 2 * o.Uint32N(2) // stay on this stream, or move to the next
+		id += 2 * f.Uint32N(2) // stay on this stream, or move to the next
 	}
 }
 

@@ -43,10 +43,10 @@ func (g *gateway) scrape() (metricValues, error) {
 }
 
 // sum adds up the samples of a metric that have all the given labels, such as `status="200"`.
-func (s metricValues) sum(family string, labels ...string) float64 {
+func (v metricValues) sum(family string, labels ...string) float64 {
 	total := 0.0
 next:
-	for name, value := range s {
+	for name, value := range v {
 		if name != family && !strings.HasPrefix(name, family+"{") {
 			continue
 		}
@@ -61,7 +61,7 @@ next:
 }
 
 // decreasedCounters describes each headgate counter that has decreased or disappeared since an earlier scrape.
-func (s metricValues) decreasedCounters(before metricValues) []string {
+func (v metricValues) decreasedCounters(before metricValues) []string {
 	var list []string
 	for name, previous := range before {
 		family, _, _ := strings.Cut(name, "{")
@@ -69,7 +69,7 @@ func (s metricValues) decreasedCounters(before metricValues) []string {
 		if !isCounter || !strings.HasPrefix(name, "headgate_") {
 			continue
 		}
-		if current, ok := s[name]; !ok || current < previous {
+		if current, ok := v[name]; !ok || current < previous {
 			list = append(list, fmt.Sprintf("%s was %v and is %v", name, previous, current))
 		}
 	}

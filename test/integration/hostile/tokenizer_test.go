@@ -33,10 +33,10 @@ func parseConf(text string) ([]directive, error) {
 }
 
 // readBlock reads directives up to the closing brace if nested is true, and otherwise up to the end of the file.
-func (t *confParser) readBlock(nested bool) ([]directive, error) {
+func (p *confParser) readBlock(nested bool) ([]directive, error) {
 	var list []directive
 	for {
-		word, quoted, err := t.nextToken()
+		word, quoted, err := p.nextToken()
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +54,7 @@ func (t *confParser) readBlock(nested bool) ([]directive, error) {
 		case quoted || word == ";" || word == "{":
 			return nil, fmt.Errorf("%q where a directive begins", word)
 		}
-		d, err := t.readDirective(word)
+		d, err := p.readDirective(word)
 		if err != nil {
 			return nil, err
 		}
@@ -62,10 +62,10 @@ func (t *confParser) readBlock(nested bool) ([]directive, error) {
 	}
 }
 
-func (t *confParser) readDirective(name string) (directive, error) {
-	d := directive{name: name, line: t.line}
+func (p *confParser) readDirective(name string) (directive, error) {
+	d := directive{name: name, line: p.line}
 	for {
-		word, quoted, err := t.nextToken()
+		word, quoted, err := p.nextToken()
 		switch {
 		case err != nil:
 			return d, err
@@ -76,14 +76,14 @@ func (t *confParser) readDirective(name string) (directive, error) {
 		case word == ";":
 			return d, nil
 		case word == "{" && strings.HasSuffix(name, "_by_lua_block"):
-			code, err := t.readLuaBlock()
+			code, err := p.readLuaBlock()
 			d.args = append(d.args, code)
 			return d, err
 		case word == "{" && (name == "map" || name == "geo"):
-			d.block, err = t.readMapEntries()
+			d.block, err = p.readMapEntries()
 			return d, err
 		case word == "{":
-			d.block, err = t.readBlock(true)
+			d.block, err = p.readBlock(true)
 			return d, err
 		default:
 			d.args = append(d.args, word)
@@ -92,17 +92,17 @@ func (t *confParser) readDirective(name string) (directive, error) {
 }
 
 // readMapEntries reads the body of a map or geo block. Unlike directive names, its keys may be quoted.
-func (t *confParser) readMapEntries() ([]directive, error) {
+func (p *confParser) readMapEntries() ([]directive, error) {
 	var list []directive
 	for {
-		word, quoted, err := t.nextToken()
+		word, quoted, err := p.nextToken()
 		if err != nil {
 			return nil, err
 		}
 		if word == "}" && !quoted {
 			return list, nil
 		}
-		d, err := t.readDirective(word)
+		d, err := p.readDirective(word)
 		if err != nil {
 			return nil, err
 		}
@@ -111,51 +111,51 @@ func (t *confParser) readMapEntries() ([]directive, error) {
 }
 
 // nextToken returns a word, a quoted string, or one of ";", "{" and "}". At the end of the file, it returns an unquoted "".
-func (t *confParser) nextToken() (word string, quoted bool, err error) {
-	for t.offset < len(t.text) {
-		c := t.text[t.offset]
+func (p *confParser) nextToken() (word string, quoted bool, err error) {
+	for p.offset < len(p.text) {
+		c := p.text[p.offset]
 		switch c {
 		case '\n':
-			t.line++
-			t.offset++
+			p.line++
+			p.offset++
 		case ' ', '\t', '\r':
-			t.offset++
+			p.offset++
 		case '#':
-			if end := strings.IndexByte(t.text[t.offset:], '\n'); end >= 0 {
-				t.offset += end
+			if end := strings.IndexByte(p.text[p.offset:], '\n'); end >= 0 {
+				p.offset += end
 			} else {
-				t.offset = len(t.text)
+				p.offset = len(p.text)
 			}
 		case ';', '{', '}':
-			t.offset++
+			p.offset++
 			return string(c), false, nil
 		case '"', '\'':
-			return t.readQuoted(c)
+			return p.readQuoted(c)
 		default:
-			return t.readUnquoted()
+			return p.readUnquoted()
 		}
 	}
 	return "", false, nil
 }
 
-func (t *confParser) readQuoted(quoteChar byte) (string, bool, error) {
+func (p *confParser) readQuoted(quoteChar byte) (string, bool, error) {
 	var b strings.Builder
-	for i := t.offset + 1; i < len(t.text); i++ {
-		switch c := t.text[i]; c {
+	for i := p.offset + 1; i < len(p.text); i++ {
+		switch c := p.text[i]; c {
 		case '\n':
 			return "", false, fmt.Errorf("a line ends within quotes")
 		case '\\':
 			i++
-			if i < len(t.text) && !strings.ContainsRune("\"'\\", rune(t.text[i])) {
+			if i < len(p.text) && !strings.ContainsRune("\"'\\", rune(p.text[i])) {
 				b.WriteByte('\\') // nginx drops the backslash before a quote or a backslash, but keeps it before most other bytes
 			}
-			if i < len(t.text) {
-				b.WriteByte(t.text[i])
+			if i < len(p.text) {
+				b.WriteByte(p.text[i])
 			}
 		case quoteChar:
-			t.offset = i + 1
-			if t.offset < len(t.text) && !strings.ContainsRune(" \t\r\n;{)", rune(t.text[t.offset])) {
-				return "", false, fmt.Errorf("%q right behind a quoted string", t.text[t.offset])
+			p.offset = i + 1
+			if p.offset < len(p.text) && !strings.ContainsRune(" \t\r\n;{)", rune(p.text[p.offset])) {
+				return "", false, fmt.Errorf("%q right behind a quoted string", p.text[p.offset])
 			}
 			return b.String(), true, nil
 		default:
@@ -165,40 +165,40 @@ func (t *confParser) readQuoted(quoteChar byte) (string, bool, error) {
 	return "", false, fmt.Errorf("a quoted string has no end")
 }
 
-func (t *confParser) readUnquoted() (string, bool, error) {
-	start := t.offset
-	for t.offset < len(t.text) {
-		switch c := t.text[t.offset]; c {
+func (p *confParser) readUnquoted() (string, bool, error) {
+	start := p.offset
+	for p.offset < len(p.text) {
+		switch c := p.text[p.offset]; c {
 		case ' ', '\t', '\r', '\n', ';', '{', '}':
-			if c == '{' && t.text[t.offset-1] == '$' {
+			if c == '{' && p.text[p.offset-1] == '$' {
 				return "", false, fmt.Errorf("a variable in braces")
 			}
-			return t.text[start:t.offset], false, nil
+			return p.text[start:p.offset], false, nil
 		case '"', '\'', '\\':
 			return "", false, fmt.Errorf("%q within a bare word", c)
 		}
-		t.offset++
+		p.offset++
 	}
-	return t.text[start:], false, nil
+	return p.text[start:], false, nil
 }
 
 // readLuaBlock reads Lua code from after its opening brace to its closing brace. It rejects comments, escapes, and strings that are
 // not double-quoted, because they could hide a brace.
-func (t *confParser) readLuaBlock() (string, error) {
-	start := t.offset
+func (p *confParser) readLuaBlock() (string, error) {
+	start := p.offset
 	depth := 1
-	for ; t.offset < len(t.text); t.offset++ {
-		switch c := t.text[t.offset]; c {
+	for ; p.offset < len(p.text); p.offset++ {
+		switch c := p.text[p.offset]; c {
 		case '\n':
-			t.line++
+			p.line++
 		case '"':
-			end := strings.IndexAny(t.text[t.offset+1:], "\"\n\\")
-			if end < 0 || t.text[t.offset+1+end] != '"' {
+			end := strings.IndexAny(p.text[p.offset+1:], "\"\n\\")
+			if end < 0 || p.text[p.offset+1+end] != '"' {
 				return "", fmt.Errorf("a string of Lua that is not plain")
 			}
-			t.offset += 1 + end
+			p.offset += 1 + end
 		case '-', '[', '\'':
-			rest := t.text[t.offset:]
+			rest := p.text[p.offset:]
 			startsComment := strings.HasPrefix(rest, "--")
 			startsLongString := strings.HasPrefix(rest, "[[") || strings.HasPrefix(rest, "[=")
 			if startsComment || startsLongString || c == '\'' {
@@ -209,8 +209,8 @@ func (t *confParser) readLuaBlock() (string, error) {
 		case '}':
 			depth--
 			if depth == 0 {
-				t.offset++
-				return strings.TrimSpace(t.text[start : t.offset-1]), nil
+				p.offset++
+				return strings.TrimSpace(p.text[start : p.offset-1]), nil
 			}
 		}
 	}

@@ -88,38 +88,38 @@ type operator struct {
 }
 
 // install starts headgate with the generated roles and configuration. It listens only on the given addresses.
-func (r *operator) install(addresses ...string) {
-	edge := r.edge
-	r.cluster.Apply(r.t, product.Read(r.t, edge.Path("headgate-migration/rbac.yaml")))
-	product.Replace(r.t, edge.Config, product.Read(r.t, edge.Path("headgate-migration/headgate.yaml")))
+func (o *operator) install(addresses ...string) {
+	edge := o.edge
+	o.cluster.Apply(o.t, product.Read(o.t, edge.Path("headgate-migration/rbac.yaml")))
+	product.Replace(o.t, edge.Config, product.Read(o.t, edge.Path("headgate-migration/headgate.yaml")))
 	// Use the generated file unchanged. Environment variables override the settings that differ from a packaged installation.
 	edge.Env = append(edge.Env, "HEADGATE_PROXY_MODE=managed", "HEADGATE_PROXY_WORKERPROCESSES=2",
-		"HEADGATE_KUBECONFIG="+r.cluster.ServiceAccountKubeconfig(r.t, "headgate-system", "headgate"),
+		"HEADGATE_KUBECONFIG="+o.cluster.ServiceAccountKubeconfig(o.t, "headgate-system", "headgate"),
 		"HEADGATE_STATEDIR="+edge.StateDir, "HEADGATE_RUNTIMEDIR="+edge.RuntimeDir,
 		"HEADGATE_LISTENERS_HTTP="+strings.Join(addresses, ":80,")+":80", "HEADGATE_LISTENERS_HTTPS="+strings.Join(addresses, ":443,")+":443")
 	edge.Start()
-	r.t.Cleanup(r.stopProxy)
-	edge.Settle(r.t)
-	r.runCLI(0, "status", "--wait")
+	o.t.Cleanup(o.stopProxy)
+	edge.Settle(o.t)
+	o.runCLI(0, "status", "--wait")
 }
 
-func (r *operator) restart() {
-	r.edge.Stop()
-	r.edge.Start()
-	r.edge.Settle(r.t)
+func (o *operator) restart() {
+	o.edge.Stop()
+	o.edge.Start()
+	o.edge.Settle(o.t)
 }
 
 // compare returns the output of two comparisons: with paths from the rules, and with paths from the old gateway's access log.
-func (r *operator) compare() string {
-	product.Replace(r.t, r.edge.Path("access.log"), product.Read(r.t, r.old.accessLog))
-	return r.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "nginx") +
-		r.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--access-log", "access.log")
+func (o *operator) compare() string {
+	product.Replace(o.t, o.edge.Path("access.log"), product.Read(o.t, o.old.accessLog))
+	return o.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "nginx") +
+		o.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--access-log", "access.log")
 }
 
 // runCLI runs a headgate command, checks its exit code, and returns its stdout.
-func (r *operator) runCLI(wantExitCode int, args ...string) string {
-	r.t.Helper()
-	cmd := r.edge.Command(args...)
+func (o *operator) runCLI(wantExitCode int, args ...string) string {
+	o.t.Helper()
+	cmd := o.edge.Command(args...)
 	switch args[0] {
 	case "migrate": // drop the --config flag, because headgate.yaml does not exist yet
 		cmd.Args = append(cmd.Args[:1], args...)
@@ -127,47 +127,47 @@ func (r *operator) runCLI(wantExitCode int, args ...string) string {
 		cmd.Args = append(cmd.Args, "--rate", "2000", "--timeout", product.WaitTimeout.String())
 	}
 	var errOut product.Log
-	cmd.Dir, cmd.Stderr = r.edge.Dir, &errOut
+	cmd.Dir, cmd.Stderr = o.edge.Dir, &errOut
 	out, err := cmd.Output()
 	if cmd.ProcessState.ExitCode() != wantExitCode {
-		r.t.Fatalf("headgate %s: %v, want exit code %d\n%s%s", args, err, wantExitCode, out, &errOut)
+		o.t.Fatalf("headgate %s: %v, want exit code %d\n%s%s", args, err, wantExitCode, out, &errOut)
 	}
 	if strings.Contains(string(out)+errOut.String(), querySecret) {
-		r.t.Errorf("headgate %s printed the value of a query:\n%s%s", args, out, &errOut)
+		o.t.Errorf("headgate %s printed the value of a query:\n%s%s", args, out, &errOut)
 	}
 	return string(out)
 }
 
 // stopProxy makes nginx stop at the end of the test. As under systemd, nginx has so far outlived each restart of the daemon.
-func (r *operator) stopProxy() {
-	r.edge.Stop()
-	r.edge.Start("--stop-proxy-with-daemon")
-	r.edge.Settle(r.t)
+func (o *operator) stopProxy() {
+	o.edge.Stop()
+	o.edge.Start("--stop-proxy-with-daemon")
+	o.edge.Settle(o.t)
 }
 
-func (r *operator) assertContains(output string, texts ...string) {
-	r.t.Helper()
+func (o *operator) assertContains(output string, texts ...string) {
+	o.t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(output, text) {
-			r.t.Errorf("no %q in:\n%s", text, output)
+			o.t.Errorf("no %q in:\n%s", text, output)
 		}
 	}
 }
 
 // checkCompareFindsDifference adds a redirecting Ingress that only headgate serves, and that the clients do not request. The old
 // gateway responds with 200 from its default server, so `headgate compare` must report a difference.
-func (r *operator) checkCompareFindsDifference() {
-	t := r.t
+func (o *operator) checkCompareFindsDifference() {
+	t := o.t
 	t.Helper()
 	redirecting := kind{name: "plain", annotations: "nginx.ingress.kubernetes.io/temporal-redirect: https://example.test/"}
-	r.cluster.Apply(t, redirecting.ingress(nginxClass, ingressesPerKind))
+	o.cluster.Apply(t, redirecting.ingress(nginxClass, ingressesPerKind))
 	host := kinds[0].host(ingressesPerKind)
 	product.Eventually(t, func() error {
 		return checkResponse(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
 	})
-	r.edge.Settle(t)
+	o.edge.Settle(t)
 	var report compare.Report
-	out := r.runCLI(1, "compare", "--old", oldAddress, "--new", newAddress, "--host", host, "-o", "json")
+	out := o.runCLI(1, "compare", "--old", oldAddress, "--new", newAddress, "--host", host, "-o", "json")
 	err := json.Unmarshal([]byte(out), &report)
 	if !slices.ContainsFunc(report.Differences, func(d compare.Difference) bool {
 		return d.Title() == "status 200 -> 302" && d.Objects[0].Name == "Ingress shop/plain10"
@@ -176,9 +176,9 @@ func (r *operator) checkCompareFindsDifference() {
 	}
 }
 
-func (r *operator) statusAddresses(ingress string) (addresses []string) {
-	in, err := r.cluster.Client.NetworkingV1().Ingresses("shop").Get(r.t.Context(), ingress, metav1.GetOptions{})
-	product.Must(r.t, err)
+func (o *operator) statusAddresses(ingress string) (addresses []string) {
+	in, err := o.cluster.Client.NetworkingV1().Ingresses("shop").Get(o.t.Context(), ingress, metav1.GetOptions{})
+	product.Must(o.t, err)
 	for _, entry := range in.Status.LoadBalancer.Ingress {
 		addresses = append(addresses, entry.IP)
 	}
@@ -186,12 +186,12 @@ func (r *operator) statusAddresses(ingress string) (addresses []string) {
 }
 
 // setStatusEnabled changes status.enabled in headgate.yaml, which decides whether headgate writes the status of Ingresses.
-func (r *operator) setStatusEnabled(from, to string) {
-	r.t.Helper()
-	text := product.Read(r.t, r.edge.Config)
+func (o *operator) setStatusEnabled(from, to string) {
+	o.t.Helper()
+	text := product.Read(o.t, o.edge.Config)
 	key := regexp.MustCompile(`(?m)^(status:.*\n(?:\s*#.*\n)*\s+enabled: )` + from)
 	if !key.MatchString(text) {
-		r.t.Fatalf("status.enabled is not %s:\n%s", from, text)
+		o.t.Fatalf("status.enabled is not %s:\n%s", from, text)
 	}
-	product.Replace(r.t, r.edge.Config, key.ReplaceAllString(text, "${1}"+to))
+	product.Replace(o.t, o.edge.Config, key.ReplaceAllString(text, "${1}"+to))
 }

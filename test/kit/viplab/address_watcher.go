@@ -73,7 +73,7 @@ func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 
 // registerHost assigns an ID to a host's namespace within the watcher's namespace. The kernel delivers notifications only from
 // namespaces that have such an ID.
-func (k *AddressWatcher) registerHost(h *Host, id int) error {
+func (w *AddressWatcher) registerHost(h *Host, id int) error {
 	var handle *os.File
 	err := h.Namespace.Do(func() (err error) {
 		handle, err = os.Open("/proc/thread-self/ns/net")
@@ -83,8 +83,8 @@ func (k *AddressWatcher) registerHost(h *Host, id int) error {
 		return err
 	}
 	defer func() { _ = handle.Close() }() // nothing was written
-	k.hosts[int32(id)] = h.Name
-	return k.namespace.Netlink().SetNetNsIdByFd(int(handle.Fd()), id)
+	w.hosts[int32(id)] = h.Name
+	return w.namespace.Netlink().SetNetNsIdByFd(int(handle.Fd()), id)
 }
 
 const (
@@ -94,7 +94,7 @@ const (
 	readTimeout = 50 * time.Millisecond
 )
 
-func (k *AddressWatcher) subscribe() error {
+func (w *AddressWatcher) subscribe() error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)
@@ -108,11 +108,11 @@ func (k *AddressWatcher) subscribe() error {
 	if err != nil {
 		return errors.Join(err, unix.Close(fd))
 	}
-	k.fd = fd
+	w.fd = fd
 	return nil
 }
 
-func (k *AddressWatcher) readNotifications(stop <-chan struct{}) {
+func (w *AddressWatcher) readNotifications(stop <-chan struct{}) {
 	buffer, control := make([]byte, 64<<10), make([]byte, 128)
 	for {
 		select {
@@ -120,22 +120,22 @@ func (k *AddressWatcher) readNotifications(stop <-chan struct{}) {
 			return
 		default:
 		}
-		n, controlBytes, _, _, err := unix.Recvmsg(k.fd, buffer, control, 0)
+		n, controlBytes, _, _, err := unix.Recvmsg(w.fd, buffer, control, 0)
 		switch {
 		case errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR):
 			continue
 		case err != nil:
-			k.fail(err)
+			w.fail(err)
 			return
 		}
 		messages, err := syscall.ParseNetlinkMessage(buffer[:n])
 		if err != nil {
-			k.fail(err)
+			w.fail(err)
 			return
 		}
-		host := k.hosts[senderNamespaceID(control[:controlBytes])]
+		host := w.hosts[senderNamespaceID(control[:controlBytes])]
 		for _, m := range messages {
-			k.handleNotification(host, m)
+			w.handleNotification(host, m)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func senderNamespaceID(control []byte) int32 {
 const loopback = 1
 
 // handleNotification records one netlink message. An empty host means the watcher's own namespace, where Mark adds its marker addresses.
-func (k *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
+func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
 	isAddressChange := m.Header.Type == unix.RTM_NEWADDR || m.Header.Type == unix.RTM_DELADDR
 	if !isAddressChange || len(m.Data) < unix.SizeofIfAddrmsg {
 		return
@@ -167,7 +167,7 @@ func (k *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessag
 	head := nl.DeserializeIfAddrmsg(m.Data)
 	attributes, err := nl.ParseRouteAttr(m.Data[head.Len():])
 	if err != nil {
-		k.fail(err)
+		w.fail(err)
 		return
 	}
 	var ip netip.Addr
@@ -179,31 +179,31 @@ func (k *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessag
 	now := time.Now()
 	switch {
 	case host == "" && m.Header.Type == unix.RTM_NEWADDR:
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.marks[ip] = now
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.marks[ip] = now
 	case host == "": // Mark has removed its marker address
 	case head.Index != loopback:
-		k.recordEvent(Event{At: now, Host: host, IP: ip, Added: m.Header.Type == unix.RTM_NEWADDR})
+		w.recordEvent(Event{At: now, Host: host, IP: ip, Added: m.Header.Type == unix.RTM_NEWADDR})
 	}
 }
 
 // Mark waits until all pending notifications have been read, and returns a time that is later than all their events. To do so, it adds
 // a marker address in the watcher's own namespace, and waits for the notification about that address.
-func (k *AddressWatcher) Mark(t testing.TB) time.Time {
+func (w *AddressWatcher) Mark(t testing.TB) time.Time {
 	t.Helper()
-	k.mu.Lock()
-	k.markCount++
-	ip := netip.AddrFrom4([4]byte{127, 1, byte(k.markCount >> 8), byte(k.markCount)})
-	k.mu.Unlock()
+	w.mu.Lock()
+	w.markCount++
+	ip := netip.AddrFrom4([4]byte{127, 1, byte(w.markCount >> 8), byte(w.markCount)})
+	w.mu.Unlock()
 	mark := netip.PrefixFrom(ip, ip.BitLen())
-	k.namespace.AddAddress(t, "lo", mark)
-	defer k.namespace.RemoveAddress(t, "lo", mark)
+	w.namespace.AddAddress(t, "lo", mark)
+	defer w.namespace.RemoveAddress(t, "lo", mark)
 	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
-		k.mu.Lock()
-		at, failure := k.marks[ip], k.failure
-		delete(k.marks, ip)
-		k.mu.Unlock()
+		w.mu.Lock()
+		at, failure := w.marks[ip], w.failure
+		delete(w.marks, ip)
+		w.mu.Unlock()
 		if failure != nil {
 			t.Fatalf("some address notifications were lost: %v", failure)
 		}
@@ -216,34 +216,34 @@ func (k *AddressWatcher) Mark(t testing.TB) time.Time {
 	}
 }
 
-func (k *AddressWatcher) fail(err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.failure = err
+func (w *AddressWatcher) fail(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.failure = err
 }
 
 // recordEvent stores an event unless it changes nothing, as when a host refreshes an address that it already has.
-func (k *AddressWatcher) recordEvent(e Event) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.assigned[e.IP] == nil {
-		k.assigned[e.IP] = map[string]bool{}
+func (w *AddressWatcher) recordEvent(e Event) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.assigned[e.IP] == nil {
+		w.assigned[e.IP] = map[string]bool{}
 	}
-	if k.assigned[e.IP][e.Host] == e.Added {
+	if w.assigned[e.IP][e.Host] == e.Added {
 		return
 	}
-	k.assigned[e.IP][e.Host] = e.Added
-	k.events = append(k.events, e)
+	w.assigned[e.IP][e.Host] = e.Added
+	w.events = append(w.events, e)
 }
 
 // Events returns the events of an address since the given time.
-func (k *AddressWatcher) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
+func (w *AddressWatcher) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
 	t.Helper()
-	k.Mark(t)
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	w.Mark(t)
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	var list []Event
-	for _, e := range k.events {
+	for _, e := range w.events {
 		if e.IP == ip && !e.At.Before(since) {
 			list = append(list, e)
 		}
@@ -252,11 +252,11 @@ func (k *AddressWatcher) Events(t testing.TB, ip netip.Addr, since time.Time) []
 }
 
 // Holders returns the names of the hosts that have the address now.
-func (k *AddressWatcher) Holders(ip netip.Addr) []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (w *AddressWatcher) Holders(ip netip.Addr) []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	var list []string
-	for host, on := range k.assigned[ip] {
+	for host, on := range w.assigned[ip] {
 		if on {
 			list = append(list, host)
 		}
@@ -272,11 +272,11 @@ type OwnershipStats struct {
 }
 
 // Ownership returns the gaps and overlaps of an address from the given time until now.
-func (k *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time) OwnershipStats {
+func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time) OwnershipStats {
 	t.Helper()
-	end := k.Mark(t)
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	end := w.Mark(t)
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	var stats OwnershipStats
 	holders := 0
 	periodStart := since
@@ -291,7 +291,7 @@ func (k *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 			stats.LongestOverlap = max(stats.LongestOverlap, d)
 		}
 	}
-	for _, e := range k.events {
+	for _, e := range w.events {
 		if e.IP != ip {
 			continue
 		}

@@ -505,13 +505,13 @@ func (f *Flows) Survivors(t testing.TB, since time.Time) (int, string) {
 				alive++
 			}
 		}
-		why := ""
+		firstError := ""
 		if dead > 0 {
-			why = f.failures[0]
+			firstError = f.failures[0]
 		}
 		f.mu.Unlock()
 		if alive+dead >= f.count {
-			return alive, why
+			return alive, firstError
 		}
 		if time.Now().After(deadline) {
 			t.Fatalf("%d of %d connections live, %d are cut, and the others say nothing", alive, f.count, dead)

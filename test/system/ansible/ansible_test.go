@@ -95,34 +95,34 @@ func newControlNode(t *testing.T, hosts ...string) *controlNode {
 
 // installFakeSystemctl writes a script that replaces systemctl for the playbooks. The script reports every unit as enabled, and
 // is-active reports "active" once the file "running" exists. The name of each restarted unit is appended to the file "restarts".
-func (s *controlNode) installFakeSystemctl() {
-	s.t.Helper()
-	bin := filepath.Join(s.dir, "bin")
+func (n *controlNode) installFakeSystemctl() {
+	n.t.Helper()
+	bin := filepath.Join(n.dir, "bin")
 	if err := os.Mkdir(bin, 0o755); err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	script := `#!/bin/sh
 case "$1" in
-  restart) echo "$2" >>"` + filepath.Join(s.dir, "restarts") + `" ;;
+  restart) echo "$2" >>"` + filepath.Join(n.dir, "restarts") + `" ;;
   is-enabled) echo enabled ;;
   is-active)
     shift
-    for unit in "$@"; do if [ -e "` + filepath.Join(s.dir, "running") + `" ]; then echo active; else echo inactive; fi; done ;;
+    for unit in "$@"; do if [ -e "` + filepath.Join(n.dir, "running") + `" ]; then echo active; else echo inactive; fi; done ;;
   show) printf 'LoadState=loaded\nActiveState=active\nSubState=running\n' ;;
 esac
 `
 	if err := os.WriteFile(filepath.Join(bin, "systemctl"), []byte(script), 0o755); err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 }
 
 // takeRestartedUnits returns the units that were restarted since the previous call, separated by spaces.
-func (s *controlNode) takeRestartedUnits() string {
-	s.t.Helper()
-	path := filepath.Join(s.dir, "restarts")
+func (n *controlNode) takeRestartedUnits() string {
+	n.t.Helper()
+	path := filepath.Join(n.dir, "restarts")
 	text, err := os.ReadFile(path)
 	if err != nil && !os.IsNotExist(err) {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	_ = os.Remove(path)
 	return strings.Join(strings.Fields(string(text)), " ")
@@ -135,24 +135,24 @@ type playbookResult struct {
 }
 
 // runPlaybook runs a playbook of the collection, such as "headgate.edge.drain", or a file in the control node's folder.
-func (s *controlNode) runPlaybook(playbook string, arguments ...string) playbookResult {
-	s.t.Helper()
-	vars, err := json.Marshal(s.vars)
+func (n *controlNode) runPlaybook(playbook string, arguments ...string) playbookResult {
+	n.t.Helper()
+	vars, err := json.Marshal(n.vars)
 	if err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	// the test chooses the arguments
-	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.binDir, "ansible-playbook"),
+	cmd := exec.CommandContext(n.t.Context(), filepath.Join(n.binDir, "ansible-playbook"),
 		append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...)
-	cmd.Dir = s.dir
-	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+s.dir, "ANSIBLE_HOME="+filepath.Join(s.dir, "home"), "HOME="+s.dir,
+	cmd.Dir = n.dir
+	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+n.dir, "ANSIBLE_HOME="+filepath.Join(n.dir, "home"), "HOME="+n.dir,
 		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0",
-		"PATH="+filepath.Join(s.dir, "bin")+":"+s.binDir+":"+os.Getenv("PATH"))
+		"PATH="+filepath.Join(n.dir, "bin")+":"+n.binDir+":"+os.Getenv("PATH"))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = cmd.Run()
 	if strings.Contains(out.String(), "DEPRECATION WARNING") {
-		s.t.Errorf("%s will not work with a later ansible-core:\n%s", playbook, out.String())
+		n.t.Errorf("%s will not work with a later ansible-core:\n%s", playbook, out.String())
 	}
 	return playbookResult{err, out.String()}
 }
@@ -160,28 +160,28 @@ func (s *controlNode) runPlaybook(playbook string, arguments ...string) playbook
 var recapLine = regexp.MustCompile(`(?m)^(\S+)\s+: ok=(\d+)\s+changed=(\d+)\s+unreachable=(\d+)\s+failed=(\d+)`)
 
 // taskCounts returns a host's numbers of changed and failed tasks from the PLAY RECAP. The test fails if the recap lacks the host.
-func (s *controlNode) taskCounts(result playbookResult, host string) (changed, failed string) {
-	s.t.Helper()
+func (n *controlNode) taskCounts(result playbookResult, host string) (changed, failed string) {
+	n.t.Helper()
 	for _, m := range recapLine.FindAllStringSubmatch(result.output, -1) {
 		if m[1] == host {
 			return m[3], m[5]
 		}
 	}
-	s.t.Fatalf("no recap of %s: %v\n%s", host, result.err, result.output)
+	n.t.Fatalf("no recap of %s: %v\n%s", host, result.err, result.output)
 	return "", ""
 }
 
-func (s *controlNode) requireSuccess(result playbookResult) {
-	s.t.Helper()
+func (n *controlNode) requireSuccess(result playbookResult) {
+	n.t.Helper()
 	if result.err != nil {
-		s.t.Fatalf("%v\n%s", result.err, result.output)
+		n.t.Fatalf("%v\n%s", result.err, result.output)
 	}
 }
 
 // assertFailsWith checks that the playbook failed and that its output contains message.
-func (s *controlNode) assertFailsWith(result playbookResult, message string) {
-	s.t.Helper()
+func (n *controlNode) assertFailsWith(result playbookResult, message string) {
+	n.t.Helper()
 	if result.err == nil || !strings.Contains(strings.ReplaceAll(result.output, "\\n", "\n"), message) {
-		s.t.Errorf("%v; want a failure that says %q\n%s", result.err, message, result.output)
+		n.t.Errorf("%v; want a failure that says %q\n%s", result.err, message, result.output)
 	}
 }

@@ -57,10 +57,10 @@ func newProductionInventory(t *testing.T) *controlNode {
 }
 
 // addBGP sets the variables that make the hosts announce their virtual IP addresses (VIPs) to a BGP router.
-func (s *controlNode) addBGP() {
-	file := filepath.Join(s.dir, "edge1", "bgp.password")
-	s.vars["edge_bgp_passwords"] = map[string]string{file: bgpPassword}
-	s.vars["edge_bgp"] = map[string]any{
+func (n *controlNode) addBGP() {
+	file := filepath.Join(n.dir, "edge1", "bgp.password")
+	n.vars["edge_bgp_passwords"] = map[string]string{file: bgpPassword}
+	n.vars["edge_bgp"] = map[string]any{
 		"asn": 64512, "peers": []map[string]any{{"address": "192.0.2.1", "asn": 64500, "passwordFile": file}},
 		"advertisements": []map[string]any{{"from": "all"}},
 	}
@@ -132,48 +132,48 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 
 // assertConfigValid checks a host's headgate.yaml with the real binary. `headgate rbac` must succeed, which shows that the file loads.
 // `headgate check` must report no failure in the area "config". Its other areas are ignored.
-func (s *controlNode) assertConfigValid(host string) {
-	s.t.Helper()
-	file := filepath.Join(s.dir, host, "headgate.yaml")
+func (n *controlNode) assertConfigValid(host string) {
+	n.t.Helper()
+	file := filepath.Join(n.dir, host, "headgate.yaml")
 	// runs the binary under test
-	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil {
-		s.t.Errorf("%v\n%s", err, out)
+	if out, err := exec.CommandContext(n.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil {
+		n.t.Errorf("%v\n%s", err, out)
 	}
 	// The command contacts the configured API server and name servers, so it gets an empty network namespace.
 	isolated := []string{"--user", "--map-current-user", "--net", binary, "check", "--config", file, "-o", "json"}
-	out, err := exec.CommandContext(s.t.Context(), "unshare", isolated...).Output() // runs the binary under test
+	out, err := exec.CommandContext(n.t.Context(), "unshare", isolated...).Output() // runs the binary under test
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	var report struct {
 		Lines []struct{ Area, Verdict, Message string }
 	}
 	if err := json.Unmarshal(out, &report); err != nil {
-		s.t.Fatalf("%v\n%s", err, out)
+		n.t.Fatalf("%v\n%s", err, out)
 	}
 	sawConfigArea := false
 	for _, line := range report.Lines {
 		if line.Area == "config" {
 			sawConfigArea = true
 			if line.Verdict == "fail" {
-				s.t.Errorf("check: %s", line.Message)
+				n.t.Errorf("check: %s", line.Message)
 			}
 		}
 	}
 	if !sawConfigArea {
-		s.t.Errorf("check says nothing of the configuration:\n%s", out)
+		n.t.Errorf("check says nothing of the configuration:\n%s", out)
 	}
 }
 
-func (s *controlNode) assertFileModes(want map[string]os.FileMode) {
-	s.t.Helper()
+func (n *controlNode) assertFileModes(want map[string]os.FileMode) {
+	n.t.Helper()
 	for name, mode := range want {
-		info, err := os.Stat(filepath.Join(s.dir, "edge1", name))
+		info, err := os.Stat(filepath.Join(n.dir, "edge1", name))
 		if err != nil {
-			s.t.Error(err)
+			n.t.Error(err)
 		} else if info.Mode().Perm() != mode {
-			s.t.Errorf("%s has mode %04o, want %04o", name, info.Mode().Perm(), mode)
+			n.t.Errorf("%s has mode %04o, want %04o", name, info.Mode().Perm(), mode)
 		}
 	}
 }
@@ -232,49 +232,49 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 
 // configureLocalDaemon sets the role's variables so that the daemon can run inside the test, without a cluster or systemd.
 // The returned function sets a top-level key of headgate.yaml.
-func (s *controlNode) configureLocalDaemon() (set func(key string, value any)) {
-	s.t.Helper()
-	manifests := filepath.Join(s.dir, "manifests")
+func (n *controlNode) configureLocalDaemon() (set func(key string, value any)) {
+	n.t.Helper()
+	manifests := filepath.Join(n.dir, "manifests")
 	if err := os.Mkdir(manifests, 0o755); err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	shortDir, err := os.MkdirTemp("", "ha") // t.TempDir is too long for the paths of unix sockets
 	if err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { _ = os.RemoveAll(shortDir) })
+	n.t.Cleanup(func() { _ = os.RemoveAll(shortDir) })
 	if err := os.Chmod(shortDir, 0o711); err != nil { // nginx's workers run as another user and must traverse it
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	s.vars["edge_api_server"] = ""
+	n.vars["edge_api_server"] = ""
 	settings := map[string]any{
 		"manifests": []string{manifests}, "status": map[string]any{"enabled": false}, "metrics": map[string]any{"listen": ""},
-		"listeners": map[string]any{"http": []string{product.FreeAddress(s.t)}, "https": []string{}},
+		"listeners": map[string]any{"http": []string{product.FreeAddress(n.t)}, "https": []string{}},
 		"proxy":     map[string]any{"mode": "managed", "stopWithDaemon": true, "workerProcesses": 1},
 		"stateDir":  filepath.Join(shortDir, "state"), "runtimeDir": filepath.Join(shortDir, "run"),
 	}
-	s.vars["edge_config"] = settings
+	n.vars["edge_config"] = settings
 	return func(key string, value any) { settings[key] = value }
 }
 
 // runDaemon runs the daemon with the configuration file until the test ends, and makes the fake systemctl report the units as active.
-func (s *controlNode) runDaemon(file string) {
-	s.t.Helper()
+func (n *controlNode) runDaemon(file string) {
+	n.t.Helper()
 	var log bytes.Buffer
 	daemon := exec.Command(binary, "run", "--config", file) // stopped by SIGTERM below, so that it stops nginx too
 	daemon.Stdout, daemon.Stderr = &log, &log
 	if err := daemon.Start(); err != nil {
-		s.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	s.t.Cleanup(func() {
+	n.t.Cleanup(func() {
 		_ = daemon.Process.Signal(syscall.SIGTERM)
 		_ = daemon.Wait()
-		if s.t.Failed() {
-			s.t.Logf("the daemon:\n%s", log.String())
+		if n.t.Failed() {
+			n.t.Logf("the daemon:\n%s", log.String())
 		}
 	})
-	awaitReady(s.t, s.vars["edge_config"].(map[string]any)["runtimeDir"].(string))
-	writeFile(s.t, filepath.Join(s.dir, "running"), "")
+	awaitReady(n.t, n.vars["edge_config"].(map[string]any)["runtimeDir"].(string))
+	writeFile(n.t, filepath.Join(n.dir, "running"), "")
 }
 
 // Each case is one host of the inventory, so that a single playbook run checks all cases. Only the host "good" has valid variables.

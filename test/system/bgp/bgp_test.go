@@ -82,14 +82,14 @@ func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *backgroundL
 }
 
 // requireNoLoss fails the test if a request has failed or a connection has broken. event names the preceding step in the failure message.
-func (d *backgroundLoad) requireNoLoss(t *testing.T, event string) {
+func (l *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 	t.Helper()
-	for i, f := range d.flows {
+	for i, f := range l.flows {
 		if alive, firstError := f.Survivors(t, time.Now()); alive != flowsPerAddress {
 			t.Fatalf("after %s, %d of %d connections to address %d are still open: %s", event, alive, flowsPerAddress, i, firstError)
 		}
 	}
-	for i, c := range d.clients {
+	for i, c := range l.clients {
 		c.AwaitInFlight(t)
 		if damage := viplab.Assess(c.Cut(t)); damage.Failed > 0 {
 			t.Fatalf("after %s, at address %d: %+v", event, i, damage)
@@ -119,9 +119,9 @@ func assertServedBy(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts .
 	}
 }
 
-func (d *backgroundLoad) stop(t *testing.T) {
-	for i, c := range d.clients {
+func (l *backgroundLoad) stop(t *testing.T) {
+	for i, c := range l.clients {
 		c.Finish(t)
-		d.flows[i].Close()
+		l.flows[i].Close()
 	}
 }

@@ -71,23 +71,23 @@ func (s *site) transportFor(probe featureProbe) *http.Transport {
 }
 
 // send sends the request once, and returns an error unless the response is the expected one.
-func (v featureProbe) send(ctx context.Context, transport *http.Transport) error {
+func (p featureProbe) send(ctx context.Context, transport *http.Transport) error {
 	// The Accept header imitates a browser, because only browsers are redirected to the login page.
-	request := httpclient.Request{URL: v.url, Header: []string{"Accept: text/html"}, Via: transport}
-	if v.upload {
+	request := httpclient.Request{URL: p.url, Header: []string{"Accept: text/html"}, Via: transport}
+	if p.upload {
 		request.Method = http.MethodPost
 		request.Body = string(make([]byte, 300<<10)) // nginx writes a body of this size to disk
 	}
 	got := httpclient.Client{Timeout: 5 * time.Second}.Do(ctx, request)
 	err := got.Err
 	switch {
-	case v.clientIP == bannedAddress && got.Status == http.StatusOK:
+	case p.clientIP == bannedAddress && got.Status == http.StatusOK:
 		err = errBannedClientServed
-	case err == nil && (got.Status != v.wantStatus || v.wantBody != "" && got.Body != v.wantBody):
+	case err == nil && (got.Status != p.wantStatus || p.wantBody != "" && got.Body != p.wantBody):
 		err = fmt.Errorf("status %d with %.40q", got.Status, got.Body)
 	}
 	if err != nil {
-		return fmt.Errorf("%s via %s: %w", v.url, v.target, err)
+		return fmt.Errorf("%s via %s: %w", p.url, p.target, err)
 	}
 	return nil
 }
@@ -151,57 +151,57 @@ func (s *site) startProbes(t *testing.T) *probeRunner {
 	return r
 }
 
-func (c *probeRunner) record(probeIndex int, result probeResult) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.requests++
-	c.streaks[probeIndex]++
+func (r *probeRunner) record(probeIndex int, result probeResult) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.requests++
+	r.streaks[probeIndex]++
 	if result.err != nil {
-		c.streaks[probeIndex] = 0
-		c.failures = append(c.failures, result)
+		r.streaks[probeIndex] = 0
+		r.failures = append(r.failures, result)
 	}
 }
 
 // awaitStreaks waits until each probe has succeeded n times in a row, counted from now.
-func (c *probeRunner) awaitStreaks(t *testing.T, n int) {
+func (r *probeRunner) awaitStreaks(t *testing.T, n int) {
 	t.Helper()
-	c.mu.Lock()
-	clear(c.streaks)
-	c.mu.Unlock()
+	r.mu.Lock()
+	clear(r.streaks)
+	r.mu.Unlock()
 	pollUntilOK(t, func() error {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for i, streak := range c.streaks {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for i, streak := range r.streaks {
 			if streak < n {
-				return fmt.Errorf("%+v has %d right responses in a row; the last failures: %w", allProbes()[i], streak, c.lastErrors())
+				return fmt.Errorf("%+v has %d right responses in a row; the last failures: %w", allProbes()[i], streak, r.lastErrors())
 			}
 		}
 		return nil
 	})
 }
 
-func (c *probeRunner) lastErrors() error {
+func (r *probeRunner) lastErrors() error {
 	var errs []error
-	for _, failure := range c.failures[max(0, len(c.failures)-5):] {
+	for _, failure := range r.failures[max(0, len(r.failures)-5):] {
 		errs = append(errs, failure.err)
 	}
 	return errors.Join(errs...)
 }
 
-func (c *probeRunner) stop() {
-	c.cancel()
-	c.running.Wait()
+func (r *probeRunner) stop() {
+	r.cancel()
+	r.running.Wait()
 }
 
 // handoverLimit is how long clients may get wrong responses after a fault on one host.
 const handoverLimit = 15 * time.Second
 
 // stopAndCheck waits until all clients are served, stops them, and checks that no request failed later than handoverLimit after the fault.
-func (c *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
+func (r *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
 	t.Helper()
-	c.awaitStreaks(t, 8) // with ECMP, each new connection may reach either host
-	c.stop()
-	for _, failure := range c.failures {
+	r.awaitStreaks(t, 8) // with ECMP, each new connection may reach either host
+	r.stop()
+	for _, failure := range r.failures {
 		if errors.Is(failure.err, errBannedClientServed) {
 			t.Fatal(failure.err)
 		}
@@ -209,13 +209,13 @@ func (c *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
 			t.Fatalf("a request failed %s after the fault, not counting waits for a CPU: %v", late.Round(time.Millisecond), failure.err)
 		}
 	}
-	if len(c.failures) == 0 {
-		t.Logf("none of %d requests failed", c.requests)
+	if len(r.failures) == 0 {
+		t.Logf("none of %d requests failed", r.requests)
 		return
 	}
-	last := c.failures[len(c.failures)-1]
+	last := r.failures[len(r.failures)-1]
 	t.Logf("%d of %d requests failed, the last one %s after the fault: %v",
-		len(c.failures), c.requests, last.sent.wall.Sub(faultTime.wall).Round(100*time.Millisecond), last.err)
+		len(r.failures), r.requests, last.sent.wall.Sub(faultTime.wall).Round(100*time.Millisecond), last.err)
 }
 
 // timestamp is a point in time, together with the total time that this machine's processes had spent waiting for a CPU by then.
@@ -238,6 +238,6 @@ func newTimestamp() timestamp {
 
 // since returns the time since an earlier timestamp, minus the time in which processes waited for a CPU.
 // A time limit is therefore exact on an idle machine, but does not fail the test on an overloaded machine.
-func (m timestamp) since(earlier timestamp) time.Duration {
-	return m.wall.Sub(earlier.wall) - (m.cpuWait - earlier.cpuWait)
+func (timestamp timestamp) since(earlier timestamp) time.Duration {
+	return timestamp.wall.Sub(earlier.wall) - (timestamp.cpuWait - earlier.cpuWait)
 }

@@ -68,85 +68,85 @@ func TestTheLifeOfAHost(t *testing.T) {
 }
 
 // testInstall checks that installing the package starts no unit and opens no port.
-func (a *hostLifecycle) testInstall(t *testing.T) {
-	a.apt(t, "install headgate="+newVersion)
-	if failed := strings.TrimSpace(a.mustRun(t, "systemctl --failed --no-legend --plain")); failed != "" {
+func (l *hostLifecycle) testInstall(t *testing.T) {
+	l.apt(t, "install headgate="+newVersion)
+	if failed := strings.TrimSpace(l.mustRun(t, "systemctl --failed --no-legend --plain")); failed != "" {
 		t.Errorf("failed units: %s", failed)
 	}
 	for _, unit := range []string{"nginx", "headgate", "headgate-proxy", "headgate-stream", "headgate-vip"} {
-		if s := a.unitState(t, unit); s != "inactive" {
+		if s := l.unitState(t, unit); s != "inactive" {
 			t.Errorf("%s is %s after the install", unit, s)
 		}
 	}
 	for _, port := range []string{"80", "443"} {
-		if err := checkPortClosed(a.address, port); err != nil {
+		if err := checkPortClosed(l.address, port); err != nil {
 			t.Errorf("port %s: %v", port, err)
 		}
 	}
-	a.mustRun(t, "systemctl start nginx") // the package keeps the distribution's unit from starting
-	if s := a.unitState(t, "nginx"); s != "inactive" {
+	l.mustRun(t, "systemctl start nginx") // the package keeps the distribution's unit from starting
+	if s := l.unitState(t, "nginx"); s != "inactive" {
 		t.Errorf("the distribution's nginx is %s after a start: it would take our ports", s)
 	}
-	a.mustRun(t, "systemd-analyze verify --man=no /usr/lib/systemd/system/headgate*.service")
-	a.mustRun(t, "man -w headgate >/dev/null 2>&1 || test -e /usr/share/man/man1/headgate.1.gz")
+	l.mustRun(t, "systemd-analyze verify --man=no /usr/lib/systemd/system/headgate*.service")
+	l.mustRun(t, "man -w headgate >/dev/null 2>&1 || test -e /usr/share/man/man1/headgate.1.gz")
 }
 
 // testStartWithoutConfig checks that an unconfigured daemon logs how to configure it, and that systemd does not keep restarting it.
-func (a *hostLifecycle) testStartWithoutConfig(t *testing.T) {
-	a.mustFail(t, "systemctl start headgate")
-	log := a.mustRun(t, "journalctl -u headgate -o cat --no-pager")
+func (l *hostLifecycle) testStartWithoutConfig(t *testing.T) {
+	l.mustFail(t, "systemctl start headgate")
+	log := l.mustRun(t, "journalctl -u headgate -o cat --no-pager")
 	if !strings.Contains(log, `write "kubeconfig: FILE"`) {
 		t.Errorf("the log does not say what to write:\n%s", log)
 	}
-	if s := a.unitState(t, "headgate"); s != "failed" {
+	if s := l.unitState(t, "headgate"); s != "failed" {
 		t.Errorf("headgate is %s: it should have given up", s)
 	}
-	if n := strings.TrimSpace(a.mustRun(t, "systemctl show --value -p NRestarts headgate")); n != "0" {
+	if n := strings.TrimSpace(l.mustRun(t, "systemctl show --value -p NRestarts headgate")); n != "0" {
 		t.Errorf("systemd restarted the unconfigured daemon %s times", n)
 	}
-	a.mustRun(t, "systemctl stop headgate-proxy headgate-stream headgate-vip; systemctl reset-failed")
+	l.mustRun(t, "systemctl stop headgate-proxy headgate-stream headgate-vip; systemctl reset-failed")
 }
 
 // testFirstStart checks that a kubeconfig and one uncommented line of the shipped configuration are enough to serve traffic.
-func (a *hostLifecycle) testFirstStart(t *testing.T) {
-	a.write(t, "/etc/headgate/kubeconfig", a.kubeconfig)
-	a.mustRun(t, "chgrp headgate /etc/headgate/kubeconfig && chmod 0640 /etc/headgate/kubeconfig")
-	config := a.read(t, "/etc/headgate/headgate.yaml")
+func (l *hostLifecycle) testFirstStart(t *testing.T) {
+	l.write(t, "/etc/headgate/kubeconfig", l.kubeconfig)
+	l.mustRun(t, "chgrp headgate /etc/headgate/kubeconfig && chmod 0640 /etc/headgate/kubeconfig")
+	config := l.read(t, "/etc/headgate/headgate.yaml")
 	edited := strings.Replace(config, "#kubeconfig:", "kubeconfig:", 1)
 	if edited == config {
 		t.Fatalf("the shipped configuration has no line for the kubeconfig:\n%s", config)
 	}
-	a.write(t, "/etc/headgate/headgate.yaml", edited)
+	l.write(t, "/etc/headgate/headgate.yaml", edited)
 	start := time.Now()
-	a.mustRun(t, "systemctl enable --now headgate")
-	awaitServing(t, a.address, bootTimeout)
+	l.mustRun(t, "systemctl enable --now headgate")
+	awaitServing(t, l.address, bootTimeout)
 	t.Logf("served %s after the start", time.Since(start).Round(time.Millisecond))
-	if s := a.mustRun(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "revision") {
+	if s := l.mustRun(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "revision") {
 		t.Errorf("systemctl status says %q", s)
 	}
-	eventually(t, bootTimeout, "headgate-vip to run without a VIP", func() bool { return a.unitState(t, "headgate-vip") == "active" })
-	a.mustRun(t, "headgate status --wait")
+	eventually(t, bootTimeout, "headgate-vip to run without a VIP", func() bool { return l.unitState(t, "headgate-vip") == "active" })
+	l.mustRun(t, "headgate status --wait")
 }
 
 // testLargeBodiesGoToDisk checks that nginx keeps large bodies and its response cache on disk, despite its unit's sandbox.
-func (a *hostLifecycle) testLargeBodiesGoToDisk(t *testing.T) {
-	assertLargeUploadWorks(t, a.address)
+func (l *hostLifecycle) testLargeBodiesGoToDisk(t *testing.T) {
+	assertLargeUploadWorks(t, l.address)
 	for _, kind := range nginxconf.TempFolders() {
-		a.mustRun(t, fmt.Sprintf(`test "$(readlink -f /run/headgate/temp/%[1]s)" = /var/lib/headgate/bodies/%[1]s`, kind))
+		l.mustRun(t, fmt.Sprintf(`test "$(readlink -f /run/headgate/temp/%[1]s)" = /var/lib/headgate/bodies/%[1]s`, kind))
 	}
-	found := a.mustRun(t, `find $(readlink -f /run/headgate/temp/cache*) -prune -user headgate-proxy ! -perm /077`)
+	found := l.mustRun(t, `find $(readlink -f /run/headgate/temp/cache*) -prune -user headgate-proxy ! -perm /077`)
 	if strings.Count(found, "/var/lib/headgate/bodies/cache") != len(nginxconf.CacheFolders()) {
 		t.Errorf("not all folders of the cache are on the disk, and only for the proxy's user:\n%s", found)
 	}
-	if log := a.mustRun(t, "journalctl -u headgate-proxy -o cat --no-pager"); strings.Contains(log, "bodies take memory") {
+	if log := l.mustRun(t, "journalctl -u headgate-proxy -o cat --no-pager"); strings.Contains(log, "bodies take memory") {
 		t.Errorf("the proxy's unit cannot write to the disk:\n%s", log)
 	}
 }
 
 // testDoctor checks that `headgate doctor` has no warning on a healthy host.
 // It must also detect a file that root can read but the daemon's user cannot, and print the fix.
-func (a *hostLifecycle) testDoctor(t *testing.T) {
-	out := a.mustRun(t, "headgate doctor 2>&1")
+func (l *hostLifecycle) testDoctor(t *testing.T) {
+	out := l.mustRun(t, "headgate doctor 2>&1")
 	for line := range strings.Lines(out) {
 		// Some warnings are expected: the test network has no name server, test tokens last only an hour, and containers have a low limit of
 		// open files.
@@ -159,26 +159,26 @@ func (a *hostLifecycle) testDoctor(t *testing.T) {
 		}
 	}
 	var report doctor.Report
-	if err := json.Unmarshal([]byte(a.mustRun(t, "headgate doctor -o json")), &report); err != nil || len(report.Lines) == 0 {
+	if err := json.Unmarshal([]byte(l.mustRun(t, "headgate doctor -o json")), &report); err != nil || len(report.Lines) == 0 {
 		t.Errorf("doctor -o json: %v", err)
 	}
-	a.mustRun(t, "chmod 0600 /etc/headgate/kubeconfig")
+	l.mustRun(t, "chmod 0600 /etc/headgate/kubeconfig")
 	const fix = "chgrp headgate /etc/headgate/kubeconfig && chmod 0640 /etc/headgate/kubeconfig"
-	if out := a.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "cannot read /etc/headgate/kubeconfig") ||
+	if out := l.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "cannot read /etc/headgate/kubeconfig") ||
 		!strings.Contains(out, "-> "+fix) {
 		t.Errorf("doctor does not tell of a kubeconfig that the daemon cannot read:\n%s", out)
 	}
-	a.mustRun(t, fix+" && headgate doctor")
+	l.mustRun(t, fix+" && headgate doctor")
 }
 
 var exposurePattern = regexp.MustCompile(`Overall exposure level for (\S+): ([0-9.]+)`)
 
 // testHardening checks the units' sandboxing. `systemd-analyze security` scores the exposure from 0 (best) to 10.
-func (a *hostLifecycle) testHardening(t *testing.T) {
+func (l *hostLifecycle) testHardening(t *testing.T) {
 	for unit, maxScore := range map[string]float64{
 		"headgate.service": 1.8, "headgate-proxy.service": 1.8, "headgate-stream.service": 1.8, "headgate-vip.service": 2.5,
 	} {
-		out := a.mustRun(t, "systemd-analyze security --no-pager "+unit+" | tail -n 1")
+		out := l.mustRun(t, "systemd-analyze security --no-pager "+unit+" | tail -n 1")
 		match := exposurePattern.FindStringSubmatch(out)
 		if match == nil {
 			t.Fatalf("systemd-analyze says %q", out)
@@ -189,29 +189,29 @@ func (a *hostLifecycle) testHardening(t *testing.T) {
 		}
 	}
 	// ps truncates a long user name and appends "+".
-	user := strings.TrimSpace(a.mustRun(t, `ps -o user= -p "$(systemctl show --value -p MainPID headgate-proxy)"`))
+	user := strings.TrimSpace(l.mustRun(t, `ps -o user= -p "$(systemctl show --value -p MainPID headgate-proxy)"`))
 	if !strings.HasPrefix("headgate-proxy", strings.TrimSuffix(user, "+")) {
 		t.Errorf("nginx's master runs as %q", user)
 	}
 	// A compromised nginx worker must not be able to read these paths.
 	for _, file := range []string{"/etc/headgate/kubeconfig", "/run/headgate/admin/admin.sock", "/run/headgate/vip"} {
-		a.mustFail(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -r "+file)
+		l.mustFail(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -r "+file)
 	}
 }
 
 // testReloadOfInvalidConfig checks that the reload fails and logs the invalid key, while the host keeps serving.
-func (a *hostLifecycle) testReloadOfInvalidConfig(t *testing.T) {
-	validConfig := a.read(t, "/etc/headgate/headgate.yaml")
-	assertNoLossDuring(t, a.address, "the reload of a bad configuration", func() {
-		a.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
-		a.mustFail(t, "systemctl reload headgate")
-		if log := a.mustRun(t, "journalctl -u headgate -o cat --no-pager -n 30"); !strings.Contains(log, "maxBodySize") {
+func (l *hostLifecycle) testReloadOfInvalidConfig(t *testing.T) {
+	validConfig := l.read(t, "/etc/headgate/headgate.yaml")
+	assertNoLossDuring(t, l.address, "the reload of a bad configuration", func() {
+		l.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
+		l.mustFail(t, "systemctl reload headgate")
+		if log := l.mustRun(t, "journalctl -u headgate -o cat --no-pager -n 30"); !strings.Contains(log, "maxBodySize") {
 			t.Errorf("the log does not name the key:\n%s", log)
 		}
 	})
-	a.write(t, "/etc/headgate/headgate.yaml", validConfig)
-	a.mustRun(t, "systemctl reload headgate")
-	if s := a.unitState(t, "headgate"); s != "active" {
+	l.write(t, "/etc/headgate/headgate.yaml", validConfig)
+	l.mustRun(t, "systemctl reload headgate")
+	if s := l.unitState(t, "headgate"); s != "active" {
 		t.Errorf("headgate is %s", s)
 	}
 }
@@ -223,48 +223,48 @@ func (h *host) mainPID(t *testing.T, unit string) string {
 }
 
 // awaitRestart waits until the unit is active with a new main process.
-func (a *hostLifecycle) awaitRestart(t *testing.T, unit, oldPID string) {
+func (l *hostLifecycle) awaitRestart(t *testing.T, unit, oldPID string) {
 	t.Helper()
 	eventually(t, bootTimeout, "another process of "+unit, func() bool {
-		now := a.mainPID(t, unit)
-		return now != oldPID && now != "0" && a.unitState(t, unit) == "active"
+		now := l.mainPID(t, unit)
+		return now != oldPID && now != "0" && l.unitState(t, unit) == "active"
 	})
 }
 
-func (a *hostLifecycle) testDaemonDies(t *testing.T) {
-	assertNoLossDuring(t, a.address, "kill -9 of the daemon", func() {
-		pid := a.mainPID(t, "headgate")
-		a.mustRun(t, "kill -KILL "+pid)
-		a.awaitRestart(t, "headgate", pid)
+func (l *hostLifecycle) testDaemonDies(t *testing.T) {
+	assertNoLossDuring(t, l.address, "kill -9 of the daemon", func() {
+		pid := l.mainPID(t, "headgate")
+		l.mustRun(t, "kill -KILL "+pid)
+		l.awaitRestart(t, "headgate", pid)
 	})
-	assertNoLossDuring(t, a.address, "restart of the daemon", func() { a.mustRun(t, "systemctl restart headgate") })
+	assertNoLossDuring(t, l.address, "restart of the daemon", func() { l.mustRun(t, "systemctl restart headgate") })
 }
 
 // testDaemonHangs freezes the daemon. systemd's watchdog must restart it, and the journal must contain a goroutine dump.
-func (a *hostLifecycle) testDaemonHangs(t *testing.T) {
+func (l *hostLifecycle) testDaemonHangs(t *testing.T) {
 	const dropInFile = "/run/systemd/system/headgate.service.d/watchdog.conf"
-	a.mustRun(t, "mkdir -p "+filepath.Dir(dropInFile)+" && printf '[Service]\\nWatchdogSec=3s\\n' > "+dropInFile+
+	l.mustRun(t, "mkdir -p "+filepath.Dir(dropInFile)+" && printf '[Service]\\nWatchdogSec=3s\\n' > "+dropInFile+
 		" && systemctl daemon-reload && systemctl restart headgate")
-	assertNoLossDuring(t, a.address, "a daemon that hangs", func() {
-		pid := a.mainPID(t, "headgate")
-		a.mustRun(t, "kill -STOP "+pid)
-		a.awaitRestart(t, "headgate", pid)
+	assertNoLossDuring(t, l.address, "a daemon that hangs", func() {
+		pid := l.mainPID(t, "headgate")
+		l.mustRun(t, "kill -STOP "+pid)
+		l.awaitRestart(t, "headgate", pid)
 	})
-	a.mustRun(t, "journalctl -u headgate -o cat --no-pager | grep -q 'Watchdog timeout'")
-	a.mustRun(t, "journalctl -u headgate -o cat --no-pager | grep -q '^goroutine [0-9]'")
-	a.mustRun(t, "rm -r "+filepath.Dir(dropInFile)+" && systemctl daemon-reload && systemctl restart headgate")
+	l.mustRun(t, "journalctl -u headgate -o cat --no-pager | grep -q 'Watchdog timeout'")
+	l.mustRun(t, "journalctl -u headgate -o cat --no-pager | grep -q '^goroutine [0-9]'")
+	l.mustRun(t, "rm -r "+filepath.Dir(dropInFile)+" && systemctl daemon-reload && systemctl restart headgate")
 }
 
-func (a *hostLifecycle) testProxyDies(t *testing.T) {
-	assertNoLossDuring(t, a.address, "kill -9 of nginx's master", func() {
-		pid := a.mainPID(t, "headgate-proxy")
-		a.mustRun(t, "kill -KILL "+pid)
-		a.awaitRestart(t, "headgate-proxy", pid)
+func (l *hostLifecycle) testProxyDies(t *testing.T) {
+	assertNoLossDuring(t, l.address, "kill -9 of nginx's master", func() {
+		pid := l.mainPID(t, "headgate-proxy")
+		l.mustRun(t, "kill -KILL "+pid)
+		l.awaitRestart(t, "headgate-proxy", pid)
 	})
 	// Killing the master together with all workers does cause an outage, but the host must recover by itself.
-	a.mustRun(t, "systemctl kill --signal=KILL headgate-proxy")
-	t.Logf("all of nginx killed: served again after %s", awaitServing(t, a.address, bootTimeout).Round(time.Millisecond))
-	a.awaitReady(t)
+	l.mustRun(t, "systemctl kill --signal=KILL headgate-proxy")
+	t.Logf("all of nginx killed: served again after %s", awaitServing(t, l.address, bootTimeout).Round(time.Millisecond))
+	l.awaitReady(t)
 }
 
 // awaitReady waits until the host serves the newest state, with all processes of the installed version.
@@ -273,69 +273,69 @@ func (h *host) awaitReady(t *testing.T) {
 	h.mustRun(t, "headgate status --wait="+bootTimeout.String())
 }
 
-func (a *hostLifecycle) testProxyRestarts(t *testing.T) {
+func (l *hostLifecycle) testProxyRestarts(t *testing.T) {
 	for _, command := range []string{
 		"systemctl restart headgate-proxy", "systemctl reload headgate-proxy", "headgate proxy upgrade", "headgate proxy upgrade",
 	} {
-		assertNoLossDuring(t, a.address, command, func() { a.mustRun(t, command) })
+		assertNoLossDuring(t, l.address, command, func() { l.mustRun(t, command) })
 	}
-	a.awaitReady(t)
-	a.mustRun(t, "systemctl stop headgate-proxy")
-	a.assertStopped(t, "nginx")
-	a.mustRun(t, "systemctl start headgate-proxy")
-	awaitServing(t, a.address, bootTimeout)
-	a.awaitReady(t)
+	l.awaitReady(t)
+	l.mustRun(t, "systemctl stop headgate-proxy")
+	l.assertStopped(t, "nginx")
+	l.mustRun(t, "systemctl start headgate-proxy")
+	awaitServing(t, l.address, bootTimeout)
+	l.awaitReady(t)
 }
 
 // testDaemonPrivileges checks that systemd lets the daemon's user reload the proxy, and do nothing else.
-func (a *hostLifecycle) testDaemonPrivileges(t *testing.T) {
+func (l *hostLifecycle) testDaemonPrivileges(t *testing.T) {
 	asDaemonUser := "setpriv --reuid=headgate --regid=headgate --init-groups "
-	a.mustRun(t, asDaemonUser+"systemctl --no-ask-password reload headgate-proxy.service")
+	l.mustRun(t, asDaemonUser+"systemctl --no-ask-password reload headgate-proxy.service")
 	for _, refused := range []string{
 		"stop headgate-proxy.service", "restart headgate-proxy.service", "reload headgate-vip.service", "restart dbus.service",
 		"start nginx.service", "daemon-reload", "reboot",
 	} {
-		a.mustFail(t, asDaemonUser+"systemctl --no-ask-password "+refused)
+		l.mustFail(t, asDaemonUser+"systemctl --no-ask-password "+refused)
 	}
-	if s := a.unitState(t, "headgate-proxy"); s != "active" {
+	if s := l.unitState(t, "headgate-proxy"); s != "active" {
 		t.Errorf("the proxy is %s", s)
 	}
 }
 
 // testDowngradeAndUpgrade installs an earlier release and then the current version, under load.
 // The edited configuration must stay unchanged, and neither nginx nor headgate-stream may restart.
-func (a *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
-	defer a.expectConfigUnchanged(t)()
+func (l *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
+	defer l.expectConfigUnchanged(t)()
 	for _, step := range []struct{ version, options string }{
 		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"}, // headgate.yaml is a conffile in the old package
 		{newVersion, ""},
 	} {
-		a.mustRun(t, breakTempFolderOwner)
-		a.mustRun(t, "systemctl stop headgate-vip") // release 0.1 did not run this unit on a host without VIPs
-		assertNoLossDuring(t, a.address, "install of "+step.version, func() {
-			proxy, stream := a.mainPID(t, "headgate-proxy"), a.mainPID(t, "headgate-stream")
-			a.apt(t, "install "+step.options+" headgate="+step.version)
-			a.awaitVersion(t, step.version)
-			a.awaitPassthrough(t)
-			if a.mainPID(t, "headgate-proxy") != proxy || a.mainPID(t, "headgate-stream") != stream {
+		l.mustRun(t, breakTempFolderOwner)
+		l.mustRun(t, "systemctl stop headgate-vip") // release 0.1 did not run this unit on a host without VIPs
+		assertNoLossDuring(t, l.address, "install of "+step.version, func() {
+			proxy, stream := l.mainPID(t, "headgate-proxy"), l.mainPID(t, "headgate-stream")
+			l.apt(t, "install "+step.options+" headgate="+step.version)
+			l.awaitVersion(t, step.version)
+			l.awaitPassthrough(t)
+			if l.mainPID(t, "headgate-proxy") != proxy || l.mainPID(t, "headgate-stream") != stream {
 				t.Error("nginx or the stream process was restarted")
 			}
 		})
-		a.mustRun(t, "rm -f "+configFile+".dpkg-dist")
-		assertLargeUploadWorks(t, a.address)
+		l.mustRun(t, "rm -f "+configFile+".dpkg-dist")
+		assertLargeUploadWorks(t, l.address)
 	}
 }
 
 // testNginxUpgrade upgrades the distribution's nginx packages. headgate's package must then replace the running nginx master.
-func (a *hostLifecycle) testNginxUpgrade(t *testing.T) {
+func (l *hostLifecycle) testNginxUpgrade(t *testing.T) {
 	for _, name := range []string{"nginx", "libnginx-mod-http-lua"} {
-		a.lab.addNewerVersion(t, name)
+		l.lab.addNewerVersion(t, name)
 	}
-	a.lab.indexRepository(t)
-	a.assertProxyReplaced(t, "an update of nginx", func() { a.apt(t, "install --only-upgrade nginx libnginx-mod-http-lua") })
-	a.awaitReady(t)
-	assertLargeUploadWorks(t, a.address)
-	if s := a.unitState(t, "nginx"); s != "inactive" {
+	l.lab.indexRepository(t)
+	l.assertProxyReplaced(t, "an update of nginx", func() { l.apt(t, "install --only-upgrade nginx libnginx-mod-http-lua") })
+	l.awaitReady(t)
+	assertLargeUploadWorks(t, l.address)
+	if s := l.unitState(t, "nginx"); s != "inactive" {
 		t.Errorf("nginx.service is %s", s)
 	}
 }
@@ -355,98 +355,98 @@ func (l lab) addNewerVersion(t *testing.T, name string) {
 }
 
 // testNeedrestart runs Debian's needrestart, which restarts services that use outdated files. It must leave headgate's nginx alone.
-func (a *hostLifecycle) testNeedrestart(t *testing.T) {
-	proxy := a.mainPID(t, "headgate-proxy")
-	assertNoLossDuring(t, a.address, "needrestart -r a", func() { a.mustRun(t, "touch /usr/sbin/nginx; needrestart -r a -q; true") })
-	if now := a.mainPID(t, "headgate-proxy"); now != proxy {
+func (l *hostLifecycle) testNeedrestart(t *testing.T) {
+	proxy := l.mainPID(t, "headgate-proxy")
+	assertNoLossDuring(t, l.address, "needrestart -r a", func() { l.mustRun(t, "touch /usr/sbin/nginx; needrestart -r a -q; true") })
+	if now := l.mainPID(t, "headgate-proxy"); now != proxy {
 		t.Errorf("needrestart restarted nginx")
 	}
 }
 
-func (a *hostLifecycle) testReboot(t *testing.T) {
-	a.reboot(t, a.lab)
-	awaitServing(t, a.address, bootTimeout)
-	t.Logf("served %s after the power was switched on, at the latest", time.Since(a.started).Round(time.Millisecond))
-	a.awaitReady(t)
+func (l *hostLifecycle) testReboot(t *testing.T) {
+	l.reboot(t, l.lab)
+	awaitServing(t, l.address, bootTimeout)
+	t.Logf("served %s after the power was switched on, at the latest", time.Since(l.started).Round(time.Millisecond))
+	l.awaitReady(t)
 }
 
 // testRebootWithInvalidConfig checks that the units start with the last valid configuration, and that each logs the error once.
-func (a *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
-	validConfig := a.read(t, "/etc/headgate/headgate.yaml")
-	a.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
-	a.reboot(t, a.lab)
-	awaitServing(t, a.address, bootTimeout)
-	eventually(t, bootTimeout, "the daemon to start", func() bool { return a.unitState(t, "headgate") == "active" })
-	a.awaitOutput(t, "! headgate status", "the configuration file is invalid")
-	a.mustFail(t, "headgate check")
-	a.awaitPassthrough(t)
+func (l *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
+	validConfig := l.read(t, "/etc/headgate/headgate.yaml")
+	l.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
+	l.reboot(t, l.lab)
+	awaitServing(t, l.address, bootTimeout)
+	eventually(t, bootTimeout, "the daemon to start", func() bool { return l.unitState(t, "headgate") == "active" })
+	l.awaitOutput(t, "! headgate status", "the configuration file is invalid")
+	l.mustFail(t, "headgate check")
+	l.awaitPassthrough(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
-		if log := a.mustRun(t, "journalctl --boot -p err -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
+		if log := l.mustRun(t, "journalctl --boot -p err -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
 			t.Errorf("%s does not say once what is wrong:\n%s", unit, log)
 		}
-		if n := strings.TrimSpace(a.mustRun(t, "systemctl show --value -p NRestarts "+unit)); n != "0" {
+		if n := strings.TrimSpace(l.mustRun(t, "systemctl show --value -p NRestarts "+unit)); n != "0" {
 			t.Errorf("%s restarts of %s", n, unit)
 		}
 	}
-	assertNoLossDuring(t, a.address, "restart of the proxy with a mistake in the configuration", func() {
-		a.mustRun(t, "systemctl restart headgate-proxy")
+	assertNoLossDuring(t, l.address, "restart of the proxy with a mistake in the configuration", func() {
+		l.mustRun(t, "systemctl restart headgate-proxy")
 	})
-	a.write(t, "/etc/headgate/headgate.yaml", validConfig)
-	a.mustRun(t, "systemctl reload headgate")
-	a.awaitReady(t)
+	l.write(t, "/etc/headgate/headgate.yaml", validConfig)
+	l.mustRun(t, "systemctl reload headgate")
+	l.awaitReady(t)
 }
 
 // testMissingLogFile adds a custom nginx configuration that names a missing log file and denies a client.
 // Both a reload and a restart of the proxy must create the log file, so that the deny rule stays in effect.
-func (a *hostLifecycle) testMissingLogFile(t *testing.T) {
+func (l *hostLifecycle) testMissingLogFile(t *testing.T) {
 	const directives = "/etc/headgate/nginx/server/own.conf"
 	const proxyWrites = "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -w /var/log/headgate/own.log"
-	a.mustRun(t, "install -d -m 755 /etc/headgate/nginx /etc/headgate/nginx/server")
-	a.mustRun(t, "echo 'access_log /var/log/headgate/own.log; deny 192.0.2.231;' >"+directives+" && chmod 644 "+directives)
-	a.mustRun(t, "headgate reload && "+proxyWrites)
-	a.mustRun(t, "rm /var/log/headgate/own.log && systemctl restart headgate-proxy && "+proxyWrites)
-	a.awaitReady(t)
-	a.mustRun(t, "grep -rq 'deny 192.0.2.231' /run/headgate/tls")
-	a.mustRun(t, "rm "+directives+" && headgate reload && rm /var/log/headgate/own.log")
+	l.mustRun(t, "install -d -m 755 /etc/headgate/nginx /etc/headgate/nginx/server")
+	l.mustRun(t, "echo 'access_log /var/log/headgate/own.log; deny 192.0.2.231;' >"+directives+" && chmod 644 "+directives)
+	l.mustRun(t, "headgate reload && "+proxyWrites)
+	l.mustRun(t, "rm /var/log/headgate/own.log && systemctl restart headgate-proxy && "+proxyWrites)
+	l.awaitReady(t)
+	l.mustRun(t, "grep -rq 'deny 192.0.2.231' /run/headgate/tls")
+	l.mustRun(t, "rm "+directives+" && headgate reload && rm /var/log/headgate/own.log")
 }
 
 // testRebootWithoutCluster reboots while the API server is down. The host must serve its last known state, and report that it is degraded.
-func (a *hostLifecycle) testRebootWithoutCluster(t *testing.T) {
-	a.cluster.Stop(t)
-	a.reboot(t, a.lab)
-	awaitServing(t, a.address, bootTimeout)
-	t.Logf("served %s after the power was switched on, at the latest", time.Since(a.started).Round(time.Millisecond))
-	eventually(t, bootTimeout, "headgate to be active", func() bool { return a.unitState(t, "headgate") == "active" })
-	if s := a.mustRun(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "degraded") {
+func (l *hostLifecycle) testRebootWithoutCluster(t *testing.T) {
+	l.cluster.Stop(t)
+	l.reboot(t, l.lab)
+	awaitServing(t, l.address, bootTimeout)
+	t.Logf("served %s after the power was switched on, at the latest", time.Since(l.started).Round(time.Millisecond))
+	eventually(t, bootTimeout, "headgate to be active", func() bool { return l.unitState(t, "headgate") == "active" })
+	if s := l.mustRun(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "degraded") {
 		t.Errorf("systemctl status says %q", s)
 	}
-	a.mustRun(t, "systemctl stop headgate && systemctl restart headgate-proxy")
-	awaitServing(t, a.address, bootTimeout) // the proxy restores its state without the daemon
-	a.awaitBasicAuth(t)
-	a.cluster.Resume(t)
-	a.mustRun(t, "systemctl start headgate")
-	a.awaitReady(t)
+	l.mustRun(t, "systemctl stop headgate && systemctl restart headgate-proxy")
+	awaitServing(t, l.address, bootTimeout) // the proxy restores its state without the daemon
+	l.awaitBasicAuth(t)
+	l.cluster.Resume(t)
+	l.mustRun(t, "systemctl start headgate")
+	l.awaitReady(t)
 }
 
 // testRemoveAndPurge checks that `apt remove` keeps the configuration and state, that `apt purge` keeps nothing, and that the package
 // can be installed again after either.
-func (a *hostLifecycle) testRemoveAndPurge(t *testing.T) {
-	a.apt(t, "remove headgate")
-	a.assertStopped(t, "nginx|headgate")
-	if left := a.podRoutes(t); left != "" {
+func (l *hostLifecycle) testRemoveAndPurge(t *testing.T) {
+	l.apt(t, "remove headgate")
+	l.assertStopped(t, "nginx|headgate")
+	if left := l.podRoutes(t); left != "" {
 		t.Errorf("routes after remove: %s", left)
 	}
 	for _, kept := range []string{"/etc/headgate/headgate.yaml", "/etc/headgate/kubeconfig", "/var/lib/headgate/state.log"} {
-		if _, err := os.Stat(a.path(kept)); err != nil {
+		if _, err := os.Stat(l.path(kept)); err != nil {
 			t.Errorf("after remove: %v", err)
 		}
 	}
-	a.apt(t, "install headgate="+newVersion)
-	a.mustRun(t, "systemctl start headgate")
-	awaitServing(t, a.address, bootTimeout)
-	a.purge(t)
-	a.apt(t, "install headgate="+newVersion)
-	a.mustRun(t, "headgate version && cmp /usr/share/headgate/headgate.yaml "+configFile)
+	l.apt(t, "install headgate="+newVersion)
+	l.mustRun(t, "systemctl start headgate")
+	awaitServing(t, l.address, bootTimeout)
+	l.purge(t)
+	l.apt(t, "install headgate="+newVersion)
+	l.mustRun(t, "headgate version && cmp /usr/share/headgate/headgate.yaml "+configFile)
 }
 
 // purge purges the package, and checks that no file, user, group or failed unit is left.

@@ -43,18 +43,18 @@ func get(client *http.Client) error {
 }
 
 // awaitRequests waits until n more requests have completed.
-func (l *traffic) awaitRequests(t *testing.T, n int) {
+func (traffic *traffic) awaitRequests(t *testing.T, n int) {
 	t.Helper()
-	if err := l.Await(n, 30*time.Second); err != nil {
+	if err := traffic.Await(n, 30*time.Second); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // stop ends the load, logs a summary under the name of the event, and returns the number of failed requests.
-func (l *traffic) stop(t *testing.T, event string) (failed int) {
+func (traffic *traffic) stop(t *testing.T, event string) (failed int) {
 	t.Helper()
-	result := l.Stop()
-	l.result = result
+	result := traffic.Stop()
+	traffic.result = result
 	t.Logf("%s: %d of %d requests failed, the slowest good one took %s",
 		event, result.Failed, result.Requests, result.Latency(1).Round(time.Millisecond))
 	for _, response := range result.Failures[:min(result.Failed, 5)] {
@@ -67,8 +67,8 @@ func (l *traffic) stop(t *testing.T, event string) (failed int) {
 }
 
 // newConnectionFailures counts the failed requests that used a new connection instead of a keep-alive connection. Call it after stop.
-func (l *traffic) newConnectionFailures() (n int) {
-	for _, response := range l.result.Failures {
+func (traffic *traffic) newConnectionFailures() (n int) {
+	for _, response := range traffic.result.Failures {
 		if response.Fresh {
 			n++
 		}

@@ -55,21 +55,21 @@ func startTLSBackend(t *testing.T) *httptest.Server {
 
 // testTLSPassthrough checks that passthrough works with the installed systemd units.
 // It requires passing a socket between the processes of two units, which their sandboxes must allow.
-func (a *hostLifecycle) testTLSPassthrough(t *testing.T) {
-	a.cluster.Apply(t, fmt.Sprintf(passthroughManifests, backendAddress, a.tlsBackend.Listener.Addr().(*net.TCPAddr).Port))
-	a.awaitPassthrough(t)
+func (l *hostLifecycle) testTLSPassthrough(t *testing.T) {
+	l.cluster.Apply(t, fmt.Sprintf(passthroughManifests, backendAddress, l.tlsBackend.Listener.Addr().(*net.TCPAddr).Port))
+	l.awaitPassthrough(t)
 }
 
 // awaitPassthrough waits until a TLS handshake with the gateway returns the pod's own certificate.
-func (a *hostLifecycle) awaitPassthrough(t *testing.T) {
+func (l *hostLifecycle) awaitPassthrough(t *testing.T) {
 	t.Helper()
 	product.Within(t, bootTimeout, func() error {
-		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(a.address, "443"),
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(l.address, "443"),
 			&tls.Config{ServerName: "vault.example.com", InsecureSkipVerify: true})
 		if err != nil {
 			return err
 		}
-		if !conn.ConnectionState().PeerCertificates[0].Equal(a.tlsBackend.Certificate()) {
+		if !conn.ConnectionState().PeerCertificates[0].Equal(l.tlsBackend.Certificate()) {
 			err = errors.New("the certificate is not the pod's")
 		}
 		return errors.Join(err, conn.Close())

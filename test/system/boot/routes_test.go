@@ -66,65 +66,65 @@ func (h *host) podRoutes(t *testing.T) string {
 	return strings.TrimSpace(h.mustRun(t, "ip route show proto 171"))
 }
 
-func (a *hostLifecycle) awaitRoute(t *testing.T) {
+func (l *hostLifecycle) awaitRoute(t *testing.T) {
 	t.Helper()
-	want := podCIDR + " via " + nodeAddress + " dev host0 src " + a.address + " metric 4096"
-	eventually(t, bootTimeout, "the route "+want, func() bool { return a.podRoutes(t) == want })
+	want := podCIDR + " via " + nodeAddress + " dev host0 src " + l.address + " metric 4096"
+	eventually(t, bootTimeout, "the route "+want, func() bool { return l.podRoutes(t) == want })
 }
 
 // testPodRoutes checks that the route to the pods survives restarts of headgate-vip, and is restored when another program removes it.
-func (a *hostLifecycle) testPodRoutes(t *testing.T) {
-	a.awaitRoute(t)
-	if out := a.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
+func (l *hostLifecycle) testPodRoutes(t *testing.T) {
+	l.awaitRoute(t)
+	if out := l.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
 		t.Errorf("headgate vip status:\n%s", out)
 	}
-	if out := a.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out,
+	if out := l.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out,
 		"restart headgate-vip") {
 		t.Errorf("headgate vip status after a VIP was added:\n%s", out)
 	}
-	a.mustFail(t, "headgate drain")
-	a.mustFail(t, "headgate vip cleanup --routes")
+	l.mustFail(t, "headgate drain")
+	l.mustFail(t, "headgate vip cleanup --routes")
 	for _, script := range []string{
 		"systemctl restart headgate-vip",
 		"systemctl kill --signal=KILL --kill-who=main headgate-vip",
 		"systemctl stop headgate-vip && systemctl restart headgate",
 	} {
-		assertNoLossDuring(t, a.address, script, func() {
-			pid := a.mainPID(t, "headgate-vip")
-			a.mustRun(t, script)
-			a.awaitRestart(t, "headgate-vip", pid)
-			a.awaitReady(t)
+		assertNoLossDuring(t, l.address, script, func() {
+			pid := l.mainPID(t, "headgate-vip")
+			l.mustRun(t, script)
+			l.awaitRestart(t, "headgate-vip", pid)
+			l.awaitReady(t)
 		})
 	}
-	assertNoLossDuring(t, a.address, "restart of networkd", func() { a.mustRun(t, "systemctl restart systemd-networkd") })
+	assertNoLossDuring(t, l.address, "restart of networkd", func() { l.mustRun(t, "systemctl restart systemd-networkd") })
 	for _, script := range []string{
 		"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171",
 	} {
-		a.mustRun(t, script)
-		a.awaitRoute(t)
-		awaitServing(t, a.address, bootTimeout)
+		l.mustRun(t, script)
+		l.awaitRoute(t)
+		awaitServing(t, l.address, bootTimeout)
 	}
-	a.awaitReady(t)
+	l.awaitReady(t)
 }
 
 // testVXLANInSandbox checks that the systemd sandbox of headgate-vip allows creating a VXLAN device. It stops the daemon, and sends a
 // tunnel route to headgate-vip's socket as the daemon would. The restarted daemon does not want that route, so the device must be
 // removed.
-func (a *hostLifecycle) testVXLANInSandbox(t *testing.T) {
-	a.mustRun(t, "systemctl stop headgate")
-	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + a.address +
+func (l *hostLifecycle) testVXLANInSandbox(t *testing.T) {
+	l.mustRun(t, "systemctl stop headgate")
+	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + l.address +
 		`","tunnel":{"vni":1,"port":8472,"mac":"02:00:00:00:00:12"}}}`
-	response := a.mustRun(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
+	response := l.mustRun(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
 		"curl -fsS -X PUT --data-binary @- --unix-socket /run/headgate/vip/vip.sock http://headgate/v1/routes")
-	if !strings.Contains(a.podRoutes(t), "dev hgvx") {
+	if !strings.Contains(l.podRoutes(t), "dev hgvx") {
 		t.Errorf("no route through a tunnel:\n%s", response)
 	}
-	config := a.read(t, configFile)
-	a.write(t, configFile, config+"\nreach: {drain: 1s}\n") // otherwise a stale route stays for a minute
-	a.mustRun(t, "systemctl start headgate")
-	eventually(t, bootTimeout, "the stale tunnel to go", func() bool { return a.mustRun(t, "ip link show type vxlan") == "" })
-	a.awaitRoute(t)
-	a.write(t, configFile, config)
-	a.mustRun(t, "systemctl reload headgate")
-	a.awaitReady(t)
+	config := l.read(t, configFile)
+	l.write(t, configFile, config+"\nreach: {drain: 1s}\n") // otherwise a stale route stays for a minute
+	l.mustRun(t, "systemctl start headgate")
+	eventually(t, bootTimeout, "the stale tunnel to go", func() bool { return l.mustRun(t, "ip link show type vxlan") == "" })
+	l.awaitRoute(t)
+	l.write(t, configFile, config)
+	l.mustRun(t, "systemctl reload headgate")
+	l.awaitReady(t)
 }

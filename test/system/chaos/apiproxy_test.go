@@ -120,7 +120,7 @@ func readToken(t *testing.T, path string) string {
 }
 
 // replaceKubeconfig replaces the kubeconfig file of the running daemon.
-func (w *environment) replaceKubeconfig(text string) { product.Replace(w.t, w.kubeconfig, text) }
+func (e *environment) replaceKubeconfig(text string) { product.Replace(e.t, e.kubeconfig, text) }
 
 // faultyNetwork tracks the connections from the daemon to the apiProxy, and can close or stall them.
 type faultyNetwork struct {
@@ -165,13 +165,13 @@ type faultyListener struct {
 }
 
 // Accept implements net.Listener.
-func (g *faultyListener) Accept() (net.Conn, error) {
+func (l *faultyListener) Accept() (net.Conn, error) {
 	for {
-		raw, err := g.Listener.Accept()
+		raw, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		if c := g.network.add(raw); c != nil {
+		if c := l.network.add(raw); c != nil {
 			return c, nil
 		}
 		_ = raw.Close()

@@ -275,18 +275,18 @@ func testCredentialsReplaced(env *environment) {
 }
 
 // awaitNewKubeconfig waits until the daemon has read the cluster with the new kubeconfig. It searches the log from logOffset on.
-func (w *environment) awaitNewKubeconfig(logOffset int) {
-	w.t.Helper()
-	w.awaitLog(logOffset, "the cluster is read completely")
-	w.Await(w.t, "the new kubeconfig is used", isHealthy)
+func (e *environment) awaitNewKubeconfig(logOffset int) {
+	e.t.Helper()
+	e.awaitLog(logOffset, "the cluster is read completely")
+	e.Await(e.t, "the new kubeconfig is used", isHealthy)
 }
 
 // expireTokens invalidates all tokens of the daemon's ServiceAccount, by deleting and recreating the account.
-func (w *environment) expireTokens() {
-	w.t.Helper()
+func (e *environment) expireTokens() {
+	e.t.Helper()
 	account := "apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: headgate, namespace: headgate-system}\n"
-	w.cluster.Delete(w.t, account)
-	w.cluster.Apply(w.t, account)
+	e.cluster.Delete(e.t, account)
+	e.cluster.Apply(e.t, account)
 }
 
 // testClockSkew simulates a wrong clock with certificates that are not yet valid or have expired.

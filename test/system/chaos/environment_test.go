@@ -125,55 +125,55 @@ func serveBackend(t *testing.T, address, name string) {
 }
 
 // startDefaultLoad starts sending requests to permanentTargets.
-func (w *environment) startDefaultLoad() *traffic { return w.startLoad(permanentTargets()...) }
+func (e *environment) startDefaultLoad() *traffic { return e.startLoad(permanentTargets()...) }
 
 // applyChange creates an Ingress with a new hostname, and deletes the Ingress of the previous call.
 // Scenarios use it to check that updates from the cluster still reach nginx.
-func (w *environment) applyChange() {
-	w.t.Helper()
-	w.changeCount++
-	previous := w.lastChange
-	w.lastChange = ingress(fmt.Sprintf("change-%d", w.changeCount), w.lastChangeHost(), "b")
-	w.cluster.Apply(w.t, w.lastChange)
+func (e *environment) applyChange() {
+	e.t.Helper()
+	e.changeCount++
+	previous := e.lastChange
+	e.lastChange = ingress(fmt.Sprintf("change-%d", e.changeCount), e.lastChangeHost(), "b")
+	e.cluster.Apply(e.t, e.lastChange)
 	if previous != "" {
-		w.cluster.Delete(w.t, previous)
+		e.cluster.Delete(e.t, previous)
 	}
 }
 
-func (w *environment) lastChangeHost() string { return fmt.Sprintf("change-%d.test", w.changeCount) }
+func (e *environment) lastChangeHost() string { return fmt.Sprintf("change-%d.test", e.changeCount) }
 
 // awaitChangeServed waits until the hostname of the last applyChange is served, and the previous hostname gets 404.
-func (w *environment) awaitChangeServed() {
-	w.t.Helper()
-	w.awaitServed(target{"http://" + w.lastChangeHost() + "/", "b"})
-	if w.changeCount > 1 {
-		w.awaitStatusCode(fmt.Sprintf("http://change-%d.test/", w.changeCount-1), http.StatusNotFound)
+func (e *environment) awaitChangeServed() {
+	e.t.Helper()
+	e.awaitServed(target{"http://" + e.lastChangeHost() + "/", "b"})
+	if e.changeCount > 1 {
+		e.awaitStatusCode(fmt.Sprintf("http://change-%d.test/", e.changeCount-1), http.StatusNotFound)
 	}
 }
 
 // assertRecovered runs after each scenario. It applies a change, and checks that the change reaches the daemon, every nginx worker and
 // the state log on disk. It also checks that no stray nginx process is left.
-func (w *environment) assertRecovered() {
-	w.t.Helper()
-	if w.t.Failed() {
+func (e *environment) assertRecovered() {
+	e.t.Helper()
+	if e.t.Failed() {
 		return
 	}
-	w.applyChange()
-	w.awaitChangeServed()
-	status := w.Await(w.t, "all is well again", isHealthy)
-	w.awaitWorkersUpToDate(status)
-	w.awaitStateLogInSync()
-	w.awaitNoStrayProcesses(status)
+	e.applyChange()
+	e.awaitChangeServed()
+	status := e.Await(e.t, "all is well again", isHealthy)
+	e.awaitWorkersUpToDate(status)
+	e.awaitStateLogInSync()
+	e.awaitNoStrayProcesses(status)
 }
 
 // awaitWorkersUpToDate sends requests until every active nginx worker reports the latest revision of the configuration.
-func (w *environment) awaitWorkersUpToDate(status admin.Status) {
-	w.t.Helper()
-	product.Eventually(w.t, func() error {
-		if _, err := w.getStatusCode(permanentTargets()[0].url); err != nil {
+func (e *environment) awaitWorkersUpToDate(status admin.Status) {
+	e.t.Helper()
+	product.Eventually(e.t, func() error {
+		if _, err := e.getStatusCode(permanentTargets()[0].url); err != nil {
 			return err
 		}
-		state, err := w.proxyState()
+		state, err := e.proxyState()
 		if err != nil {
 			return err
 		}
@@ -181,9 +181,9 @@ func (w *environment) awaitWorkersUpToDate(status admin.Status) {
 			return fmt.Errorf("nginx has revision %d of %s, the daemon %d of %s",
 				state.Revision, state.Generation, status.Revision.Applied, status.Proxy.Generation)
 		}
-		pids := w.workerPIDs()
+		pids := e.workerPIDs()
 		if len(pids) != 2 {
-			return fmt.Errorf("want two workers: %v", w.nginxProcesses())
+			return fmt.Errorf("want two workers: %v", e.nginxProcesses())
 		}
 		for _, pid := range pids {
 			if err := checkWorkerRevision(state.Workers, pid, state.Revision); err != nil {
@@ -196,15 +196,15 @@ func (w *environment) awaitWorkersUpToDate(status admin.Status) {
 
 // awaitStateLogInSync waits until the state log, which nginx would load after a restart, equals the state in nginx's memory.
 // The state consists of values ("bodies"), which are stored under their hashes, and of names that point to those hashes.
-func (w *environment) awaitStateLogInSync() {
-	w.t.Helper()
-	product.Eventually(w.t, func() error {
-		text, err := os.ReadFile(filepath.Join(w.StateDir, "state.log"))
+func (e *environment) awaitStateLogInSync() {
+	e.t.Helper()
+	product.Eventually(e.t, func() error {
+		text, err := os.ReadFile(filepath.Join(e.StateDir, "state.log"))
 		if err != nil {
 			return err
 		}
 		// Open a copy, because the daemon is still using the original.
-		copyPath := filepath.Join(w.t.TempDir(), "state.log")
+		copyPath := filepath.Join(e.t.TempDir(), "state.log")
 		if err := os.WriteFile(copyPath, text, 0o600); err != nil {
 			return err
 		}
@@ -215,7 +215,7 @@ func (w *environment) awaitStateLogInSync() {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		keys, err := w.control.Keys(ctx)
+		keys, err := e.control.Keys(ctx)
 		if err != nil {
 			return err
 		}
@@ -233,10 +233,10 @@ func (w *environment) awaitStateLogInSync() {
 }
 
 // awaitNoStrayProcesses waits until the daemon's nginx master is the only master, and all active workers are its children.
-func (w *environment) awaitNoStrayProcesses(status admin.Status) {
-	w.t.Helper()
-	product.Eventually(w.t, func() error {
-		all := w.nginxProcesses()
+func (e *environment) awaitNoStrayProcesses(status admin.Status) {
+	e.t.Helper()
+	product.Eventually(e.t, func() error {
+		all := e.nginxProcesses()
 		for _, p := range all {
 			isStrayMaster := p.isMaster() && p.pid != status.Proxy.MasterPID
 			isStrayWorker := p.isActiveWorker() && p.parent != status.Proxy.MasterPID
@@ -249,12 +249,12 @@ func (w *environment) awaitNoStrayProcesses(status admin.Status) {
 }
 
 // awaitIngressStatus waits until the daemon has written its address to the status of the Ingress that applyChange created last.
-func (w *environment) awaitIngressStatus() {
-	w.t.Helper()
-	product.Eventually(w.t, func() error {
-		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
+func (e *environment) awaitIngressStatus() {
+	e.t.Helper()
+	product.Eventually(e.t, func() error {
+		ctx, cancel := context.WithTimeout(e.t.Context(), 5*time.Second)
 		defer cancel()
-		in, err := w.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", w.changeCount), metav1.GetOptions{})
+		in, err := e.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", e.changeCount), metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
@@ -266,7 +266,7 @@ func (w *environment) awaitIngressStatus() {
 }
 
 // newToken returns a new token for a ServiceAccount in the namespace headgate-system.
-func (w *environment) newToken(account string) string {
-	w.t.Helper()
-	return readToken(w.t, w.cluster.ServiceAccountKubeconfig(w.t, "headgate-system", account))
+func (e *environment) newToken(account string) string {
+	e.t.Helper()
+	return readToken(e.t, e.cluster.ServiceAccountKubeconfig(e.t, "headgate-system", account))
 }

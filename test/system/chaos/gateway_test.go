@@ -147,14 +147,14 @@ func (g *gateway) nginxProcesses() []nginxProcess {
 		if cwd, err := os.Readlink(filepath.Join(procDir, "cwd")); err != nil || cwd != g.RuntimeDir {
 			continue
 		}
-		line, err1 := os.ReadFile(filepath.Join(procDir, "cmdline"))
-		stat, err2 := os.ReadFile(filepath.Join(procDir, "stat"))
-		if errors.Join(err1, err2) != nil {
+		cmdline, cmdlineErr := os.ReadFile(filepath.Join(procDir, "cmdline"))
+		stat, statErr := os.ReadFile(filepath.Join(procDir, "stat"))
+		if errors.Join(cmdlineErr, statErr) != nil {
 			continue
 		}
 		state, parentText := parseProcStat(stat)
 		parent, err := strconv.Atoi(parentText)
-		title := strings.TrimRight(strings.ReplaceAll(string(line), "\x00", " "), " ")
+		title := strings.TrimRight(strings.ReplaceAll(string(cmdline), "\x00", " "), " ")
 		if err != nil || isDeadProcessState(state) || !strings.Contains(title, "nginx") {
 			continue
 		}

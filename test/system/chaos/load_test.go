@@ -67,50 +67,50 @@ func get(client *http.Client, url, want string) error {
 }
 
 // allowInFlightFailures runs action, which kills processes that handle requests. Any request that is in flight meanwhile may fail.
-func (l *traffic) allowInFlightFailures(action func()) {
+func (traffic *traffic) allowInFlightFailures(action func()) {
 	from := time.Now()
 	action()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.kills = append(l.kills, interval{from, time.Now()})
+	traffic.mu.Lock()
+	defer traffic.mu.Unlock()
+	traffic.kills = append(traffic.kills, interval{from, time.Now()})
 }
 
 // allowOutage runs action, which stops nginx and starts it again. Connections may be refused meanwhile.
-func (l *traffic) allowOutage(action func()) {
+func (traffic *traffic) allowOutage(action func()) {
 	from := time.Now()
 	action()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.outages = append(l.outages, interval{from, time.Now()})
+	traffic.mu.Lock()
+	defer traffic.mu.Unlock()
+	traffic.outages = append(traffic.outages, interval{from, time.Now()})
 }
 
 // awaitRequests returns once n more requests were answered.
-func (l *traffic) awaitRequests(n int) {
-	l.t.Helper()
-	product.Must(l.t, l.Await(n, product.WaitTimeout))
+func (traffic *traffic) awaitRequests(n int) {
+	traffic.t.Helper()
+	product.Must(traffic.t, traffic.Await(n, product.WaitTimeout))
 }
 
 // stopAndCheck ends the load, and fails the test for each failed request that no recorded kill or outage explains.
-func (l *traffic) stopAndCheck() {
-	l.t.Helper()
-	l.awaitRequests(40) // catches failures shortly after the last event
-	result := l.Stop()
+func (traffic *traffic) stopAndCheck() {
+	traffic.t.Helper()
+	traffic.awaitRequests(40) // catches failures shortly after the last event
+	result := traffic.Stop()
 	failedInFlight, failedInOutage := 0, 0
 	for _, failure := range result.Failures {
 		switch {
-		case wasInFlightDuring(l.kills, failure):
+		case wasInFlightDuring(traffic.kills, failure):
 			failedInFlight++
-		case wasInFlightDuring(l.outages, failure) && isConnectionRefused(failure.Err):
+		case wasInFlightDuring(traffic.outages, failure) && isConnectionRefused(failure.Err):
 			failedInOutage++
 		default:
-			l.t.Errorf("%s failed outside any kill or outage, after %v: %v", failure.URL, failure.Received.Sub(failure.Sent), failure)
+			traffic.t.Errorf("%s failed outside any kill or outage, after %v: %v", failure.URL, failure.Received.Sub(failure.Sent), failure)
 		}
 	}
 	var downtime time.Duration
-	for _, o := range l.outages {
+	for _, o := range traffic.outages {
 		downtime += o.to.Sub(o.from)
 	}
-	l.t.Logf("%d requests, %d failed in flight in killed processes, %d while nothing listened (%v)",
+	traffic.t.Logf("%d requests, %d failed in flight in killed processes, %d while nothing listened (%v)",
 		result.Requests, failedInFlight, failedInOutage, downtime.Round(time.Millisecond))
 }
 

@@ -123,10 +123,10 @@ func testMasterKilled(env *environment) {
 }
 
 // awaitOnlyProcessesOf waits until the given master and its workers are the only nginx processes.
-func (w *environment) awaitOnlyProcessesOf(master int) {
-	w.t.Helper()
-	product.Eventually(w.t, func() error {
-		for _, p := range w.nginxProcesses() {
+func (e *environment) awaitOnlyProcessesOf(master int) {
+	e.t.Helper()
+	product.Eventually(e.t, func() error {
+		for _, p := range e.nginxProcesses() {
 			if p.pid != master && p.parent != master {
 				return fmt.Errorf("a process does not belong to master %d: %v", master, p)
 			}
@@ -156,11 +156,11 @@ type rawPush struct {
 	responses *bufio.Reader
 }
 
-func (w *environment) dialControlSocket() *rawPush {
-	w.t.Helper()
-	conn, err := net.Dial("unix", filepath.Join(w.RuntimeDir, "proxy", "control.sock"))
-	product.Must(w.t, err)
-	product.Must(w.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
+func (e *environment) dialControlSocket() *rawPush {
+	e.t.Helper()
+	conn, err := net.Dial("unix", filepath.Join(e.RuntimeDir, "proxy", "control.sock"))
+	product.Must(e.t, err)
+	product.Must(e.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	return &rawPush{conn, bufio.NewReader(conn)}
 }
 
@@ -174,18 +174,18 @@ func (p *rawPush) writeHeaders(pusher string, revision, base uint64, part string
 }
 
 // beginPush sends only the first of two parts. nginx then holds its push lock for this sender, and waits for the second part.
-func (w *environment) beginPush(pusher string) *rawPush {
-	w.t.Helper()
-	revision := w.mustProxyState().Revision
-	p := w.dialControlSocket()
+func (e *environment) beginPush(pusher string) *rawPush {
+	e.t.Helper()
+	revision := e.mustProxyState().Revision
+	p := e.dialControlSocket()
 	body := unusedRecord()
-	product.Must(w.t, p.writeHeaders(pusher, revision+1, revision, "1/2", len(body)))
-	product.Must(w.t, writeBody(p, body))
+	product.Must(e.t, p.writeHeaders(pusher, revision+1, revision, "1/2", len(body)))
+	product.Must(e.t, writeBody(p, body))
 	res, err := http.ReadResponse(p.responses, nil)
-	product.Must(w.t, err)
+	product.Must(e.t, err)
 	_ = res.Body.Close()
 	if res.StatusCode != http.StatusAccepted {
-		w.t.Fatalf("the first part got %d", res.StatusCode)
+		e.t.Fatalf("the first part got %d", res.StatusCode)
 	}
 	return p
 }

@@ -64,11 +64,11 @@ func testRandomKills(env *environment) {
 }
 
 // randomMaster returns the PID of a random nginx master. If the last master was just killed, it waits for the replacement.
-func (w *environment) randomMaster(random *rand.Rand) int {
-	w.t.Helper()
+func (e *environment) randomMaster(random *rand.Rand) int {
+	e.t.Helper()
 	var masters []int
-	product.Eventually(w.t, func() error {
-		if masters = w.masterPIDs(); len(masters) == 0 {
+	product.Eventually(e.t, func() error {
+		if masters = e.masterPIDs(); len(masters) == 0 {
 			return errNoMaster
 		}
 		return nil

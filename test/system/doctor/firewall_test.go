@@ -281,7 +281,7 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 	s.enable(a, t)
 	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.requireAllBlocked(t)
-		stats, err := a.Daemon(t).Figures(t.Context())
+		stats, err := a.Daemon(t).FetchStats(t.Context())
 		status := a.Status(t).Services
 		if s.name == "iptables-legacy" { // only doctor can read these rules, so the status just counts the drops
 			return status.Blocked > 0
@@ -329,7 +329,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
 		"fail b cannot connect to 192.0.2.120:4 (refused): nothing listens")
-	stats, err := a.Daemon(t).Figures(t.Context())
+	stats, err := a.Daemon(t).FetchStats(t.Context())
 	if err != nil || stats[onlyAtA.Key].Connections > 0 || stats[podRefuses.Key].Connections == 0 {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}

@@ -137,7 +137,7 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	if n := len(onNode50); n < 50 || n > 150 { // 100 of 400 are expected, give or take about six standard deviations
 		t.Errorf("the node with a quarter of the pods has %d of %d flows", n, len(flows))
 	}
-	stats, err := a.Daemon(t).Figures(t.Context())
+	stats, err := a.Daemon(t).FetchStats(t.Context())
 	product.Must(t, err)
 	if tcp := stats[dsrServices()[0].Key]; tcp.Active < 100 {
 		t.Errorf("TCP statistics: %+v, want at least 100 active flows", tcp)

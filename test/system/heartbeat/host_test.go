@@ -195,18 +195,18 @@ func (h *host) start(t testing.TB) {
 	})
 }
 
-func (k *childOutput) read(out io.Reader) {
+func (o *childOutput) read(out io.Reader) {
 	decoder := json.NewDecoder(out)
 	for {
 		var message childMessage
 		if decoder.Decode(&message) != nil {
 			return
 		}
-		k.mu.Lock()
-		k.lines = append(k.lines, message)
-		k.mu.Unlock()
+		o.mu.Lock()
+		o.lines = append(o.lines, message)
+		o.mu.Unlock()
 		select {
-		case k.wake <- struct{}{}:
+		case o.wake <- struct{}{}:
 		default:
 		}
 	}

@@ -33,7 +33,7 @@ const firewallRules = `table inet filter {
 }`
 
 // The numbers of the networks for the client, the pod and the virtual IP addresses (VIPs). The hosts' networks are numbered from 0.
-const clientNet, podNet, sharedNet = 10, 11, 12
+const clientNet, podNet, vipNet = 10, 11, 12
 
 // addressesOf returns the IPv4 and the IPv6 address of a machine, such as 10.0.11.2 and fd00:11::2 for network 11 and machine 2.
 func addressesOf(network, machine int) []netip.Addr {
@@ -86,7 +86,7 @@ func newLab(t *testing.T, opts options) *lab {
 		h := &host{Namespace: namespace, addresses: addressesOf(subnet, machine)}
 		name := fmt.Sprintf("edge%02d", i)
 		settingsFile := filepath.Join(t.TempDir(), "settings")
-		vips := addressesOf(sharedNet, 1)
+		vips := addressesOf(vipNet, 1)
 		podAddresses := addressesOf(podNet, 2)
 		h.hostConfig = hostConfig{name, settingsFile, h.addresses[opts.family], vips, podAddresses, opts.hostSource}
 		for _, a := range h.Shared {
@@ -201,11 +201,11 @@ func (l *lab) start(hosts ...*host) {
 		h.process = exec.CommandContext(l.Context(), os.Args[0])
 		h.process.Env = append(os.Environ(), hostConfigEnv+"="+string(text))
 		h.process.Stderr = l.Output()
-		orders, err := h.process.StdinPipe()
+		stdin, err := h.process.StdinPipe()
 		l.must(err)
-		reports, err := h.process.StdoutPipe()
+		stdout, err := h.process.StdoutPipe()
 		l.must(err)
-		h.commands, h.statuses = json.NewEncoder(orders), json.NewDecoder(reports)
+		h.commands, h.statuses = json.NewEncoder(stdin), json.NewDecoder(stdout)
 		l.must(h.Start(h.process))
 	}
 	l.updateMembership(len(l.running()))
@@ -266,7 +266,7 @@ func (l *lab) routeTo(hosts ...*host) {
 	l.Helper()
 	l.rotation++
 	var script []string
-	for family, shared := range addressesOf(sharedNet, 1) {
+	for family, shared := range addressesOf(vipNet, 1) {
 		line := "ip route replace " + shared.String()
 		for i := range hosts {
 			line += " nexthop via " + hosts[(i+l.rotation)%len(hosts)].addresses[family].String()
@@ -330,7 +330,7 @@ func (l *lab) dial(network string, port uint16, perFamily, firstClientPort int) 
 	l.Helper()
 	for i := range 2 * perFamily {
 		f := new(flow)
-		vip := addressesOf(sharedNet, 1)[i%2] // alternates between IPv4 and IPv6
+		vip := addressesOf(vipNet, 1)[i%2] // alternates between IPv4 and IPv6
 		dialer := net.Dialer{Timeout: waitTimeout, KeepAlive: -1}
 		if firstClientPort > 0 {
 			dialer.LocalAddr = &net.TCPAddr{Port: firstClientPort + i}

@@ -78,7 +78,7 @@ func shell(t *testing.T, n *netns.Namespace, script string) string {
 
 func serviceStats(t *testing.T, h *viplab.Host, s forward.Service) forward.Stats {
 	t.Helper()
-	stats, err := h.Daemon(t).Figures(t.Context())
+	stats, err := h.Daemon(t).FetchStats(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,10 +54,10 @@ func requireFlowsSurvive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, 
 }
 
 // awaitCopies waits until replication to a host has caught up. It opens new flows, and waits until the host has their entries.
-func (e *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forward.Service) {
+func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forward.Service) {
 	t.Helper()
 	for range 2 { // twice, because the entries of one round can overtake earlier entries
-		later := connectAll(t, e.Client, services)
+		later := connectAll(t, l.Client, services)
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.CountTracked(t, later) == len(later) })
 	}
 }
@@ -98,13 +98,13 @@ func public6(n int) netip.Addr {
 
 const routerNumber = 254
 
-func (e *failoverLab) addPublicNetwork(t *testing.T) publicNetwork {
+func (l *failoverLab) addPublicNetwork(t *testing.T) publicNetwork {
 	p := publicNetwork{netns.NewLAN(t), netns.New(t)}
 	join := func(n *netns.Namespace, number int) {
 		p.Join(t, n, "pub0", netip.PrefixFrom(public4(number), 24), netip.PrefixFrom(public6(number), 64))
 	}
 	join(p.router, routerNumber)
-	for _, h := range e.Hosts {
+	for _, h := range l.Hosts {
 		join(h.Namespace, h.Number)
 	}
 	return p

@@ -145,20 +145,20 @@ func startPair(t *testing.T, proxy *viplab.Proxy) *failoverLab {
 }
 
 // startClients starts an IPv4 and an IPv6 client that keep sending requests to the VIP, and begins an observation.
-func (e *failoverLab) startClients(t *testing.T) {
+func (l *failoverLab) startClients(t *testing.T) {
 	t.Helper()
-	e.clients = []*viplab.Client{
-		viplab.NewClientWithTimeout(t, e.Client, viplab.Web4(), 2*time.Millisecond, responseTimeout),
-		viplab.NewClientWithTimeout(t, e.Client, viplab.Web6(), 4*time.Millisecond, responseTimeout),
+	l.clients = []*viplab.Client{
+		viplab.NewClientWithTimeout(t, l.Client, viplab.Web4(), 2*time.Millisecond, responseTimeout),
+		viplab.NewClientWithTimeout(t, l.Client, viplab.Web6(), 4*time.Millisecond, responseTimeout),
 	}
-	e.awaitClientsServed(t)
-	e.beginObservation(t)
+	l.awaitClientsServed(t)
+	l.beginObservation(t)
 }
 
 // awaitClientsServed waits until each client has more than ten successful requests in a row.
-func (e *failoverLab) awaitClientsServed(t *testing.T) {
+func (l *failoverLab) awaitClientsServed(t *testing.T) {
 	t.Helper()
-	for _, c := range e.clients {
+	for _, c := range l.clients {
 		inARow := 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served", func() bool {
 			for _, attempt := range c.Cut(t) {
@@ -173,12 +173,12 @@ func (e *failoverLab) awaitClientsServed(t *testing.T) {
 }
 
 // beginObservation discards the requests and address changes that were recorded so far.
-func (e *failoverLab) beginObservation(t *testing.T) {
+func (l *failoverLab) beginObservation(t *testing.T) {
 	t.Helper()
-	for _, c := range e.clients {
+	for _, c := range l.clients {
 		c.Cut(t)
 	}
-	e.observedSince = e.kernel.Mark(t)
+	l.observedSince = l.kernel.Mark(t)
 }
 
 // sleepRandomly sleeps for a random time up to limit.
@@ -187,11 +187,11 @@ func sleepRandomly(random *rand.Rand, limit time.Duration) {
 }
 
 // clientImpact waits until the clients are served again, and returns each client's failure statistics for the current observation.
-func (e *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
+func (l *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 	t.Helper()
 	time.Sleep(watchAfterEvent) // gives delayed failures time to appear
 	var all []viplab.Damage
-	for _, c := range e.clients {
+	for _, c := range l.clients {
 		c.AwaitInFlight(t)
 		attempts, inARow := c.Cut(t), 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served again", func() bool {
@@ -205,15 +205,15 @@ func (e *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 			return inARow > 10
 		})
 		all = append(all,
-			viplab.Assess(slices.DeleteFunc(attempts, func(attempt viplab.Attempt) bool { return attempt.Began.Before(e.observedSince) })))
+			viplab.Assess(slices.DeleteFunc(attempts, func(attempt viplab.Attempt) bool { return attempt.Began.Before(l.observedSince) })))
 	}
 	return all
 }
 
 // assertNoRequestFailed checks that the clients have sent requests, and that all succeeded. event names the step in messages.
-func (e *failoverLab) assertNoRequestFailed(t *testing.T, event string) {
+func (l *failoverLab) assertNoRequestFailed(t *testing.T, event string) {
 	t.Helper()
-	for _, impact := range e.clientImpact(t) {
+	for _, impact := range l.clientImpact(t) {
 		if impact.Failed > 0 || impact.Attempts == 0 {
 			t.Errorf("%s: %+v, want no failed request", event, impact)
 		}
@@ -221,9 +221,9 @@ func (e *failoverLab) assertNoRequestFailed(t *testing.T, event string) {
 }
 
 // assertClientsRecovered tolerates failed requests, but checks that the outage has ended.
-func (e *failoverLab) assertClientsRecovered(t *testing.T, event string) {
+func (l *failoverLab) assertClientsRecovered(t *testing.T, event string) {
 	t.Helper()
-	for _, impact := range e.clientImpact(t) {
+	for _, impact := range l.clientImpact(t) {
 		t.Logf("%s: %d of %d failed, outage %s: %s", event, impact.Failed, impact.Attempts, impact.Outage.Round(time.Millisecond), impact.First)
 		if impact.Lasting || impact.Attempts == 0 {
 			t.Errorf("%s: %+v", event, impact)
@@ -232,33 +232,33 @@ func (e *failoverLab) assertClientsRecovered(t *testing.T, event string) {
 }
 
 // awaitSoleOwner waits until the given host, and no other, holds the VIP.
-func (e *failoverLab) awaitSoleOwner(t *testing.T, owner *viplab.Host, event string) {
+func (l *failoverLab) awaitSoleOwner(t *testing.T, owner *viplab.Host, event string) {
 	t.Helper()
-	netns.Eventually(t, viplab.WaitTimeout, event+": "+owner.Name+" alone has the VIP", func() bool { return e.isSoleOwner(owner) })
+	netns.Eventually(t, viplab.WaitTimeout, event+": "+owner.Name+" alone has the VIP", func() bool { return l.isSoleOwner(owner) })
 }
 
-func (e *failoverLab) isSoleOwner(h *viplab.Host) bool {
+func (l *failoverLab) isSoleOwner(h *viplab.Host) bool {
 	one := []string{h.Name}
-	return slices.Equal(e.kernel.Holders(viplab.Web4()), one) && slices.Equal(e.kernel.Holders(viplab.Web6()), one)
+	return slices.Equal(l.kernel.Holders(viplab.Web4()), one) && slices.Equal(l.kernel.Holders(viplab.Web6()), one)
 }
 
 // holdsVIP reports whether the host holds the VIP, even if another host holds it too.
-func (e *failoverLab) holdsVIP(h *viplab.Host) bool {
-	return slices.Contains(e.kernel.Holders(viplab.Web4()), h.Name) && slices.Contains(e.kernel.Holders(viplab.Web6()), h.Name)
+func (l *failoverLab) holdsVIP(h *viplab.Host) bool {
+	return slices.Contains(l.kernel.Holders(viplab.Web4()), h.Name) && slices.Contains(l.kernel.Holders(viplab.Web6()), h.Name)
 }
 
 // ownershipStats returns the numbers of takeovers, gaps and overlaps for each of the VIP's two addresses.
-func (e *failoverLab) ownershipStats(t *testing.T) []viplab.OwnershipStats {
+func (l *failoverLab) ownershipStats(t *testing.T) []viplab.OwnershipStats {
 	t.Helper()
 	return []viplab.OwnershipStats{
-		e.kernel.Ownership(t, viplab.Web4(), e.observedSince), e.kernel.Ownership(t, viplab.Web6(), e.observedSince),
+		l.kernel.Ownership(t, viplab.Web4(), l.observedSince), l.kernel.Ownership(t, viplab.Web6(), l.observedSince),
 	}
 }
 
 // assertTakeovers checks how many times each address was added to a host.
-func (e *failoverLab) assertTakeovers(t *testing.T, event string, want int) {
+func (l *failoverLab) assertTakeovers(t *testing.T, event string, want int) {
 	t.Helper()
-	for _, stats := range e.ownershipStats(t) {
+	for _, stats := range l.ownershipStats(t) {
 		t.Logf("%s: %+v", event, stats)
 		if stats.Changes != want {
 			t.Errorf("%s: %+v, want %d changes", event, stats, want)
@@ -267,10 +267,10 @@ func (e *failoverLab) assertTakeovers(t *testing.T, event string, want int) {
 }
 
 // assertTakeoversWithoutOverlap is like assertTakeovers, and also checks that two hosts never held an address at the same time.
-func (e *failoverLab) assertTakeoversWithoutOverlap(t *testing.T, event string, want int) {
+func (l *failoverLab) assertTakeoversWithoutOverlap(t *testing.T, event string, want int) {
 	t.Helper()
-	e.assertTakeovers(t, event, want)
-	for _, stats := range e.ownershipStats(t) {
+	l.assertTakeovers(t, event, want)
+	for _, stats := range l.ownershipStats(t) {
 		if stats.Overlaps > 0 {
 			t.Errorf("%s: %+v, want one owner at any moment", event, stats)
 		}
@@ -278,9 +278,9 @@ func (e *failoverLab) assertTakeoversWithoutOverlap(t *testing.T, event string, 
 }
 
 // assertAlwaysOwned checks that some host held each address at every moment.
-func (e *failoverLab) assertAlwaysOwned(t *testing.T, event string) {
+func (l *failoverLab) assertAlwaysOwned(t *testing.T, event string) {
 	t.Helper()
-	for _, stats := range e.ownershipStats(t) {
+	for _, stats := range l.ownershipStats(t) {
 		if stats.Gaps > 0 {
 			t.Errorf("%s: %+v, want an owner at any moment", event, stats)
 		}
@@ -288,17 +288,17 @@ func (e *failoverLab) assertAlwaysOwned(t *testing.T, event string) {
 }
 
 // awaitClientsServedBy waits until the clients send their packets to the given host, and their requests succeed.
-func (e *failoverLab) awaitClientsServedBy(t *testing.T, h *viplab.Host) {
+func (l *failoverLab) awaitClientsServedBy(t *testing.T, h *viplab.Host) {
 	t.Helper()
-	e.awaitNeighborEntries(t, h, viplab.Web4(), viplab.Web6())
-	e.awaitClientsServed(t)
+	l.awaitNeighborEntries(t, h, viplab.Web4(), viplab.Web6())
+	l.awaitClientsServed(t)
 }
 
 // awaitNeighborEntries waits until the client's neighbor (ARP and NDP) cache maps the addresses to the host's MAC address.
-func (e *failoverLab) awaitNeighborEntries(t *testing.T, h *viplab.Host, addresses ...netip.Addr) {
+func (l *failoverLab) awaitNeighborEntries(t *testing.T, h *viplab.Host, addresses ...netip.Addr) {
 	t.Helper()
 	mac := h.Namespace.HardwareAddr(t, viplab.Interface).String()
 	netns.Eventually(t, viplab.WaitTimeout, "the client knows "+h.Name, func() bool {
-		return !slices.ContainsFunc(addresses, func(ip netip.Addr) bool { return e.Client.Neighbour(t, viplab.Interface, ip).String() != mac })
+		return !slices.ContainsFunc(addresses, func(ip netip.Addr) bool { return l.Client.Neighbour(t, viplab.Interface, ip).String() != mac })
 	})
 }

@@ -38,11 +38,11 @@ type attacher struct {
 	referencedPolicies []snapshot.Key
 	problems           []problem.Problem
 	// accessFingerprint comes from the first path that has access checks, and closedReason from the first path that is closed.
-	guards, closedReason string
+	accessFingerprint, closedReason string
 	// delegatingPolicies are the policies that restrict the hostnames of an Ingress. acmeDeniedHosts lists the hosts on which the
 	// object's namespace may not respond to ACME challenges. Both are copied into the new version.
 	delegatingPolicies []*edgepolicy.Policy
-	noSolvers          []model.HostKey
+	acmeDeniedHosts    []model.HostKey
 }
 
 type pathCacheKey struct {
@@ -85,26 +85,26 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 // attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
 // applies.
 func (st *Stage) attachToVersion(original *versions.Version) *attacher {
-	v := st.withTargetingPolicies(original)
+	version := st.withTargetingPolicies(original)
 	// The default policies of the configuration apply to objects with HTTP hosts, or with streams on a Gateway.
 	var defaults []claim.PolicyRef
-	if len(v.Hosts) > 0 || slices.ContainsFunc(v.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
-		defaults = edgepolicy.Defaults(st.Options.PoliciesOf(v.ListedClass), v.Meta.Namespace)
+	if len(version.Hosts) > 0 || slices.ContainsFunc(version.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
+		defaults = edgepolicy.Defaults(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
 		// During a migration, an edit to the previous gateway's objects can add a placeholder reference that closes this object.
-		defaults = append(defaults, st.edits.FailClosedRefs(v.Claim)...)
+		defaults = append(defaults, st.edits.FailClosedRefs(version.Claim)...)
 	}
-	backendPolicies := st.policiesOfBackends(v)
-	if defaults == nil && backendPolicies == nil && !v.ReferencesPolicies() {
+	backendPolicies := st.policiesOfBackends(version)
+	if defaults == nil && backendPolicies == nil && !version.ReferencesPolicies() {
 		return nil
 	}
 	a := &attacher{
-		Stage: st, version: v, defaults: defaults, backendPolicies: backendPolicies,
+		Stage: st, version: version, defaults: defaults, backendPolicies: backendPolicies,
 		pathCache: map[pathCacheKey][]claim.Path{}, filterCache: map[filterCacheKey]*claim.Filters{},
 	}
 	// Work on a copy of the claim, which lists the hosts, paths and streams that the object asks for.
-	claimCopy := *v.Claim
-	claimCopy.Hosts = slices.Clone(v.Hosts)
-	claimCopy.Streams = slices.Clone(v.Streams)
+	claimCopy := *version.Claim
+	claimCopy.Hosts = slices.Clone(version.Hosts)
+	claimCopy.Streams = slices.Clone(version.Streams)
 	for i := range claimCopy.Hosts {
 		host := &claimCopy.Hosts[i]
 		host.Paths = a.attachToPaths(host.Paths, host.Policies)
@@ -119,18 +119,18 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 			a.restrictRules(host)
 		}
 	}
-	if !v.HasRules() { // not an HTTPRoute or GRPCRoute
+	if !version.HasRules() { // not an HTTPRoute or GRPCRoute
 		claimCopy.Hosts = a.restrictIngress(claimCopy.Hosts)
 	}
 	for i := range claimCopy.Streams {
 		a.attachToStream(&claimCopy.Streams[i])
 	}
-	if len(v.Hosts)+len(v.Streams) == 0 { // A Gateway has no paths, but its own broken references must be reported.
-		a.combinePolicies(v.Policies)
+	if len(version.Hosts)+len(version.Streams) == 0 { // A Gateway has no paths, but its own broken references must be reported.
+		a.combinePolicies(version.Policies)
 	}
 	a.version = &versions.Version{
-		Claim: &claimCopy, Regexes: v.Regexes, ImplicitRegexes: v.ImplicitRegexes,
-		Written: original, PolicyGuards: a.guards, Delegators: a.delegatingPolicies, NoSolvers: a.noSolvers,
+		Claim: &claimCopy, Regexes: version.Regexes, ImplicitRegexes: version.ImplicitRegexes,
+		Written: original, PolicyGuards: a.accessFingerprint, Delegators: a.delegatingPolicies, ACMEDeniedHosts: a.acmeDeniedHosts,
 	}
 	slices.SortFunc(a.problems, problem.Compare)
 	a.problems = slices.Compact(a.problems)
@@ -217,7 +217,7 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	if out.Closed == "" {
 		out.Filters = blocks.Filters()
 	}
-	a.guards = cmp.Or(a.guards, out.Guards)
+	a.accessFingerprint = cmp.Or(a.accessFingerprint, out.Guards)
 	a.closedReason = cmp.Or(a.closedReason, out.Closed)
 	return out
 }
@@ -241,32 +241,32 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 		a.problems = append(a.problems, unconfirmed)
 		return nil, "access control of another product has changed or cannot be read, and its replacement is not confirmed"
 	}
-	p := a.policies.byKey[ref.Key]
+	policy := a.policies.byKey[ref.Key]
 	name := snapshot.KindEdgePolicy + " " + ref.String()
 	reason := problem.PolicyNotFound
 	advice := "create it, or correct the name"
 	switch {
-	case p == nil && a.policies.readError != "":
+	case policy == nil && a.policies.readError != "":
 		why = "there is no " + name
 		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
-	case p == nil:
+	case policy == nil:
 		why = "there is no " + name
 	// ref.By is the object that has the reference, and needs the policy to be shared with its namespace. It is empty for a reference in
 	// the host's configuration, which may use any policy.
-	case ref.By.Kind != "" && !cmp.Or(p.status.Served, p.newest).SharedWith(ref.By.Namespace):
+	case ref.By.Kind != "" && !cmp.Or(policy.status.Served, policy.newest).SharedWith(ref.By.Namespace):
 		reason = problem.PolicyNotShared
 		why = name + " is not shared with namespace " + ref.By.Namespace
 		advice = "have that added to its shareWith"
-	case p.status.Served == nil || p.quotaProblem.Reason != "": // The policy has no valid version, or exceeds a memory quota.
+	case policy.status.Served == nil || policy.quotaProblem.Reason != "": // The policy has no valid version, or exceeds a memory quota.
 		reason = problem.PolicyNotReady
 		why = name + " cannot be served"
 		advice = "fix what its status and its Events report"
-	case a.version.LosesClientIP && p.status.Served.ChecksClientIP(): // A proxy in front of headgate hides the client IP.
+	case a.version.LosesClientIP && policy.status.Served.ChecksClientIP(): // A proxy in front of headgate hides the client IP.
 		reason = problem.ClosedForProtection
 		why = name + " cannot be applied"
 		advice = a.version.WhyNoClientIP()
 	default:
-		return p, ""
+		return policy, ""
 	}
 	a.reportProblem(ref, reason, why+"; "+advice)
 	return nil, why

@@ -35,7 +35,7 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 		return
 	}
 	for _, service := range s.Services {
-		if len(service.Foreign) > 0 { // The Service's annotations may reference the foreign objects.
+		if len(service.ForeignAnnotations) > 0 { // The Service's annotations may reference the foreign objects.
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}

@@ -47,7 +47,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	inheritedPolicies := slices.Concat(a.defaults, host.Policies)
 	if deniedChallengePath != "" || slices.ContainsFunc(inheritedPolicies, a.hasUnknownDelegation) {
 		// Forbid the namespace's ACME solvers, the temporary Ingresses that respond to challenges, on this host.
-		a.noSolvers = append(a.noSolvers, host.HostKey)
+		a.acmeDeniedHosts = append(a.acmeDeniedHosts, host.HostKey)
 	}
 	if delegations == nil {
 		return
@@ -162,10 +162,10 @@ func NeedsWholeHost(ingress *versions.Version, why string, name model.HostName) 
 		why, name))
 }
 
-// WithheldFrom explains why delegation makes an Ingress lose a hostname to a route even if the Ingress is older, or returns "".
+// WhyIngressLosesHost explains why delegation makes an Ingress lose a hostname to a route even if the Ingress is older, or returns "".
 // ingress may be nil. Only policies of Gateways in headgate's own namespace count, because otherwise any tenant could take any
 // hostname. While a policy is invalid, its last good version applies.
-func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostKey) string {
+func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host model.HostKey) string {
 	if ingress == nil {
 		return ""
 	}

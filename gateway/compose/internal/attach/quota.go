@@ -40,16 +40,16 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 	}
 	var problems []problem.Problem
 	for _, object := range list {
-		p := st.policies.byKey[object.Key]
-		for name, s := range p.shared { // keys and error pages
+		policy := st.policies.byKey[object.Key]
+		for name, s := range policy.sharedValues { // keys and error pages
 			addSize(name, func() int { return len(filter.Encode(s.Value)) })
 		}
-		for id, clients := range p.clients { // IP allow-lists
+		for id, clients := range policy.ipLists { // IP allow-lists
 			addSize(string(id), func() int { return RangeBytes * (len(clients.IPv4) + len(clients.IPv6)) })
 		}
 		var quotaProblem problem.Problem
 		// PolicyBytes is the quota. A policy without such values needs no memory, so it is served even after the quota is used up.
-		if totalBytes > st.PolicyBytes && len(p.shared)+len(p.clients) > 0 {
+		if totalBytes > st.PolicyBytes && len(policy.sharedValues)+len(policy.ipLists) > 0 {
 			message := fmt.Sprintf(
 				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer",
 				namespace, units.FormatSize(st.PolicyBytes))
@@ -57,8 +57,8 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 			quotaProblem = problem.New(subject, "spec", problem.TooManySettings, message).Until(problem.PolicyClosed)
 			problems = append(problems, quotaProblem)
 		}
-		if p.quotaProblem != quotaProblem {
-			p.quotaProblem = quotaProblem
+		if policy.quotaProblem != quotaProblem {
+			policy.quotaProblem = quotaProblem
 			// The outcome has changed, so re-evaluate the objects that use the policy, and update its status.
 			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[object.Key])
 			collection.Store(&st.policies.stale, object.Key, struct{}{})

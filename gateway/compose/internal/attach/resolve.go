@@ -51,9 +51,9 @@ type resolvedPolicy struct {
 	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
 	blocks []edgepolicy.Block
 	// sharedValues (keys, pages) and ipLists are sent to the proxy only if a route uses the policy.
-	shared  map[string]*model.Shared
-	clients map[model.IPAllowListID]*model.IPAllowList
-	out     *routing.Output
+	sharedValues      map[string]*model.Shared
+	ipLists           map[model.IPAllowListID]*model.IPAllowList
+	otherDependencies *routing.Output
 	// providers are the identity providers among sharedValues. They are fetched even if no route uses the policy, so that its status
 	// shows whether it will work.
 	providers map[string]*model.Shared
@@ -136,13 +136,13 @@ func (st *Stage) Resolve() {
 		var dependencies *routing.Output
 		delete(st.policies.byKey, key)
 		if next != nil {
-			dependencies = next.out
+			dependencies = next.otherDependencies
 			collection.Store(&st.policies.byKey, key, next)
 			st.routing.Use(unit, dependencies)
 			st.providers.Use(next.providers)
 		}
 		if previous != nil {
-			st.routing.Release(unit, previous.out, dependencies)
+			st.routing.Release(unit, previous.otherDependencies, dependencies)
 			st.providers.Release(previous.providers)
 		}
 		if !next.hasSameEffect(previous) {
@@ -165,37 +165,37 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 		delete(st.lastGoodPolicies, key)
 		return nil, nil
 	}
-	p := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
+	policy := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
 	if previous != nil {
-		p.quotaProblem = previous.quotaProblem // enforceMemoryQuota updates this later.
+		policy.quotaProblem = previous.quotaProblem // enforceMemoryQuota updates this later.
 	}
 	// Parse the object only if it has changed.
 	if previous != nil && previous.newest.EdgePolicy == list[at] {
-		p.newest = previous.newest
+		policy.newest = previous.newest
 	} else {
-		p.newest = edgepolicy.Read(list[at], all.Kinds())
+		policy.newest = edgepolicy.Read(list[at], all.Kinds())
 	}
-	p.status.Served = st.choosePolicyVersion(p.newest)
+	policy.status.Served = st.choosePolicyVersion(policy.newest)
 	// Append to each validation error what happens until it is fixed.
 	outcome := problem.PolicyClosed
-	if p.status.Served != nil {
+	if policy.status.Served != nil {
 		outcome = problem.LastGoodPolicyServed
 	}
-	problems := slices.Clone(p.newest.Problems)
+	problems := slices.Clone(policy.newest.Problems)
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.Until(outcome) })
-	p.status.Invalid = firstError(problems)
+	policy.status.Invalid = firstError(problems)
 
 	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
 	builder := new(st.routing.NewBuilder(policyDialect{}, "", routing.BackendCache{}))
-	if p.status.Served != nil {
-		resolveBlocks(builder, p)
+	if policy.status.Served != nil {
+		resolveBlocks(builder, policy)
 	}
-	p.status.Unresolved = firstError(builder.Problems)
-	p.shared, p.clients = builder.TakeValues()
-	p.recordProviders(builder.Problems)
-	p.recordSessionCheck()
-	p.out = new(builder.Done(&model.Host{}))
-	return p, append(problems, builder.Problems...)
+	policy.status.Unresolved = firstError(builder.Problems)
+	policy.sharedValues, policy.ipLists = builder.TakeValues()
+	policy.recordProviders(builder.Problems)
+	policy.recordSessionCheck()
+	policy.otherDependencies = new(builder.Done(&model.Host{}))
+	return policy, append(problems, builder.Problems...)
 }
 
 // choosePolicyVersion returns the newest version if it is valid, or else the last good version if that is a safe substitute, or nil.
@@ -212,23 +212,23 @@ func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Poli
 
 // resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, the whole policy fails closed;
 // any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
-func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
+func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	// Filters are resolved in the context of a path. A policy has none, so use a placeholder.
-	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &p.newest.Meta, Object: policyDialect{}}}
+	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyDialect{}}}
 	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
 	placeholder := &routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}
 	env := builder.Env(placeholder, nil)
 	env.Path = nil // Do not expose the placeholder to the filters.
 	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
-	for _, networks := range p.status.Served.ExemptNetworks {
+	for _, networks := range policy.status.Served.ExemptNetworks {
 		env.ShareClients(networks)
 	}
 	checkFailed := false
-	for _, block := range p.status.Served.Blocks {
+	for _, block := range policy.status.Served.Blocks {
 		firstNewProblem := len(builder.Problems)
 		filters, err := resolveFilters(env, block.Filters)
 		if err == nil {
-			p.blocks = append(p.blocks, edgepolicy.Block{Name: block.Name, Check: block.Check, Filters: filters})
+			policy.blocks = append(policy.blocks, edgepolicy.Block{Name: block.Name, Check: block.Check, Filters: filters})
 			continue
 		}
 		// Report the error, unless the filter has already reported one itself.
@@ -244,8 +244,8 @@ func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
 		checkFailed = checkFailed || block.Check
 	}
 	if checkFailed {
-		p.status.Served = nil
-		p.blocks = nil
+		policy.status.Served = nil
+		policy.blocks = nil
 	}
 }
 
@@ -283,37 +283,37 @@ func firstError(problems []problem.Problem) problem.Problem {
 
 // SetUsedPolicies records which policies an object references, replacing the previous list.
 func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
-	p := &st.policies
+	policies := &st.policies
 	for _, key := range e.Policies {
-		delete(p.users[key], e)
-		if len(p.users[key]) == 0 {
-			delete(p.users, key)
+		delete(policies.users[key], e)
+		if len(policies.users[key]) == 0 {
+			delete(policies.users, key)
 		}
-		collection.Store(&p.stale, key, struct{}{})
+		collection.Store(&policies.stale, key, struct{}{})
 	}
 	for _, key := range keys {
-		if p.users[key] == nil {
-			collection.Store(&p.users, key, map[*core.Entry]struct{}{})
+		if policies.users[key] == nil {
+			collection.Store(&policies.users, key, map[*core.Entry]struct{}{})
 		}
-		p.users[key][e] = struct{}{}
-		collection.Store(&p.stale, key, struct{}{})
+		policies.users[key][e] = struct{}{}
+		collection.Store(&policies.stale, key, struct{}{})
 	}
 	e.Policies = keys
 }
 
 // Statuses returns the status of every policy, sorted by key. An unchanged status keeps its pointer.
 func (st *Stage) Statuses() []*edgepolicy.Status {
-	p := &st.policies
+	policies := &st.policies
 	changes := map[snapshot.Key]*edgepolicy.Status{}
-	for key := range p.stale {
+	for key := range policies.stale {
 		var last, next *edgepolicy.Status
 		compareKey := func(s *edgepolicy.Status, key snapshot.Key) int { return s.Object.Compare(key) }
-		if at, found := slices.BinarySearchFunc(p.statuses, key, compareKey); found {
-			last = p.statuses[at]
+		if at, found := slices.BinarySearchFunc(policies.statuses, key, compareKey); found {
+			last = policies.statuses[at]
 		}
-		if resolved := p.byKey[key]; resolved != nil {
+		if resolved := policies.byKey[key]; resolved != nil {
 			next = new(resolved.status)
-			next.Users = len(p.users[key])
+			next.Users = len(policies.users[key])
 			if resolved.quotaProblem.Reason != "" {
 				next.Served = nil
 				next.Unresolved = resolved.quotaProblem
@@ -325,16 +325,16 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 			changes[key] = next
 		}
 	}
-	p.stale = nil
-	p.statuses = collection.Merge(p.statuses, changes, func(s *edgepolicy.Status) snapshot.Key { return s.Object.Key })
-	if len(p.statuses) == 0 {
-		p.statuses = nil
+	policies.stale = nil
+	policies.statuses = collection.Merge(policies.statuses, changes, func(s *edgepolicy.Status) snapshot.Key { return s.Object.Key })
+	if len(policies.statuses) == 0 {
+		policies.statuses = nil
 	}
-	return p.statuses
+	return policies.statuses
 }
 
-// Kept returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
-func (st *Stage) Kept() (kept []*snapshot.EdgePolicy) {
+// LastGoodVersions returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
+func (st *Stage) LastGoodVersions() (kept []*snapshot.EdgePolicy) {
 	for key, last := range st.lastGoodPolicies {
 		if current := st.policies.byKey[key]; current == nil || current.newest != last {
 			kept = append(kept, last.EdgePolicy)
@@ -385,7 +385,7 @@ func (st *Stage) MarkIfPluginsChanged(s *snapshot.Snapshot) {
 
 // recordProviders collects the policy's identity providers, and records their state in its status.
 func (p *resolvedPolicy) recordProviders(problems []problem.Problem) {
-	for name, s := range p.shared {
+	for name, s := range p.sharedValues {
 		// Fetch is nil if the daemon has nothing to download for the provider.
 		if value, ok := s.Value.(provider.Provider); ok && value.Fetch != nil {
 			collection.Store(&p.providers, name, s)

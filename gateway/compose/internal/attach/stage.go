@@ -51,5 +51,5 @@ func (st *Stage) Providers() []*model.Shared { return st.providers.Sorted() }
 // valuesOf returns the data that the proxy needs for a policy: shared values such as keys and pages, and IP lists.
 func (st *Stage) valuesOf(policy snapshot.Key) (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	p := st.policies.byKey[policy]
-	return p.shared, p.clients
+	return p.sharedValues, p.ipLists
 }

@@ -67,10 +67,10 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 		return v
 	}
 	// Edit a copy of the claim, which lists the hosts, paths and streams that the object asks for.
-	c := *v.Claim
-	c.Policies = slices.Concat(c.Policies, st.policiesTargeting(v.Key(), ""))
+	edited := *v.Claim
+	edited.Policies = slices.Concat(edited.Policies, st.policiesTargeting(v.Key(), ""))
 	for _, service := range backendServices(v.Claim) {
-		c.Policies = append(c.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, "")...)
+		edited.Policies = append(edited.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, "")...)
 	}
 	// All hosts of a listener must get the same slice, so that they can later share one copy of their paths.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
@@ -80,16 +80,16 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 		}
 		return byListener[id]
 	}
-	c.Hosts = slices.Clone(c.Hosts)
-	for i, host := range c.Hosts {
-		c.Hosts[i].Policies = listenerPolicies(host.Listener, host.Policies)
+	edited.Hosts = slices.Clone(edited.Hosts)
+	for i, host := range edited.Hosts {
+		edited.Hosts[i].Policies = listenerPolicies(host.Listener, host.Policies)
 	}
-	c.Streams = slices.Clone(c.Streams)
-	for i, stream := range c.Streams {
-		c.Streams[i].Policies = listenerPolicies(stream.Listener, stream.Policies)
+	edited.Streams = slices.Clone(edited.Streams)
+	for i, stream := range edited.Streams {
+		edited.Streams[i].Policies = listenerPolicies(stream.Listener, stream.Policies)
 	}
 	targeted := *v
-	targeted.Claim = &c
+	targeted.Claim = &edited
 	return &targeted
 }
 

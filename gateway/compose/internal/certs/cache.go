@@ -20,17 +20,17 @@ type Parsed[T any] struct {
 }
 
 // GetOrParse returns the cached result for this version of the Secret, and calls parse if there is none.
-func (p Cache[T]) GetOrParse(src *snapshot.Secret, parse func(*snapshot.Secret) (T, error)) *Parsed[T] {
-	if known := p[src.Key]; known == nil || known.src != src {
+func (c Cache[T]) GetOrParse(src *snapshot.Secret, parse func(*snapshot.Secret) (T, error)) *Parsed[T] {
+	if known := c[src.Key]; known == nil || known.src != src {
 		value, err := parse(src)
-		p[src.Key] = &Parsed[T]{src, value, err}
+		c[src.Key] = &Parsed[T]{src, value, err}
 	}
-	return p[src.Key]
+	return c[src.Key]
 }
 
 // ForgetUnused drops the Secrets that have no users.
-func (p Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
-	maps.DeleteFunc(p, func(key snapshot.Key, _ *Parsed[T]) bool { return users[key] == 0 })
+func (c Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
+	maps.DeleteFunc(c, func(key snapshot.Key, _ *Parsed[T]) bool { return users[key] == 0 })
 }
 
 // parallelThreshold is the number of changed Secrets at which parsing them in parallel becomes worthwhile.

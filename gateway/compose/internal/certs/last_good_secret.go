@@ -20,21 +20,21 @@ type LastGoodSecret struct {
 }
 
 // toSecret converts the stored data back into a Secret, so that it can be parsed again.
-func (k *LastGoodSecret) toSecret() *snapshot.Secret {
-	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
-	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: core.TLSSecretType, Data: data}
+func (s *LastGoodSecret) toSecret() *snapshot.Secret {
+	data := snapshot.SecretData{"tls.crt": s.Certificate, "tls.key": s.PrivateKey, "ca.crt": s.CA}
+	return &snapshot.Secret{Meta: snapshot.Meta{Key: s.Key}, Type: core.TLSSecretType, Data: data}
 }
 
-func (k *LastGoodSecret) hasSameData(other *LastGoodSecret) bool {
-	return bytes.Equal(k.Certificate, other.Certificate) && bytes.Equal(k.CA, other.CA) && bytes.Equal(k.PrivateKey, other.PrivateKey)
+func (s *LastGoodSecret) hasSameData(other *LastGoodSecret) bool {
+	return bytes.Equal(s.Certificate, other.Certificate) && bytes.Equal(s.CA, other.CA) && bytes.Equal(s.PrivateKey, other.PrivateKey)
 }
 
 // WithCA returns the newest version that has a CA, or nil.
-func (k *LastGoodSecret) WithCA() *LastGoodSecret {
-	if k == nil || len(k.CA) > 0 {
-		return k
+func (s *LastGoodSecret) WithCA() *LastGoodSecret {
+	if s == nil || len(s.CA) > 0 {
+		return s
 	}
-	return k.LastWithCA
+	return s.LastWithCA
 }
 
 // SortedSecrets returns the values of a map, sorted by key.

@@ -17,11 +17,11 @@ import (
 // Read returns the certificate in a Secret, and parses each version only once. If the Secret is invalid, it returns the last good
 // certificate (or nil) together with the error. If the Secret does not exist, it returns nil, nil.
 func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
-	src := st.Inputs.Secrets[key]
-	if src == nil {
+	secret := st.Inputs.Secrets[key]
+	if secret == nil {
 		return nil, nil
 	}
-	parsed := st.secrets.GetOrParse(src, Parse)
+	parsed := st.secrets.GetOrParse(secret, Parse)
 	lastGood := st.lastCertificates[key]
 	if parsed.Err != nil {
 		return lastGood, parsed.Err
@@ -64,9 +64,9 @@ func (st *Stage) Collect() {
 // certificateForModel returns the model's entry for an existing Secret, and the Secret's problems.
 func (st *Stage) certificateForModel(key snapshot.Key) (*model.Certificate, []problem.Problem) {
 	cert, err := st.Read(key)
-	src := st.Inputs.Secrets[key]
+	secret := st.Inputs.Secrets[key]
 	if err != nil {
-		p := problem.New(problem.ObjectOf("Secret", &src.Meta), "data", problem.InvalidCertificate, err.Error())
+		p := problem.New(problem.ObjectOf("Secret", &secret.Meta), "data", problem.InvalidCertificate, err.Error())
 		p = p.UntilThen(problem.LastGood, "the last good certificate is served, or the default one if there is none")
 		return st.placeholder(key), []problem.Problem{p}
 	}

@@ -63,8 +63,10 @@ func (st *Stage) AddTo(m *model.Model) {
 	m.Certificates = st.certificates
 }
 
-// Kept returns the last good versions of the Secrets for TLS to backends, which must survive a restart.
-func (st *Stage) Kept() []*LastGoodSecret { return SortedSecrets(st.lastBackendSecrets) }
+// LastGoodBackendSecrets returns the last good versions of the Secrets for TLS to backends, which must survive a restart.
+func (st *Stage) LastGoodBackendSecrets() []*LastGoodSecret {
+	return SortedSecrets(st.lastBackendSecrets)
+}
 
 // Restore restores the last good versions after a restart, and drops those that have become invalid.
 func (st *Stage) Restore(listenerSecrets, backendSecrets []*LastGoodSecret) {

@@ -7,29 +7,29 @@ import "slices"
 type Index[From comparable, To ordered[To]] map[From][]To
 
 // Add records that an output was made from an input.
-func (x Index[From, To]) Add(from From, to To) {
-	list := x[from]
+func (index Index[From, To]) Add(from From, to To) {
+	list := index[from]
 	if at, known := slices.BinarySearchFunc(list, to, To.Compare); !known {
-		x[from] = slices.Insert(list, at, to)
+		index[from] = slices.Insert(list, at, to)
 	}
 }
 
 // Remove undoes Add.
-func (x Index[From, To]) Remove(from From, to To) {
-	list := x[from]
+func (index Index[From, To]) Remove(from From, to To) {
+	list := index[from]
 	at, known := slices.BinarySearchFunc(list, to, To.Compare)
 	switch {
 	case !known:
 	case len(list) == 1:
-		delete(x, from)
+		delete(index, from)
 	default:
-		x[from] = slices.Delete(list, at, at+1)
+		index[from] = slices.Delete(list, at, at+1)
 	}
 }
 
 // Each visits the outputs that were made from an input.
-func (x Index[From, To]) Each(from From, visit func(To)) {
-	for _, to := range x[from] {
+func (index Index[From, To]) Each(from From, visit func(To)) {
+	for _, to := range index[from] {
 		visit(to)
 	}
 }

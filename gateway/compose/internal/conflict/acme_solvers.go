@@ -33,8 +33,8 @@ const (
 )
 
 // pathsOf returns the paths that the served version of an Ingress has for the hostname.
-func (c *nameContest) pathsOf(e *core.Entry) *claim.Host {
-	return e.Served.Host(model.HostKey{Name: c.name})
+func (c *nameContest) pathsOf(ingressEntry *core.Entry) *claim.Host {
+	return ingressEntry.Served.Host(model.HostKey{Name: c.name})
 }
 
 // placeSolvers adds the solvers for the hostname to the listeners that receive its challenges.
@@ -84,16 +84,16 @@ func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
 	var listenerRoutes, solverRoutes []*model.Route
 	if r := c.rules.Hosts[c.name.On(id)]; r != nil {
-		listenerRoutes = r.Host.Routes
+		listenerRoutes = r.Result.Routes
 	}
 	admitted := c.solverNamespaces(id)
 	// Go through the paths of all Ingresses that have the hostname.
-	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
-		for _, p := range c.pathsOf(e).Paths {
-			if !admitted[e.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(solverRoutes) == maxSolvers {
+	for _, ingressEntry := range c.Inputs.ByHost[sharedHostKey(c.name)] {
+		for _, p := range c.pathsOf(ingressEntry).Paths {
+			if !admitted[ingressEntry.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(solverRoutes) == maxSolvers {
 				continue
 			}
-			if r := c.solverRoute(e, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
+			if r := c.solverRoute(ingressEntry, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
 				solverRoutes = append(solverRoutes, r)
 			}
 		}
@@ -106,14 +106,14 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 
 // solverRoute returns a copy of the Ingress's route that matches exactly the challenge path, and keeps its access checks. It returns
 // nil if there is no such route, if the route rewrites the path, or if the newest version of the Ingress has removed it.
-func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
+func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.Route {
 	rewrites := func(f model.Inline) bool { _, is := f.(model.RewritePath); return is }
 	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
 		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
 		// because the dot may be escaped.
 		matchesAsRegex := r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
 		samePath := r.Match.Path.Value == path || matchesAsRegex
-		if !samePath || versions.KeyOfSource(r.Source) != e.Served.Key() {
+		if !samePath || versions.KeyOfSource(r.Source) != ingressEntry.Served.Key() {
 			continue
 		}
 		// A route is withdrawn if only the last good version of the Ingress still has it.
@@ -158,7 +158,7 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
 			// NoSolvers lists the hosts on which the challenge path is not delegated to the route's namespace.
-			if !slices.Contains(route.NoSolvers, host.On(other)) {
+			if !slices.Contains(route.ACMEDeniedHosts, host.On(other)) {
 				namespaces[route.Meta.Namespace] = true
 			}
 		}
@@ -208,14 +208,14 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 		}
 		// The route takes the requests of an alias. Record that, so that CloseGaps can check that no access control is bypassed.
 		if alias != nil && !alias.Redirect {
-			c.conflicts = append(c.conflicts, core.HostConflict{Winner: c.name.On(id), Loser: alias.Of, Verified: c.listenerIfMutualTLS(id)})
+			c.conflicts = append(c.conflicts, core.HostConflict{Winner: c.name.On(id), Loser: alias.OriginalHost, Verified: c.listenerIfMutualTLS(id)})
 		}
 	}
 	// Any Ingress that is more than a permitted solver competes. The list is sorted oldest first.
 	admitted := c.solverNamespaces(id)
-	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
-		if !admitted[e.Served.Meta.Namespace] || c.hasNonSolverPaths(e) {
-			return e.Served
+	for _, ingressEntry := range c.Inputs.ByHost[sharedHostKey(c.name)] {
+		if !admitted[ingressEntry.Served.Meta.Namespace] || c.hasNonSolverPaths(ingressEntry) {
+			return ingressEntry.Served
 		}
 	}
 	// No Ingress competes, so reserve the hostname on this address for the listener.
@@ -223,8 +223,8 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 	return nil
 }
 
-func (c *nameContest) hasNonSolverPaths(e *core.Entry) bool {
-	host := c.pathsOf(e)
+func (c *nameContest) hasNonSolverPaths(ingressEntry *core.Entry) bool {
+	host := c.pathsOf(ingressEntry)
 	return host.Fallback != nil || slices.ContainsFunc(host.Paths, func(p claim.Path) bool { return !urlmatch.IsSolver(p) })
 }
 

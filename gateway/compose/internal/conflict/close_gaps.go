@@ -68,7 +68,7 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	}
 	// Restore the hosts that no longer need checking.
 	for key := range st.closedHosts {
-		if _, still := hostsToCheck[key]; !still || st.builtHost(key) == nil {
+		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.builtHost(key) == nil {
 			delete(st.closedHosts, key)
 			st.ChangedHosts[key] = st.builtHost(key)
 			st.AllProblems.Set("gaps", key.Text(), nil)
@@ -95,7 +95,7 @@ func (st *Stage) builtHost(key model.HostKey) *model.Host {
 		return host
 	}
 	if r := st.rules.Hosts[key]; r != nil {
-		return r.Host
+		return r.Result
 	}
 	return st.ingressHost(key).Host
 }
@@ -203,22 +203,22 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 	// 3. Protected Gateway API rules with the same match as an earlier rule. The earlier rule may keep the requests.
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
-			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRight, SameMatch: true})
+			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRightfulWinner, SameMatch: true})
 		}
 	}
 	// 4. The rules of the hosts that have lost a hostname to this host.
 	for _, conflict := range conflicts {
 		if loser := st.builtHost(conflict.Loser); loser != nil {
 			all = append(all, st.hiddenByConflict(host, loser, conflict))
-			all = append(all, st.stringPrefixes(loser, conflict.Name)...)
+			all = append(all, st.hiddenTraefikPrefixes(loser, conflict.Name)...)
 		}
 	}
-	return append(all, st.stringPrefixes(host, "")...)
+	return append(all, st.hiddenTraefikPrefixes(host, "")...)
 }
 
-// stringPrefixes lists the additional paths that Traefik protected before a migration: its prefix /admin also matches /admin.php. A
+// hiddenTraefikPrefixes lists the additional paths that Traefik protected before a migration: its prefix /admin also matches /admin.php. A
 // non-empty name limits the result to that hostname.
-func (st *Stage) stringPrefixes(host *model.Host, name model.HostName) (all []protection.Hidden) {
+func (st *Stage) hiddenTraefikPrefixes(host *model.Host, name model.HostName) (all []protection.Hidden) {
 	for _, r := range host.Routes {
 		if st.GuardsStringPrefix(r) {
 			hidden := protection.StringPrefix(r)
@@ -241,7 +241,7 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	if conflict.Withdrawn {
 		hidden.Why = protection.ByWithdrawnHost
 	} else if conflict.Verified != "" && conflict.Verified == conflict.Winner.Listener { // The winner requires client certificates.
-		hidden.Why = protection.ByRight
+		hidden.Why = protection.ByRightfulWinner
 	}
 	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
 	if conflict.Verified != "" && conflict.Verified == conflict.Loser.Listener {
@@ -273,13 +273,13 @@ func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 // withClosings returns a copy of the host in which the affected routes reject all requests (FullyClosed) or some requests (Closings). It
 // returns the host itself if there is nothing to reject.
 func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *model.Host {
-	if len(findings.Closings)+len(findings.Whole) == 0 {
+	if len(findings.Closings)+len(findings.FullyClosed) == 0 {
 		return host
 	}
 	closed := *host
 	closed.Routes = slices.Clone(host.Routes)
 	for i, r := range host.Routes {
-		if protectedObject, whole := findings.Whole[r]; whole {
+		if protectedObject, whole := findings.FullyClosed[r]; whole {
 			closed.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
 				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(protectedObject)),
@@ -293,7 +293,7 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	// record too large, reject all requests of those routes instead.
 	if len(findings.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range findings.Closings {
-			findings.Whole[r] = closings[0].For // For is the object that the closing protects.
+			findings.FullyClosed[r] = closings[0].For // For is the object that the closing protects.
 		}
 		clear(findings.Closings)
 		return st.withClosings(host, findings)
@@ -309,30 +309,30 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 	}
 	// Keep the first gap of each pair. Iterating backwards lets earlier gaps overwrite later ones.
 	first := map[pair]protection.Gap{}
-	for _, g := range slices.Backward(gaps) {
-		first[pair{versions.KeyOfSource(g.Served.Source), versions.KeyOfSource(g.Protected.Source), g.Closed}] = g
+	for _, gap := range slices.Backward(gaps) {
+		first[pair{versions.KeyOfSource(gap.Served.Source), versions.KeyOfSource(gap.Protected.Source), gap.Closed}] = gap
 	}
 	problems := map[problem.Problem]struct{}{}
-	for p, g := range first {
+	for p, gap := range first {
 		served := st.Inputs.Entries[p.served].Parsed
 		protected := st.Inputs.Entries[p.protected].Parsed
 		message := fmt.Sprintf("%s restricts access to %s on host %q, but %s gets those requests",
-			p.protected, problem.Quote(g.Protected.Match.Path.Value), name, p.served)
+			p.protected, problem.Quote(gap.Protected.Match.Path.Value), name, p.served)
 		objects := []*versions.Version{served, protected}
 		reason := problem.ClosedForProtection
 		switch {
-		case g.Served.Withdrawn:
+		case gap.Served.Withdrawn:
 			objects = objects[:1] // Only the invalid object is at fault.
 			message += " by a rule of its last good version; fix its other problems; until then they get 503"
-		case g.Why == protection.ByWithdrawnHost:
+		case gap.Why == protection.ByWithdrawnHost:
 			message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
-		case g.Why == protection.ByWholeSegments:
-			reason, message = stringPrefixProblem(name, g)
-		case g.Why == protection.ByInvalidRegex:
+		case gap.Why == protection.ByWholeSegments:
+			reason, message = stringPrefixProblem(name, gap)
+		case gap.Why == protection.ByInvalidRegex:
 			message += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
-		case g.Closed && g.Served.Checks != "":
+		case gap.Closed && gap.Served.Checks != "":
 			message += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
-		case g.Closed:
+		case gap.Closed:
 			message += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
 		default:
 			reason = problem.ProtectionNotInForce
@@ -340,7 +340,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		}
 		for _, v := range objects {
 			gapProblem := v.Problem(v.Object.RulesField(), reason, message)
-			if !g.Closed || g.Why == protection.ByWholeSegments { // Both objects are valid, so the admission webhook must accept them.
+			if !gap.Closed || gap.Why == protection.ByWholeSegments { // Both objects are valid, so the admission webhook must accept them.
 				gapProblem = gapProblem.AsWarning()
 			}
 			problems[gapProblem] = struct{}{}
@@ -350,12 +350,12 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 }
 
 // stringPrefixProblem describes a gap that arises because headgate matches prefixes by whole segments, and Traefik did not.
-func stringPrefixProblem(name model.HostName, g protection.Gap) (problem.Reason, string) {
+func stringPrefixProblem(name model.HostName, gap protection.Gap) (problem.Reason, string) {
 	message := fmt.Sprintf("in Traefik, %s also protects paths such as %s on host %q, which headgate gives to %s; "+
 		"run 'headgate migrate --in-place' again, or list such paths and end the prefix with a slash; until then ",
-		versions.KeyOfSource(g.Protected.Source), problem.Quote(strings.TrimRight(g.Protected.Match.Path.Value, "/")+".php"), name,
-		versions.KeyOfSource(g.Served.Source))
-	if g.Closed {
+		versions.KeyOfSource(gap.Protected.Source), problem.Quote(strings.TrimRight(gap.Protected.Match.Path.Value, "/")+".php"), name,
+		versions.KeyOfSource(gap.Served.Source))
+	if gap.Closed {
 		return problem.ClosedForProtection, message + "they get 503"
 	}
 	return problem.ProtectionNotInForce, message + "they are served without that check"

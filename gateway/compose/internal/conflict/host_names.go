@@ -198,7 +198,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		return
 	}
 	// denialReason is set if a delegation policy denies the hostname to the Ingress.
-	denialReason := c.policies.WithheldFrom(ingress, route, c.name.On(id))
+	denialReason := c.policies.WhyIngressLosesHost(ingress, route, c.name.On(id))
 	switch {
 	case ingress != nil && denialReason == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
@@ -249,7 +249,7 @@ func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 		entries = slices.Clone(c.Inputs.ByHost[key])
 	} else if host := c.rules.Hosts[key]; host != nil {
 		for name := range host.Parts {
-			entries = append(entries, c.Inputs.ByObject[name])
+			entries = append(entries, c.Inputs.RoutesByName[name])
 		}
 	}
 	entries = slices.DeleteFunc(entries, func(e *core.Entry) bool { return e.Newest.Host(key) == nil })
@@ -386,16 +386,16 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 func (n *hostNames) withReservations() *model.Gateways {
 	byPort := map[netip.AddrPort][]reservation{}
 	for _, list := range n.reservations {
-		for _, k := range list {
-			byPort[k.port] = append(byPort[k.port], k)
+		for _, reserved := range list {
+			byPort[reserved.port] = append(byPort[reserved.port], reserved)
 		}
 	}
 	if len(byPort) == 0 {
 		return n.gateways
 	}
-	m := *n.gateways
-	m.Ports = slices.Clone(m.Ports)
-	for i, port := range m.Ports {
+	gateways := *n.gateways
+	gateways.Ports = slices.Clone(gateways.Ports)
+	for i, port := range gateways.Ports {
 		list := byPort[port.Address]
 		bytesLeft := 2 * placement.MaxPortNameBytes // A record has room for twice the quota of listener hostnames.
 		if len(list) == 0 {
@@ -405,14 +405,14 @@ func (n *hostNames) withReservations() *model.Gateways {
 			bytesLeft -= placement.NameBytes(name, id)
 		}
 		slices.SortFunc(list, func(x, y reservation) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
-		m.Ports[i] = new(*port)
-		m.Ports[i].Kept = map[model.HostName]model.ListenerID{}
-		for _, k := range list {
-			bytesLeft -= placement.NameBytes(k.name, k.listener)
+		gateways.Ports[i] = new(*port)
+		gateways.Ports[i].Kept = map[model.HostName]model.ListenerID{}
+		for _, reserved := range list {
+			bytesLeft -= placement.NameBytes(reserved.name, reserved.listener)
 			if bytesLeft >= 0 {
-				m.Ports[i].Kept[k.name] = k.listener
+				gateways.Ports[i].Kept[reserved.name] = reserved.listener
 			}
 		}
 	}
-	return &m
+	return &gateways
 }

@@ -75,13 +75,13 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.Derived
 	if isIngress {
 		// The path gets the checks of its Ingress if it is invalid, has access control, or is subject to an IP list.
-		if p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil {
+		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.Clients != nil {
 			return e.Checks
 		}
 		return ""
 	}
 	// Combine the fingerprint of the rule's own checks with the description of any checks that cannot be enforced.
-	ruleChecks := p.Guards + p.Filters.UnenforceableReason
+	ruleChecks := p.AccessFingerprint + p.Filters.UnenforceableReason
 	if ruleChecks == "" { // The rule has only the global checks.
 		return st.CommonChecks
 	}
@@ -115,15 +115,15 @@ func HashOfTexts(texts ...string) string {
 func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
 	// Mark a Service as changed when it gains its first protected route or loses its last one.
 	for _, key := range services {
-		in.Protected[key]++
-		if in.Protected[key] == 1 {
+		in.ProtectedServices[key]++
+		if in.ProtectedServices[key] == 1 {
 			in.DirtyServices[key] = struct{}{}
 		}
 	}
 	for _, key := range e.Protected {
-		in.Protected[key]--
-		if in.Protected[key] == 0 {
-			delete(in.Protected, key)
+		in.ProtectedServices[key]--
+		if in.ProtectedServices[key] == 0 {
+			delete(in.ProtectedServices, key)
 			in.DirtyServices[key] = struct{}{}
 		}
 	}
@@ -146,22 +146,22 @@ type TrustedHeader struct {
 // CountTrusted records which identity headers an object sends to which Services, replacing its previous entries in Inputs.TrustedHeaders.
 func (in *Inputs) CountTrusted(e *Entry, headers map[TrustedHeader]struct{}) {
 	for t := range headers {
-		if in.Trusted[t.Service] == nil {
-			collection.Store(&in.Trusted, t.Service, map[IdentityHeader]int{})
+		if in.TrustedHeaders[t.Service] == nil {
+			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})
 		}
-		in.Trusted[t.Service][t.IdentityHeader]++
+		in.TrustedHeaders[t.Service][t.IdentityHeader]++
 		// Rebuild the routes that depend on the headers that the Service trusts. They watch a special key in DirtyServices.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
 	// Subtract the object's previous headers.
 	for t := range e.trusted {
-		counts := in.Trusted[t.Service]
+		counts := in.TrustedHeaders[t.Service]
 		counts[t.IdentityHeader]--
 		if counts[t.IdentityHeader] == 0 {
 			delete(counts, t.IdentityHeader)
 		}
 		if len(counts) == 0 {
-			delete(in.Trusted, t.Service)
+			delete(in.TrustedHeaders, t.Service)
 		}
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}

@@ -32,16 +32,16 @@ type Inputs struct {
 	ByHost map[model.HostKey][]*Entry
 	// CanariesByHost lists the canary Ingresses of each host. They are separate because a canary never owns a host or a path.
 	CanariesByHost map[model.HostKey][]*Entry
-	// ByObject holds the served HTTPRoutes and GRPCRoutes, which are not indexed by host.
-	ByObject map[versions.ObjectName]*Entry
+	// RoutesByName holds the served HTTPRoutes and GRPCRoutes, which are not indexed by host.
+	RoutesByName map[versions.ObjectName]*Entry
 	// ByAlias lists the Ingresses that request a hostname as an alias, oldest first.
 	ByAlias map[model.HostKey][]AliasClaim
 	// ConfigMaps includes at least all ConfigMaps that objects reference.
 	ConfigMaps map[snapshot.Key]*snapshot.ConfigMap
-	// Protected counts, for each Service, the objects that route to it with access control.
-	Protected map[snapshot.Key]int
-	// Trusted counts, for each Service, the objects that send it an identity header.
-	Trusted map[snapshot.Key]map[IdentityHeader]int
+	// ProtectedServices counts, for each Service, the objects that route to it with access control.
+	ProtectedServices map[snapshot.Key]int
+	// TrustedHeaders counts, for each Service, the objects that send it an identity header.
+	TrustedHeaders map[snapshot.Key]map[IdentityHeader]int
 	// The embedded struct tracks how much proxy memory all objects need.
 	stateShares
 	// Served lists the objects that are meant for this gateway.
@@ -54,7 +54,7 @@ type Inputs struct {
 	Foreign *foreign.Objects
 
 	// WithRegexes holds the objects that contain a regex. ServingLastGood holds the objects of which an older version is served.
-	WithPatterns, ServingLastGood map[*Entry]struct{}
+	WithRegexes, ServingLastGood map[*Entry]struct{}
 	// WithStreams holds the objects that have TCP or UDP streams or request addresses, even if they belong to another controller.
 	WithStreams  map[*Entry]struct{}
 	DirtyStreams bool
@@ -63,10 +63,10 @@ type Inputs struct {
 	DirtyEntries   map[*Entry]struct{}
 	DirtyHosts     map[model.HostKey]struct{}
 	DirtyWildcards map[model.HostKey]struct{}       // wildcard hosts whose certificate may have changed
-	DirtyObjects   map[versions.ObjectName]struct{} // HTTPRoutes and GRPCRoutes
+	DirtyRoutes    map[versions.ObjectName]struct{} // HTTPRoutes and GRPCRoutes
 	DirtyServices  map[snapshot.Key]struct{}
 	DirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
-	DirtyNames     map[string]struct{}       // DNS names whose addresses have changed
+	DirtyDNSNames  map[string]struct{}       // DNS names whose addresses have changed
 	DirtySecrets   map[snapshot.Key]struct{}
 	DirtyPolicies  map[snapshot.Key]struct{}
 	entryRemoved   bool // set if an object was deleted in this build
@@ -74,7 +74,7 @@ type Inputs struct {
 
 // TakeObjectsChanged reports whether anything besides endpoints has changed. Call it once per build, before the stages empty the sets.
 func (in *Inputs) TakeObjectsChanged() bool {
-	marked := len(in.DirtyEntries) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyObjects) +
+	marked := len(in.DirtyEntries) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyRoutes) +
 		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
 	changed := marked > 0 || in.DirtyStreams || in.entryRemoved
 	in.entryRemoved = false
@@ -145,17 +145,17 @@ func (in *Inputs) Forget(e *Entry) {
 	in.CountProtected(e, nil)
 	in.CountTrusted(e, nil)
 	delete(in.DirtyEntries, e)
-	delete(in.WithPatterns, e)
+	delete(in.WithRegexes, e)
 	delete(in.ServingLastGood, e)
 }
 
 // UpdateVersionIndexes updates ServingLastGood and WithRegexes after the served version of an object has been chosen.
-func (in *Inputs) Classify(e *Entry) {
+func (in *Inputs) UpdateVersionIndexes(e *Entry) {
 	// AsWritten returns the version as it was before its policies were attached.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.ServingLastGood, e, servesLastGood)
 	lastGoodHasRegexes := servesLastGood && e.Served.HasPatterns()
-	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || lastGoodHasRegexes)
+	collection.Mark(in.WithRegexes, e, e.Parsed.HasPatterns() || lastGoodHasRegexes)
 }
 
 // ReplaceEndpointSlice replaces one version of an EndpointSlice by another, in the index of its cluster. Either may be nil.
@@ -188,8 +188,8 @@ func (in *Inputs) Link(e *Entry) {
 	}
 	if e.Served.HasRules() { // an HTTPRoute or GRPCRoute
 		name := versions.ObjectNameOf(e.Served)
-		in.ByObject[name] = e
-		in.DirtyObjects[name] = struct{}{}
+		in.RoutesByName[name] = e
+		in.DirtyRoutes[name] = struct{}{}
 		return
 	}
 	for i := range e.Served.Hosts {
@@ -214,8 +214,8 @@ func (in *Inputs) Unlink(e *Entry) {
 	}
 	if e.Served.HasRules() { // an HTTPRoute or GRPCRoute
 		name := versions.ObjectNameOf(e.Served)
-		delete(in.ByObject, name)
-		in.DirtyObjects[name] = struct{}{}
+		delete(in.RoutesByName, name)
+		in.DirtyRoutes[name] = struct{}{}
 		return
 	}
 	for i := range e.Served.Hosts {
@@ -243,30 +243,30 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 
 func newInputs() Inputs {
 	return Inputs{
-		Last:            &snapshot.Snapshot{},
-		Entries:         map[claim.Key]*Entry{},
-		Services:        map[snapshot.Key]*snapshot.Service{},
-		EndpointSlices:  map[snapshot.Key][]*snapshot.EndpointSlice{},
-		Secrets:         map[snapshot.Key]*snapshot.Secret{},
-		Resolutions:     map[string]*snapshot.Resolution{},
-		Providers:       map[string]*snapshot.Provider{},
-		Unhealthy:       map[model.UpstreamID][]netip.AddrPort{},
-		ByHost:          map[model.HostKey][]*Entry{},
-		ByObject:        map[versions.ObjectName]*Entry{},
-		ByAlias:         map[model.HostKey][]AliasClaim{},
-		ConfigMaps:      map[snapshot.Key]*snapshot.ConfigMap{},
-		Protected:       map[snapshot.Key]int{},
-		WithPatterns:    map[*Entry]struct{}{},
-		WithStreams:     map[*Entry]struct{}{},
-		DirtyStreams:    true,
-		ServingLastGood: map[*Entry]struct{}{},
-		DirtyEntries:    map[*Entry]struct{}{},
-		DirtyHosts:      map[model.HostKey]struct{}{},
-		DirtyObjects:    map[versions.ObjectName]struct{}{},
-		DirtyEndpoints:  map[snapshot.Key]struct{}{},
-		DirtyServices:   map[snapshot.Key]struct{}{},
-		DirtyNames:      map[string]struct{}{},
-		DirtySecrets:    map[snapshot.Key]struct{}{},
+		Last:              &snapshot.Snapshot{},
+		Entries:           map[claim.Key]*Entry{},
+		Services:          map[snapshot.Key]*snapshot.Service{},
+		EndpointSlices:    map[snapshot.Key][]*snapshot.EndpointSlice{},
+		Secrets:           map[snapshot.Key]*snapshot.Secret{},
+		Resolutions:       map[string]*snapshot.Resolution{},
+		Providers:         map[string]*snapshot.Provider{},
+		Unhealthy:         map[model.UpstreamID][]netip.AddrPort{},
+		ByHost:            map[model.HostKey][]*Entry{},
+		RoutesByName:      map[versions.ObjectName]*Entry{},
+		ByAlias:           map[model.HostKey][]AliasClaim{},
+		ConfigMaps:        map[snapshot.Key]*snapshot.ConfigMap{},
+		ProtectedServices: map[snapshot.Key]int{},
+		WithRegexes:       map[*Entry]struct{}{},
+		WithStreams:       map[*Entry]struct{}{},
+		DirtyStreams:      true,
+		ServingLastGood:   map[*Entry]struct{}{},
+		DirtyEntries:      map[*Entry]struct{}{},
+		DirtyHosts:        map[model.HostKey]struct{}{},
+		DirtyRoutes:       map[versions.ObjectName]struct{}{},
+		DirtyEndpoints:    map[snapshot.Key]struct{}{},
+		DirtyServices:     map[snapshot.Key]struct{}{},
+		DirtyDNSNames:     map[string]struct{}{},
+		DirtySecrets:      map[snapshot.Key]struct{}{},
 
 		CanariesByHost: map[model.HostKey][]*Entry{},
 	}
@@ -275,6 +275,6 @@ func newInputs() Inputs {
 // AliasClaim is an Ingress's request for an additional hostname, such as www.example.com for the original host example.com.
 type AliasClaim struct {
 	claim.Alias
-	Entry *Entry
-	Of    model.HostKey
+	Entry        *Entry
+	OriginalHost model.HostKey
 }

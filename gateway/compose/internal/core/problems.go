@@ -27,44 +27,44 @@ func newProblemSet() ProblemSet {
 	return ProblemSet{byScope: map[scope][]problem.Problem{}, refCounts: map[problem.Problem]int{}}
 }
 
-func (n *ProblemSet) adjustCounts(problems []problem.Problem, delta int) {
+func (s *ProblemSet) adjustCounts(problems []problem.Problem, delta int) {
 	for _, p := range problems {
-		collection.Store(&n.changes, p, struct{}{})
-		n.refCounts[p] += delta
-		if n.refCounts[p] == 0 {
-			delete(n.refCounts, p)
+		collection.Store(&s.changes, p, struct{}{})
+		s.refCounts[p] += delta
+		if s.refCounts[p] == 0 {
+			delete(s.refCounts, p)
 		}
 	}
 }
 
 // Set replaces the problems of one scope.
-func (n *ProblemSet) Set(step, name string, problems []problem.Problem) {
+func (s *ProblemSet) Set(step, name string, problems []problem.Problem) {
 	key := scope{step, name}
-	if slices.Equal(n.byScope[key], problems) {
+	if slices.Equal(s.byScope[key], problems) {
 		return
 	}
-	n.adjustCounts(n.byScope[key], -1)
-	n.adjustCounts(problems, 1)
+	s.adjustCounts(s.byScope[key], -1)
+	s.adjustCounts(problems, 1)
 	if len(problems) == 0 {
-		delete(n.byScope, key)
+		delete(s.byScope, key)
 		return
 	}
-	n.byScope[key] = slices.Clone(problems)
+	s.byScope[key] = slices.Clone(problems)
 }
 
 // List returns all problems, sorted and without duplicates. The slice is never modified afterwards.
-func (n *ProblemSet) List() []problem.Problem {
-	if len(n.changes) > 0 {
+func (s *ProblemSet) List() []problem.Problem {
+	if len(s.changes) > 0 {
 		// Insert the changed problems that are still reported, and remove the others.
-		keys := slices.SortedFunc(maps.Keys(n.changes), errorsFirst)
-		n.sorted = collection.MergeSorted(n.sorted, keys, errorsFirst,
-			func(p problem.Problem) (problem.Problem, bool) { return p, n.refCounts[p] > 0 })
-		n.changes = nil
-		if len(n.sorted) == 0 {
-			n.sorted = nil
+		keys := slices.SortedFunc(maps.Keys(s.changes), errorsFirst)
+		s.sorted = collection.MergeSorted(s.sorted, keys, errorsFirst,
+			func(p problem.Problem) (problem.Problem, bool) { return p, s.refCounts[p] > 0 })
+		s.changes = nil
+		if len(s.sorted) == 0 {
+			s.sorted = nil
 		}
 	}
-	return n.sorted
+	return s.sorted
 }
 
 // errorsFirst is like problem.Compare, but sorts an error before a warning with the same text.
@@ -79,4 +79,4 @@ func errorsFirst(a, b problem.Problem) int {
 }
 
 // Changed reports whether problems were set or removed since the last call of ProblemSet.List.
-func (n *ProblemSet) Changed() bool { return len(n.changes) > 0 }
+func (s *ProblemSet) Changed() bool { return len(s.changes) > 0 }

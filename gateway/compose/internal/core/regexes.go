@@ -16,7 +16,7 @@ func (st *State) WhyUnmatchable(p *claim.Path) string {
 	if p.Unreadable != "" { // The match was already found to be invalid, for this reason.
 		return p.Unreadable
 	}
-	if !p.Regex || p.Plain() { // A plain pattern is certain to compile.
+	if !p.Regex || p.HasOnlyPlainCharacters() { // A plain pattern is certain to compile.
 		return ""
 	}
 	switch compileError, known := st.RegexVerdicts[p.Value]; {

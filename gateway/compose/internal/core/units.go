@@ -45,7 +45,7 @@ func (in *Inputs) MarkUnit(u Unit) {
 	if key, isPolicy := u.Policy(); isPolicy {
 		in.MarkPolicy(key)
 	} else if u.Object != "" {
-		in.DirtyObjects[u.Object] = struct{}{}
+		in.DirtyRoutes[u.Object] = struct{}{}
 	} else {
 		in.DirtyHosts[u.Host.In(u.Class)] = struct{}{}
 	}

@@ -12,39 +12,39 @@ import (
 )
 
 // orderCertificate records an ACME order for the host. If the hostname cannot be ordered, an Ingress that explicitly asked gets a warning.
-func (h *ingressBuild) orderCertificate(requester *core.Entry) {
-	v := requester.Served
-	name, why := h.Options.ACME.NameFor(h.Name)
+func (ib *ingressBuild) orderCertificate(requester *core.Entry) {
+	ingress := requester.Served
+	name, refusal := ib.Options.ACME.NameFor(ib.Name)
 	switch {
-	case why == "":
-		h.order = &claim.Order{Name: name, Object: problem.ObjectOf(v.Kind, v.Meta), Field: v.Object.RulesField()}
-	case v.Listener.ACME == claim.ACMEWanted: // The Ingress's own annotation asks for ACME.
-		h.Problems = append(h.Problems, v.Warning(claim.ACMEField, problem.CertificateNotIssued, why))
+	case refusal == "":
+		ib.acmeOrder = &claim.Order{Name: name, Object: problem.ObjectOf(ingress.Kind, ingress.Meta), Field: ingress.Object.RulesField()}
+	case ingress.Listener.ACME == claim.ACMEWanted: // The Ingress's own annotation asks for ACME.
+		ib.Problems = append(ib.Problems, ingress.Warning(claim.ACMEField, problem.CertificateNotIssued, refusal))
 	}
 }
 
 // findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's
 // oldest Ingress may request one. The configuration can also enable ACME for listed hostnames and namespaces, but only if the host
 // names no Secret, because cert-manager may be about to fill that Secret.
-func (h *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
-	if !h.Options.ACME.On {
+func (ib *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
+	if !ib.Options.ACME.On {
 		return nil
 	}
-	owner := h.entries[0]
+	owner := ib.entries[0]
 	namespace := owner.Served.Meta.Namespace
-	for _, e := range h.entries {
+	for _, e := range ib.entries {
 		if e.Served.Listener.ACME != claim.ACMEWanted {
 			continue
 		}
 		if e.Served.Meta.Namespace == namespace {
 			return e
 		}
-		h.Problems = append(h.Problems, e.Served.Warning(claim.ACMEField, problem.HostConflict,
-			"the certificate of host "+problem.Quote(string(h.Name))+" is up to the older "+owner.Served.Key().String()+
+		ib.Problems = append(ib.Problems, e.Served.Warning(claim.ACMEField, problem.HostConflict,
+			"the certificate of host "+problem.Quote(string(ib.Name))+" is up to the older "+owner.Served.Key().String()+
 				"; write the annotation there"))
 	}
 	// No annotation asks for ACME. Apply the configuration's default, unless the oldest Ingress has opted out.
-	if namesNoSecret && owner.Served.Listener.ACME == claim.ACMEUnset && h.Options.ACME.AppliesByDefault(namespace, h.Name) {
+	if namesNoSecret && owner.Served.Listener.ACME == claim.ACMEUnset && ib.Options.ACME.AppliesByDefault(namespace, ib.Name) {
 		return owner
 	}
 	return nil

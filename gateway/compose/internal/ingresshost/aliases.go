@@ -40,8 +40,8 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 				winner = &alias
 			}
 		// A younger request is no conflict if it means the same as the winner: the same original host, and the same kind of alias.
-		case winner.Of != alias.Of || winner.Redirect != alias.Redirect:
-			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.Of.Name)
+		case winner.OriginalHost != alias.OriginalHost || winner.Redirect != alias.Redirect:
+			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.OriginalHost.Name)
 		}
 		if why == "" {
 			continue
@@ -50,7 +50,7 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		// If an Ingress with access checks loses its alias, the winner must be checked for bypassing them. That is unnecessary if the alias
 		// only redirects, or if the newest version of the Ingress has withdrawn it.
 		if !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
-			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.Of, By: alias.Entry.Served.Key()})
+			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, By: alias.Entry.Served.Key()})
 		}
 	}
 	st.Gaps.SetConflicts("alias", key, conflicts)
@@ -69,24 +69,24 @@ func aliasConflict(a core.AliasClaim, why string) problem.Problem {
 }
 
 // WhyAliasRefused explains why an Ingress may not copy its host to an alias, or returns "" if it may.
-func (st *Stage) WhyAliasRefused(a core.AliasClaim) string {
-	if a.Redirect {
+func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
+	if alias.Redirect {
 		return ""
 	}
-	entries := st.Inputs.ByHost[a.Of] // the Ingresses of the original host, oldest first
-	if owner := entries[0].Served; owner.Meta.Namespace != a.Entry.Served.Meta.Namespace {
-		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead", a.Of.Name, owner.Key())
+	entries := st.Inputs.ByHost[alias.OriginalHost] // the Ingresses of the original host, oldest first
+	if owner := entries[0].Served; owner.Meta.Namespace != alias.Entry.Served.Meta.Namespace {
+		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead", alias.OriginalHost.Name, owner.Key())
 	}
 	// The alias also copies the paths of the host's other Ingresses, and the memory for those is limited.
 	var bytesOfOtherIngresses int64
 	for _, e := range entries {
-		if e != a.Entry {
-			hostBytes := core.HostSize(e.Served, e.Served.Host(a.Of)).Served
+		if e != alias.Entry {
+			hostBytes := core.HostSize(e.Served, e.Served.Host(alias.OriginalHost)).Served
 			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
 		}
 	}
 	if bytesOfOtherIngresses > core.AliasAllowance {
-		return fmt.Sprintf("other objects have too many paths on host %q; write rules for the name instead", a.Of.Name)
+		return fmt.Sprintf("other objects have too many paths on host %q; write rules for the name instead", alias.OriginalHost.Name)
 	}
 	return ""
 }
@@ -95,54 +95,54 @@ func (st *Stage) WhyAliasRefused(a core.AliasClaim) string {
 type aliasRoutes map[model.HostKey][]*model.Route
 
 // deduplicate saves memory by reusing equal routes from another alias of the same host. Most routes do not depend on the hostname.
-func (c aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Route) []*model.Route {
-	other := c[originalHost]
+func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Route) []*model.Route {
+	other := r[originalHost]
 	for i := range min(len(routes), len(other)) {
 		if reflect.DeepEqual(routes[i], other[i]) {
 			routes[i] = other[i]
 		}
 	}
 	if !slices.Equal(routes, other) {
-		c[originalHost] = routes
+		r[originalHost] = routes
 		return routes
 	}
 	return other
 }
 
-// buildAlias builds the host of h under another name.
-func (h *ingressBuild) buildAlias(a *core.AliasClaim, copies aliasRoutes) Built {
+// buildAlias builds the host of ib under another name.
+func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, copies aliasRoutes) Built {
 	var out Built
-	if a.Redirect {
-		out = h.buildRedirectHost(a.Entry.Served)
+	if alias.Redirect {
+		out = ib.buildRedirectHost(alias.Entry.Served)
 	} else {
-		h.alias = a.Name
-		h.withdrawn = a.Withdrawn
-		out = h.build()
-		out.Host.Routes = copies.deduplicate(h.key, out.Host.Routes)
+		ib.alias = alias.Name
+		ib.aliasWithdrawn = alias.Withdrawn
+		out = ib.build()
+		out.Host.Routes = copies.deduplicate(ib.key, out.Host.Routes)
 	}
-	out.Host.Name = a.Name
+	out.Host.Name = alias.Name
 	// Choose a certificate for the alias, using only the Ingresses in the namespace that requested it.
-	namespace := a.Entry.Served.Meta.Namespace
-	aliasBuild := h.stage.newIngressBuild(a.Name.In(h.key.Class), nil)
-	aliasBuild.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })
+	namespace := alias.Entry.Served.Meta.Namespace
+	aliasBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
+	aliasBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })
 	if certificate, _ := aliasBuild.chooseCertificate(); certificate != "" {
 		out.Host.Certificate = certificate
 		out.Host.TLS = true
 		out.Host.HSTS = out.Host.HSTS || aliasBuild.tls.isEnabled()
 	}
-	out.order = aliasBuild.order // the ACME order for the alias, or nil
-	h.Problems = append(h.Problems, aliasBuild.Problems...)
+	out.order = aliasBuild.acmeOrder // the ACME order for the alias, or nil
+	ib.Problems = append(ib.Problems, aliasBuild.Problems...)
 	out.Secrets = collection.SortedUnique(append(aliasBuild.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
 	return out
 }
 
-// buildRedirectHost makes a host that redirects everything to the host of h.
-func (h *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
+// buildRedirectHost makes a host that redirects everything to the host of ib.
+func (ib *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
 	route := &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
-		Filters:  []model.Filter{redirect.Filter{Status: h.Options.RedirectStatusOrDefault(), Host: h.Name}},
-		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
-		Profile: h.DefaultProfile,
+		Filters:  []model.Filter{redirect.Filter{Status: ib.Options.RedirectStatusOrDefault(), Host: ib.Name}},
+		Timeouts: ib.Options.Defaults.Timeouts, Retry: ib.Options.Defaults.Retry, MaxBodyBytes: ib.Options.DefaultMaxBodyBytes,
+		Profile: ib.DefaultProfile,
 		Source:  model.Source{Kind: ingress.Kind, Namespace: ingress.Meta.Namespace, Name: ingress.Meta.Name},
 	}
 	route.Profile.Steps = true // Enables the Lua phases that run the route's filters.

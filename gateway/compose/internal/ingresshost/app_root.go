@@ -18,9 +18,9 @@ import (
 // withAppRoot implements the app-root annotation, which redirects "/" to another path. candidates are the host's paths in matching
 // order. The redirect of the oldest Ingress with the annotation is put first, unless "/" belongs to an older Ingress of another
 // namespace.
-func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
+func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
-	for _, e := range h.entries {
+	for _, e := range ib.entries {
 		if e.Served.Root == nil || e.Closed != "" { // The Ingress has no app-root, or all its paths return 503.
 			continue
 		}
@@ -37,16 +37,16 @@ func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 		sameAsWinner := winner != nil && reflect.DeepEqual(winner.Served.Root.Filters, e.Served.Root.Filters)
 		if !sameAsWinner {
 			setting := e.Served.Object.Setting("app-root")
-			h.Problems = append(h.Problems, e.Served.Warning(setting.Field, problem.PathConflict, fmt.Sprintf(
-				"%s is ignored: \"/\" of host %q belongs to the older %s; set it there", setting.Title, h.Name, rootOwner.Served.Key())))
+			ib.Problems = append(ib.Problems, e.Served.Warning(setting.Field, problem.PathConflict, fmt.Sprintf(
+				"%s is ignored: \"/\" of host %q belongs to the older %s; set it there", setting.Title, ib.Name, rootOwner.Served.Key())))
 		}
 	}
 	if winner == nil {
 		return candidates
 	}
-	root := h.candidate(winner, winner.Served.Root)
+	root := ib.candidate(winner, winner.Served.Root)
 	root.isAppRoot = true
-	if slices.ContainsFunc(candidates, h.protectsOnlyRoot) {
+	if slices.ContainsFunc(candidates, ib.protectsOnlyRoot) {
 		root.Path = markAsHidingChecks(*root.Path)
 	}
 	// The redirect replaces any Exact path "/".
@@ -60,13 +60,13 @@ func isExactRootCandidate(c candidate) bool {
 }
 
 // protectsOnlyRoot reports whether a path has its own access control and matches only "/", so that the redirect hides it completely.
-func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
+func (ib *ingressBuild) protectsOnlyRoot(c candidate) bool {
 	isRootOnlyRegex := c.Path.Regex && strings.TrimPrefix(c.Value, "^") == "/$"
 	if !isExactRootCandidate(c) && !isRootOnlyRegex {
 		return false
 	}
-	checks := h.ChecksOfPath(c.Entry, c.Path)
-	return checks != "" && checks != h.commonChecks()
+	checks := ib.ChecksOfPath(c.Entry, c.Path)
+	return checks != "" && checks != ib.commonChecks()
 }
 
 // markAsHidingChecks returns a copy of the app-root path whose redirect is marked as hiding a protected path. The proxy then refuses

@@ -52,49 +52,49 @@ func (c *candidate) isPublic() bool {
 }
 
 // matchCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
-func (h *ingressBuild) matchCanaries(served []candidate) {
-	entries := h.Inputs.CanariesByHost[h.key]
+func (ib *ingressBuild) matchCanaries(served []candidate) {
+	entries := ib.Inputs.CanariesByHost[ib.key]
 	if len(entries) == 0 {
 		return
 	}
-	h.canaries = map[canaryKey][]candidate{}
+	ib.canaries = map[canaryKey][]candidate{}
 	for _, e := range entries {
-		if e.Closed != "" || !h.RegexesAccepted(e.Served) { // Skip a canary that is invalid or has an unusable regex.
+		if e.Closed != "" || !ib.RegexesAccepted(e.Served) { // Skip a canary that is invalid or has an unusable regex.
 			continue
 		}
-		host := e.Served.Host(h.key)
+		host := e.Served.Host(ib.key)
 		for i := range host.Paths {
-			h.indexCanary(h.candidate(e, &host.Paths[i]))
+			ib.indexCanary(ib.candidate(e, &host.Paths[i]))
 		}
 		if host.Fallback != nil {
-			h.indexCanary(h.candidate(e, host.Fallback))
+			ib.indexCanary(ib.candidate(e, host.Fallback))
 		}
 	}
-	h.reportUnmatchedCanaries(served)
+	ib.reportUnmatchedCanaries(served)
 }
 
-func (h *ingressBuild) indexCanary(c candidate) {
+func (ib *ingressBuild) indexCanary(c candidate) {
 	key := c.canaryKey()
-	list := h.canaries[key]
+	list := ib.canaries[key]
 	if len(list) > 0 && list[len(list)-1].Entry == c.Entry { // The same Ingress lists the path twice.
 		return
 	}
 	if len(list) == maxCanaries {
 		message := fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)
-		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, message).WithEffect(problem.LeftOut))
+		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, message).WithEffect(problem.LeftOut))
 		return
 	}
-	h.canaries[key] = append(list, c)
+	ib.canaries[key] = append(list, c)
 }
 
 // reportUnmatchedCanaries reports each canary that has no main path.
-func (h *ingressBuild) reportUnmatchedCanaries(served []candidate) {
+func (ib *ingressBuild) reportUnmatchedCanaries(served []candidate) {
 	mains := map[canaryKey]bool{}
 	for i := range served {
 		mains[served[i].canaryKey()] = true
 	}
 	var problems []problem.Problem
-	for key, list := range h.canaries {
+	for key, list := range ib.canaries {
 		if mains[key] {
 			continue
 		}
@@ -102,82 +102,82 @@ func (h *ingressBuild) reportUnmatchedCanaries(served []candidate) {
 			problems = append(problems, c.Version.Problem(c.Fields().Match, problem.CanaryUnmatched, fmt.Sprintf(
 				"no other %s in namespace %s serves path %s (%s) of host %q, so this canary gets no requests; "+
 					"write the host, path and path type of the main %[1]s, and put the canary into its namespace",
-				c.Version.Kind, key.namespace, problem.Quote(c.Path.Value), typeName(c.Path), h.Name)))
+				c.Version.Kind, key.namespace, problem.Quote(c.Path.Value), typeName(c.Path), ib.Name)))
 		}
 	}
 	slices.SortFunc(problems, problem.Compare)
-	h.Problems = append(h.Problems, problems...)
+	ib.Problems = append(ib.Problems, problems...)
 }
 
 // addCanaries adds the canaries of a path to its route. An unusable canary is left out; it never makes the main route fail.
-func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
-	if len(h.canaries) == 0 || r.RespondsItself() {
+func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
+	if len(ib.canaries) == 0 || route.RespondsItself() {
 		return
 	}
-	f := canary.Filter{Session: sessionName(main.Path.Settings.Balancing)}
+	canaryFilter := canary.Filter{Session: stickyCookieName(main.Path.Settings.Balancing)}
 	const maxShare = 1 + 1e-9 // 100%, with a margin for rounding errors
 	totalShare := 0.0
-	for _, c := range h.canaries[main.canaryKey()] {
-		target, usable := h.buildCanary(&c, main, r)
+	for _, c := range ib.canaries[main.canaryKey()] {
+		target, usable := ib.buildCanary(&c, main, route)
 		if !usable {
 			continue
 		}
-		f.List = append(f.List, target)
+		canaryFilter.List = append(canaryFilter.List, target)
 		totalShare += float64(target.Weight) / float64(target.Total)
 		if totalShare > maxShare && target.Weight > 0 {
-			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
+			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
 		if c.Version.Canary.Guarded && main.isPublic() { // The canary has access control annotations of its own.
-			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
+			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
 	}
-	if len(f.List) > 0 {
-		r.Filters = append(r.Filters, f)
+	if len(canaryFilter.List) > 0 {
+		route.Filters = append(route.Filters, canaryFilter)
 	}
 }
 
 // buildCanary resolves one canary, and returns false if it cannot be used. A canary's requests pass only the access control of the
 // main Ingress, so a canary that needs more protection is left out.
-func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.Canary, bool) {
+func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
 	// Restricted is set if the canary restricts access itself, for example with an nginx snippet.
 	if c.Version.Canary.Restricted && main.isPublic() {
-		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
 			main.Version.Key())).Until(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
 	// Every policy with access checks that the canary references must also apply to the main path.
 	if !protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards) {
-		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
 			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
 			main.Version.Key())).Until(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
-	service, port := h.canaryService(c)
+	service, port := ib.canaryService(c)
 	if service == nil {
 		return canary.Canary{}, false
 	}
 	// If the Service leads into another namespace, the route must strip the identity headers that the backend trusts. Leave the canary
 	// out if that is not possible.
-	forgeableHeaders := h.FindForgeableHeaders(r, service.Key)
-	whyNotStripped := h.Withhold(&c.ClaimedPath, r, forgeableHeaders)
+	forgeableHeaders := ib.FindForgeableHeaders(route, service.Key)
+	whyNotStripped := ib.Withhold(&c.ClaimedPath, route, forgeableHeaders)
 	if whyNotStripped != "" {
 		return canary.Canary{}, false
 	}
 	// Choose how the canary's endpoints are balanced. A sticky cookie is limited to the main path, unless that path is a regex.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
-	choice := h.ChooseBalancing(balancing, service)
+	choice := ib.ChooseBalancing(balancing, service)
 	if choice.Cookie && main.matching != byPattern {
-		r.CookiePath = routing.CookiePath(main.Value)
+		route.CookiePath = routing.CookiePath(main.Value)
 	}
 	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
-	h.UsedUpstreams = append(h.UsedUpstreams, ref)
+	ib.UsedUpstreams = append(ib.UsedUpstreams, ref)
 	target := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
 	// Record where the canary comes from: kind, namespace, name, Service and port.
 	target.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
-	if name := sessionName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
+	if name := stickyCookieName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
 		target.Session = name
 		target.Mark = balancing.Cookie.Mark
 	}
@@ -185,26 +185,26 @@ func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.C
 }
 
 // canaryService finds the backend of a canary, or reports why there is none and returns nil.
-func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
+func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 	if c.Path.Backend.Invalid != "" {
 		return nil, 0
 	}
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: c.Path.Backend.Service}
-	h.SeenServices = append(h.SeenServices, key)
-	service := h.Inputs.Services[key]
+	ib.SeenServices = append(ib.SeenServices, key)
+	service := ib.Inputs.Services[key]
 	if service == nil {
 		p := c.Version.Problem(c.Fields().Service, problem.BackendNotFound,
 			fmt.Sprintf("there is no Service %s; create it or write the name of one that exists", key))
-		h.Problems = append(h.Problems, p.WaitsFor("Service", key).Until(problem.CanaryUnused))
+		ib.Problems = append(ib.Problems, p.WaitsFor("Service", key).Until(problem.CanaryUnused))
 		return nil, 0
 	}
 	port, why := upstream.FindPort(service, c.Path.Backend)
 	if why != "" {
-		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
+		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
 		return nil, 0
 	}
 	// The Service may expect access control from another gateway product, which headgate does not enforce.
-	if h.CheckForeignProtection(&c.ClaimedPath, key) != "" {
+	if ib.CheckForeignProtection(&c.ClaimedPath, key) != "" {
 		return nil, 0
 	}
 	return service, port
@@ -215,7 +215,7 @@ func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 func canaryBalancing(c, main *candidate) *claim.Balancing {
 	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{})
 	inherited := main.Path.Settings.Balancing
-	if sessionName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
+	if stickyCookieName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
 		b.Affinity = true
 		b.Cookie = inherited.Cookie
 	}
@@ -226,7 +226,7 @@ func canaryBalancing(c, main *candidate) *claim.Balancing {
 }
 
 // stickyCookieName returns "" if sticky sessions are off.
-func sessionName(b *claim.Balancing) string {
+func stickyCookieName(b *claim.Balancing) string {
 	if b == nil || !b.Affinity {
 		return ""
 	}

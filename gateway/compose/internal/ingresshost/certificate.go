@@ -26,52 +26,52 @@ type tlsClaim struct {
 
 // configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
 // Ingress. An empty ID means the default certificate.
-func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
-	if h.Name == model.AnyHost {
-		h.warnOfCatchAllSecrets()
+func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
+	if ib.Name == model.AnyHost {
+		ib.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
-	// The first Ingress with a matching section wins, because h.entries is sorted oldest first. h.tls collects all Ingresses with one.
+	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. ib.tls collects all Ingresses with one.
 	var winner tlsClaim
-	for _, e := range h.entries {
-		c, ok := h.findTLSSection(e.Served)
+	for _, e := range ib.entries {
+		c, ok := ib.findTLSSection(e.Served)
 		if !ok {
 			continue
 		}
-		h.tls.add(e)
+		ib.tls.add(e)
 		switch {
 		case winner.version == nil:
 			winner = c
 		case c.appliesExplicitly && c.secret() != winner.secret():
-			h.Problems = append(h.Problems, c.version.Warning(c.version.Object.TLSFields(c.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+			ib.Problems = append(ib.Problems, c.version.Warning(c.version.Object.TLSFields(c.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
 				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
-				h.Name, winner.version.Key())))
+				ib.Name, winner.version.Key())))
 		}
 	}
 	if winner.version == nil {
-		return h.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
+		return ib.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
 	}
-	oldest := h.entries[0]
-	if winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
-		h.Problems = append(h.Problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole,
+	oldest := ib.entries[0]
+	if winner.section.Secret != "" && ib.reliesOnDefault(oldest, winner) {
+		ib.Problems = append(ib.Problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole,
 			problem.HostConflict, fmt.Sprintf(
 				"%s is older and serves host %q with the default certificate, which is valid for it, so Secret %s is not used; "+
 					"remove the name of the Secret here",
-				oldest.Served.Key(), h.Name, winner.secret())))
+				oldest.Served.Key(), ib.Name, winner.secret())))
 		return "", true
 	}
-	return h.certificateOf(winner), true
+	return ib.certificateOf(winner), true
 }
 
 // reliesOnDefault reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c would
 // replace that certificate from another namespace.
-func (h *ingressBuild) reliesOnDefault(oldest *core.Entry, c tlsClaim) bool {
-	id := h.Options.Settings.DefaultCertificateOf(h.key.Class)
+func (ib *ingressBuild) reliesOnDefault(oldest *core.Entry, c tlsClaim) bool {
+	id := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
 	// There is nothing to protect if there is no default certificate, if c names that same Secret, or if both are in one namespace.
 	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.version.Meta.Namespace {
 		return false
 	}
-	return h.stage.defaultCovers(h.key)
+	return ib.stage.defaultCovers(ib.key)
 }
 
 // defaultCovers reports whether the default certificate of the host's Ingress class is valid for the hostname.
@@ -95,14 +95,14 @@ func (st *Stage) defaultEnablesHSTS(host *model.Host) bool {
 
 // warnOfCatchAllSecrets warns the Ingresses that try to set a certificate for a rule without a hostname. Only the administrator may
 // choose the certificate for clients that send no server name, or an unknown one.
-func (h *ingressBuild) warnOfCatchAllSecrets() {
-	for _, e := range h.entries {
+func (ib *ingressBuild) warnOfCatchAllSecrets() {
+	for _, e := range ib.entries {
 		for i := range e.Served.Listener.TLS {
 			section := &e.Served.Listener.TLS[i]
 			if len(section.Hosts) > 0 || section.Secret == "" {
 				continue
 			}
-			h.Problems = append(h.Problems, e.Served.Warning(e.Served.Object.TLSFields(section.Index).Whole, problem.TLSHostUnused, fmt.Sprintf(
+			ib.Problems = append(ib.Problems, e.Served.Warning(e.Served.Object.TLSFields(section.Index).Whole, problem.TLSHostUnused, fmt.Sprintf(
 				"the entry names no host: for the rule without a host, clients get the default certificate, not that in Secret %[1]s/%[2]s; "+
 					"write the names into hosts here and into the rules, or make it the default one (defaultCertificate: %[1]s/%[2]s in headgate.yaml)",
 				e.Parsed.Meta.Namespace, section.Secret)))
@@ -119,68 +119,68 @@ func (c tlsClaim) secret() snapshot.Key {
 
 // findTLSSection returns the spec.tls entry that applies to the host. In order of preference, that is an entry that lists the host, an
 // entry whose certificate is valid for it (as in ingress-nginx), an entry without hosts, or an entry with a matching wildcard.
-func (h *ingressBuild) findTLSSection(v *versions.Version) (tlsClaim, bool) {
-	if section := v.Listener.TLSForHost(h.Name); section != nil {
-		return tlsClaim{version: v, section: section, appliesExplicitly: true}, true
+func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsClaim, bool) {
+	if section := ingress.Listener.TLSForHost(ib.Name); section != nil {
+		return tlsClaim{version: ingress, section: section, appliesExplicitly: true}, true
 	}
-	for i := range min(len(v.Listener.TLS), maxSectionsTried) {
-		section := &v.Listener.TLS[i]
-		c := tlsClaim{version: v, section: section, appliesExplicitly: len(section.Hosts) == 0}
-		if h.hasCertificateForHost(c) {
+	for i := range min(len(ingress.Listener.TLS), maxSectionsTried) {
+		section := &ingress.Listener.TLS[i]
+		c := tlsClaim{version: ingress, section: section, appliesExplicitly: len(section.Hosts) == 0}
+		if ib.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	// UnmatchedTLS holds the entries that list only hosts for which the Ingress has no rule.
-	for i := range min(len(v.Listener.UnmatchedTLS), maxSectionsTried) {
-		c := tlsClaim{version: v, section: &v.Listener.UnmatchedTLS[i]}
-		if h.hasCertificateForHost(c) {
+	for i := range min(len(ingress.Listener.UnmatchedTLS), maxSectionsTried) {
+		c := tlsClaim{version: ingress, section: &ingress.Listener.UnmatchedTLS[i]}
+		if ib.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
-	for i := range v.Listener.TLS {
-		if len(v.Listener.TLS[i].Hosts) == 0 {
-			return tlsClaim{version: v, section: &v.Listener.TLS[i], appliesExplicitly: true}, true
+	for i := range ingress.Listener.TLS {
+		if len(ingress.Listener.TLS[i].Hosts) == 0 {
+			return tlsClaim{version: ingress, section: &ingress.Listener.TLS[i], appliesExplicitly: true}, true
 		}
 	}
-	if wildcard, found := urlmatch.WildcardOf(h.Name); found {
-		if section := v.Listener.TLSForHost(wildcard); section != nil {
-			return tlsClaim{version: v, section: section}, true
+	if wildcard, found := urlmatch.WildcardOf(ib.Name); found {
+		if section := ingress.Listener.TLSForHost(wildcard); section != nil {
+			return tlsClaim{version: ingress, section: section}, true
 		}
 	}
 	return tlsClaim{}, false
 }
 
 // hasCertificateForHost reports whether the Secret of a section has a certificate for the host.
-func (h *ingressBuild) hasCertificateForHost(c tlsClaim) bool {
+func (ib *ingressBuild) hasCertificateForHost(c tlsClaim) bool {
 	if c.section.Secret == "" {
 		return false
 	}
-	cert, _ := h.readCertificate(c.secret())
-	return cert != nil && cert.Covers(h.Name)
+	cert, _ := ib.readCertificate(c.secret())
+	return cert != nil && cert.Covers(ib.Name)
 }
 
 // certificateOf returns the certificate of a section, or "" for the default certificate. It warns if the Secret cannot be used.
-func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
+func (ib *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	if c.section.Secret == "" {
 		return ""
 	}
 	field := c.version.Object.TLSFields(c.section.Index).Secret
 	key := c.secret()
-	cert, err := h.readCertificate(key)
+	cert, err := ib.readCertificate(key)
 	switch {
 	case cert == nil && err == nil: // The Secret does not exist.
-		h.Problems = append(h.Problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s; host %q is served with the default certificate; create the Secret with type %s",
-			problem.SecretName(key), h.Name, core.TLSSecretType)).WaitsFor("Secret", key))
+			problem.SecretName(key), ib.Name, core.TLSSecretType)).WaitsFor("Secret", key))
 		return ""
-	case cert != nil && !cert.Covers(h.Name):
-		h.Problems = append(h.Problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
+	case cert != nil && !cert.Covers(ib.Name):
+		ib.Problems = append(ib.Problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
 			"the certificate in Secret %s is made for %s, not for host %q, which is served with the default certificate; "+
 				"write a certificate for the host",
-			key, cert.FormatNames(), h.Name)))
+			key, cert.FormatNames(), ib.Name)))
 		return ""
 	case err != nil:
-		h.Problems = append(h.Problems, c.version.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.version.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
 			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
 	}
 	return certs.ID(key)
@@ -188,7 +188,7 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 
 // readCertificate reads a Secret, and records that the host depends on it. Both results are nil if the Secret does not exist. If it is
 // invalid, the error comes with the last good certificate, if there is one.
-func (h *ingressBuild) readCertificate(key snapshot.Key) (*certs.Certificate, error) {
-	h.SeenSecrets = append(h.SeenSecrets, key)
-	return h.stage.certs.Read(key)
+func (ib *ingressBuild) readCertificate(key snapshot.Key) (*certs.Certificate, error) {
+	ib.SeenSecrets = append(ib.SeenSecrets, key)
+	return ib.stage.certs.Read(key)
 }

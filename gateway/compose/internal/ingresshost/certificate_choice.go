@@ -15,38 +15,38 @@ import (
 // There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The stored
 // certificates are those that headgate has obtained through ACME. A host that requests ACME prefers the stored certificates, and any
 // other host prefers the configured ones. certs.Stage.Choose makes the final choice.
-func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
+func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// configuredCertificate appends to both lists. Their lengths from before show later which entries it has added.
-	problemsBefore := len(h.Problems)
-	secretsBefore := len(h.SeenSecrets)
-	configured, hasTLS := h.configuredCertificate()
-	if len(h.entries) == 0 {
+	problemsBefore := len(ib.Problems)
+	secretsBefore := len(ib.SeenSecrets)
+	configured, hasTLS := ib.configuredCertificate()
+	if len(ib.entries) == 0 {
 		return configured, hasTLS
 	}
 	// The host has no certificate source if it references no Secret and the default certificate does not cover it.
-	unconfigured := len(h.SeenSecrets) == secretsBefore && !h.stage.defaultCovers(h.key)
-	acmeRequester := h.findACMERequester(unconfigured)
+	unconfigured := len(ib.SeenSecrets) == secretsBefore && !ib.stage.defaultCovers(ib.key)
+	acmeRequester := ib.findACMERequester(unconfigured)
 	// Stored certificates are candidates unless the host's oldest Ingress has opted out of ACME.
 	var stored []snapshot.Key
-	if acmeRequester != nil || h.entries[0].Served.Listener.ACME != claim.ACMERefused {
-		stored = h.Options.ACME.StoredFor(h.Name)
+	if acmeRequester != nil || ib.entries[0].Served.Listener.ACME != claim.ACMERefused {
+		stored = ib.Options.ACME.StoredFor(ib.Name)
 	}
-	configuredKeys := h.configuredCandidates(configured)
+	configuredKeys := ib.configuredCandidates(configured)
 
 	var choice certs.Choice
 	if acmeRequester != nil {
-		h.orderCertificate(acmeRequester)
-		choice = h.choose(stored, configuredKeys)
+		ib.orderCertificate(acmeRequester)
+		choice = ib.choose(stored, configuredKeys)
 		if choice.AnyStored { // An issued certificate turns on TLS, as an entry in spec.tls would.
-			h.tls.add(acmeRequester)
+			ib.tls.add(acmeRequester)
 			hasTLS = true
 		}
 	} else {
-		choice = h.choose(configuredKeys, stored)
+		choice = ib.choose(configuredKeys, stored)
 		// A host that has not requested ACME gets a stored certificate only if clients accept it.
 		clientsRejectIt := choice.Rank < certs.Expiring
 		if choice.Stored() && clientsRejectIt {
-			choice = h.choose(configuredKeys, nil)
+			choice = ib.choose(configuredKeys, nil)
 		}
 	}
 
@@ -54,14 +54,14 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// unusable Secret is fine only in the second case.
 	superseded := func(p problem.Problem) bool {
 		if p.Reason == problem.SecretNotFound {
-			return h.order != nil || choice.Stored()
+			return ib.acmeOrder != nil || choice.Stored()
 		}
 		secretUnusable := p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate
 		return secretUnusable && choice.Stored()
 	}
-	newWarnings := h.Problems[problemsBefore:]
-	keptWarnings := slices.DeleteFunc(newWarnings, superseded) // edits h.Problems in place
-	h.Problems = h.Problems[:problemsBefore+len(keptWarnings)]
+	newWarnings := ib.Problems[problemsBefore:]
+	keptWarnings := slices.DeleteFunc(newWarnings, superseded) // edits ib.Problems in place
+	ib.Problems = ib.Problems[:problemsBefore+len(keptWarnings)]
 	// The host references a Secret if it has a configured certificate, or if a warning about its Secret was just removed.
 	referencesSecret := len(keptWarnings) < len(newWarnings) || configured != ""
 
@@ -72,46 +72,46 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	}
 	// If another certificate has beaten the host's own Secret, tell the user why, for example because it has expired.
 	if acmeRequester == nil && configured != "" && certs.ID(choice.Key) != configured {
-		h.Problems = append(h.Problems, h.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
+		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
 	}
 	// A stored certificate is not renewed for a host that has not requested ACME, so warn about it. The exception is a host without a
 	// Secret that uses a wildcard from the ACME configuration, which is meant for all hosts that it covers.
-	listedWildcard := h.Options.ACME.On && slices.Contains(h.Options.ACME.Wildcards, choice.Key.Name)
+	listedWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
 	reliesOnListedWildcard := listedWildcard && !referencesSecret
 	if acmeRequester == nil && choice.Stored() && !reliesOnListedWildcard {
-		h.warnNotRenewed(choice)
+		ib.warnNotRenewed(choice)
 	}
 	return certs.ID(choice.Key), true
 }
 
 // warnNotRenewed warns the host's oldest Ingress that it depends on a stored certificate that is no longer renewed.
-func (h *ingressBuild) warnNotRenewed(choice certs.Choice) {
+func (ib *ingressBuild) warnNotRenewed(choice certs.Choice) {
 	fix := `set the annotation to "true"`
-	if !h.Options.ACME.On {
+	if !ib.Options.ACME.On {
 		fix = "ask the administrator to set acme.email in headgate.yaml"
 	}
-	h.Problems = append(h.Problems, h.entries[0].Served.Warning(claim.ACMEField, problem.CertificateNotRenewed,
-		choice.NotRenewedWarning(h.Name)+"; "+fix+", or give the host a Secret with a valid certificate"))
+	ib.Problems = append(ib.Problems, ib.entries[0].Served.Warning(claim.ACMEField, problem.CertificateNotRenewed,
+		choice.NotRenewedWarning(ib.Name)+"; "+fix+", or give the host a Secret with a valid certificate"))
 }
 
 // configuredCandidates returns the host's Secret, followed by the default certificate if that is valid for the host.
-func (h *ingressBuild) configuredCandidates(configured model.CertificateID) []snapshot.Key {
+func (ib *ingressBuild) configuredCandidates(configured model.CertificateID) []snapshot.Key {
 	var keys []snapshot.Key
 	if configured != "" {
 		keys = append(keys, certs.KeyOf(configured))
-		if h.stage.certs.LastGoodCertificate(keys[0]) == nil {
+		if ib.stage.certs.LastGoodCertificate(keys[0]) == nil {
 			return keys // the Secret is broken; the proxy keeps its last good certificate, or falls back to the default one by itself
 		}
 	}
-	if h.stage.defaultCovers(h.key) {
-		keys = append(keys, certs.KeyOf(h.Options.Settings.DefaultCertificateOf(h.key.Class)))
+	if ib.stage.defaultCovers(ib.key) {
+		keys = append(keys, certs.KeyOf(ib.Options.Settings.DefaultCertificateOf(ib.key.Class)))
 	}
 	return keys
 }
 
 // choose picks the best certificate, and records that the host depends on the Secrets that were read. preferred wins a tie.
-func (h *ingressBuild) choose(preferred, others []snapshot.Key) certs.Choice {
-	choice := h.stage.certs.Choose(h.Name, slices.Concat(preferred, others))
-	h.SeenSecrets = append(h.SeenSecrets, choice.Seen...)
+func (ib *ingressBuild) choose(preferred, others []snapshot.Key) certs.Choice {
+	choice := ib.stage.certs.Choose(ib.Name, slices.Concat(preferred, others))
+	ib.SeenSecrets = append(ib.SeenSecrets, choice.Seen...)
 	return choice
 }

@@ -65,156 +65,156 @@ func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppe
 }
 
 // coverLength returns the length of the cover for a path, and the length of the longest served prefix above the path.
-func (c *droppedPaths) coverLength(text string) (end, above int) {
-	for _, n := range c.lengths {
+func (d *droppedPaths) coverLength(text string) (coverBytes, servedPrefixBytes int) {
+	for _, n := range d.lengths {
 		endsInsideSegment := n < len(text) && text[n] != '/' // for example, /api in /apiary
 		if n > len(text) || endsInsideSegment {
 			continue
 		}
-		if _, served := c.servedPrefixes[text[:n]]; served {
-			above = n
+		if _, served := d.servedPrefixes[text[:n]]; served {
+			servedPrefixBytes = n
 			break
 		}
 	}
-	return min(len(text), above+1+c.prefixLength), above // The 1 is for the slash after the served prefix.
+	return min(len(text), servedPrefixBytes+1+d.prefixLength), servedPrefixBytes // The 1 is for the slash after the served prefix.
 }
 
 // blockPlainPath blocks the dropped Exact or Prefix route with index i.
-func (c *droppedPaths) blockPlainPath(i int, path string) {
-	end, above := c.coverLength(model.Lower(path))
-	if end == len(path) { // The cover would be as long as the path itself.
-		c.blockedInFull[i] = struct{}{}
+func (d *droppedPaths) blockPlainPath(i int, path string) {
+	coverBytes, servedPrefixBytes := d.coverLength(model.Lower(path))
+	if coverBytes == len(path) { // The cover would be as long as the path itself.
+		d.blockedInFull[i] = struct{}{}
 		return
 	}
 	// Prefer a Prefix route as the cover. A host with regexes needs a regex instead, because precedence there depends on the type of match.
-	lastSlash := strings.LastIndexByte(path[:end], '/')
-	if lastSlash > above && !c.regex {
-		c.addCover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
+	lastSlash := strings.LastIndexByte(path[:coverBytes], '/')
+	if lastSlash > servedPrefixBytes && !d.hasRegexes {
+		d.addCover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
 		return
 	}
-	c.addTextCover(i, model.Lower(path[:end]))
+	d.addTextCover(i, model.Lower(path[:coverBytes]))
 }
 
 // blockRegex blocks the regex route with index i if it is dropped, or if it could take the requests of a regex that was dropped.
-func (c *droppedPaths) blockRegex(i int, p model.PathMatch) {
+func (d *droppedPaths) blockRegex(i int, p model.PathMatch) {
 	literalPrefix, _ := model.LiteralStart(p.Value)
 	if literalPrefix == "" {
 		literalPrefix = "/"
 	}
 	literalPrefix = literalPrefix[:min(len(literalPrefix), maxLiteralPrefix)]
-	namespaceCovers := c.regexCovers[c.namespaceOf(i)]
+	namespaceCovers := d.regexCovers[d.namespaceOf(i)]
 	// Regexes are tried in the order of the length of their sortKey, longest first.
-	if !c.dropped[i] && !namespaceCovers.mayShadow(literalPrefix, len(c.candidates[i].sortKey)) {
+	if !d.dropped[i] && !namespaceCovers.mayShadow(literalPrefix, len(d.candidates[i].sortKey)) {
 		return
 	}
-	c.dropped[i] = true
+	d.dropped[i] = true
 	// A short regex can block its own requests, unless it was dropped because the host has too many slow regexes.
-	if _, slow := c.droppedRegexes[i]; !slow && len(p.Value) <= c.prefixLength {
-		c.blockedInFull[i] = struct{}{}
+	if _, slow := d.droppedRegexes[i]; !slow && len(p.Value) <= d.prefixLength {
+		d.blockedInFull[i] = struct{}{}
 		return
 	}
 	if namespaceCovers == nil {
 		namespaceCovers = &coverSet{covers: map[string]struct{}{}, shortestByPrefix: map[string]int{}}
-		c.regexCovers[c.namespaceOf(i)] = namespaceCovers
+		d.regexCovers[d.namespaceOf(i)] = namespaceCovers
 	}
-	end, _ := c.coverLength(literalPrefix)
-	namespaceCovers.add(literalPrefix[:end])
-	c.addTextCover(i, literalPrefix[:end])
+	coverBytes, _ := d.coverLength(literalPrefix)
+	namespaceCovers.add(literalPrefix[:coverBytes])
+	d.addTextCover(i, literalPrefix[:coverBytes])
 }
 
 // addTextCover blocks all paths that start with the text, which must be in lower case.
-func (c *droppedPaths) addTextCover(i int, text string) {
+func (d *droppedPaths) addTextCover(i int, text string) {
 	// Under is the literal prefix of the regex. It makes the cover outrank shorter Prefix routes.
-	c.addCover(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
+	d.addCover(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
 }
 
 // addCover records a cover for route i. If several routes share the cover, the oldest one is kept as its source.
-func (c *droppedPaths) addCover(i int, p model.PathMatch) {
-	if oldest, known := c.covers[p]; !known || compareCandidates(&c.candidates[i], &c.candidates[oldest]) < 0 {
-		c.covers[p] = i
+func (d *droppedPaths) addCover(i int, p model.PathMatch) {
+	if oldest, known := d.covers[p]; !known || compareCandidates(&d.candidates[i], &d.candidates[oldest]) < 0 {
+		d.covers[p] = i
 	}
 }
 
-func (b *coverSet) add(text string) {
-	if _, known := b.covers[text]; known {
+func (s *coverSet) add(text string) {
+	if _, known := s.covers[text]; known {
 		return
 	}
-	b.covers[text] = struct{}{}
+	s.covers[text] = struct{}{}
 	for n := 1; n < len(text); n++ {
-		if shortest, known := b.shortestByPrefix[text[:n]]; !known || len(text) < shortest {
-			b.shortestByPrefix[text[:n]] = len(text)
+		if shortest, known := s.shortestByPrefix[text[:n]]; !known || len(text) < shortest {
+			s.shortestByPrefix[text[:n]] = len(text)
 		}
 	}
 }
 
 // mayShadow reports whether a regex could take requests that a cover should block. That is the case if its literal prefix starts with
 // a cover, or if a cover starts with that prefix and the regex is long enough to be tried first.
-func (b *coverSet) mayShadow(literalPrefix string, regexLength int) bool {
-	if b == nil {
+func (s *coverSet) mayShadow(literalPrefix string, regexLength int) bool {
+	if s == nil {
 		return false
 	}
 	for n := 1; n <= len(literalPrefix); n++ {
-		if _, found := b.covers[literalPrefix[:n]]; found {
+		if _, found := s.covers[literalPrefix[:n]]; found {
 			return true
 		}
 	}
-	shortest, found := b.shortestByPrefix[literalPrefix]
+	shortest, found := s.shortestByPrefix[literalPrefix]
 	return found && regexLength >= shortest
 }
 
 // minBytes returns a lower bound on the encoded size of the routes.
-func (c *droppedPaths) minBytes() int64 {
+func (d *droppedPaths) minBytes() int64 {
 	var sum int64
-	for i, size := range c.sizes {
-		if !c.dropped[i] {
+	for i, size := range d.sizes {
+		if !d.dropped[i] {
 			sum += size
 		}
 	}
-	for i := range c.blockedInFull {
-		sum += int64(len(c.routes[i].Match.Path.Value))
+	for i := range d.blockedInFull {
+		sum += int64(len(d.routes[i].Match.Path.Value))
 	}
-	for p := range c.covers {
+	for p := range d.covers {
 		sum += int64(len(p.Value) + len(p.Under))
 	}
 	return sum
 }
 
 // buildRoutes returns the served and the blocking routes of the host, in matching order.
-func (c *droppedPaths) buildRoutes() []*model.Route {
-	covers := make([]model.PathMatch, 0, len(c.covers))
-	for p := range c.covers {
+func (d *droppedPaths) buildRoutes() []*model.Route {
+	covers := make([]model.PathMatch, 0, len(d.covers))
+	for p := range d.covers {
 		covers = append(covers, p)
 	}
 	slices.SortFunc(covers, func(a, b model.PathMatch) int {
 		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value)) // longest first
 	})
-	list := make([]*model.Route, 0, len(c.routes))
-	for i, r := range c.routes {
+	list := make([]*model.Route, 0, len(d.routes))
+	for i, r := range d.routes {
 		// Longer regexes are tried first, so insert the covers that are longer than this one.
-		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(c.candidates[i].sortKey) {
+		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(d.candidates[i].sortKey) {
 			longest := covers[0]
-			routeIndex := c.covers[longest]
-			list = append(list, c.blockingRoute(routeIndex, longest))
+			routeIndex := d.covers[longest]
+			list = append(list, d.blockingRoute(routeIndex, longest))
 			covers = covers[1:]
 		}
-		if _, blockedInFull := c.blockedInFull[i]; blockedInFull {
-			r = c.blockingRoute(i, r.Match.Path)
-		} else if c.dropped[i] {
+		if _, blockedInFull := d.blockedInFull[i]; blockedInFull {
+			r = d.blockingRoute(i, r.Match.Path)
+		} else if d.dropped[i] {
 			continue
 		}
 		list = append(list, r)
 	}
 	for _, p := range covers {
-		list = append(list, c.blockingRoute(c.covers[p], p))
+		list = append(list, d.blockingRoute(d.covers[p], p))
 	}
 	return list
 }
 
 // blockingRoute returns a route with the given match that returns 503 in place of route i.
-func (c *droppedPaths) blockingRoute(i int, p model.PathMatch) *model.Route {
-	r := c.routes[i]
+func (d *droppedPaths) blockingRoute(i int, p model.PathMatch) *model.Route {
+	r := d.routes[i]
 	return &model.Route{
-		Match: model.Match{Path: p}, Unavailable: cmp.Or(r.Unavailable, routing.NoRoomInHost), Checks: r.Checks, Profile: c.DefaultProfile,
+		Match: model.Match{Path: p}, Unavailable: cmp.Or(r.Unavailable, routing.NoRoomInHost), Checks: r.Checks, Profile: d.DefaultProfile,
 		Source: model.Source{Kind: r.Source.Kind, Namespace: r.Source.Namespace, Name: r.Source.Name},
 	}
 }

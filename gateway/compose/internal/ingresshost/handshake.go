@@ -30,45 +30,45 @@ type serverRequest struct {
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
-func (h *ingressBuild) chooseHandshake() {
-	clientCA, caIngress := h.chooseAuthority()
-	ciphers, cipherIngress := h.chooseCiphers()
+func (ib *ingressBuild) chooseHandshake() {
+	clientCA, caIngress := ib.chooseAuthority()
+	ciphers, cipherIngress := ib.chooseCiphers()
 	if caIngress == nil && cipherIngress == nil {
 		return
 	}
-	server := h.newServer(clientCA, caIngress, ciphers)
+	server := ib.newServer(clientCA, caIngress, ciphers)
 	// If nginx has rejected these settings, try again without the ciphers.
-	if why, rejected := h.Rejected[server.ID]; rejected && cipherIngress != nil {
-		h.ignoreCiphers(cipherIngress, problem.ConfigRejected,
+	if why, rejected := ib.Rejected[server.ID]; rejected && cipherIngress != nil {
+		ib.ignoreCiphers(cipherIngress, problem.ConfigRejected,
 			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
 		cipherIngress = nil
 		if caIngress == nil {
 			return
 		}
-		server = h.newServer(clientCA, caIngress, model.Ciphers{})
+		server = ib.newServer(clientCA, caIngress, model.Ciphers{})
 	}
 	// If they are rejected even without ciphers, the CA is at fault.
-	if why, rejected := h.Rejected[server.ID]; rejected {
-		h.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
+	if why, rejected := ib.Rejected[server.ID]; rejected {
+		ib.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
 		return
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
-	h.handshake.request = &serverRequest{server: server, authority: h.handshake.authority, requester: requester}
+	ib.handshake.request = &serverRequest{server: server, authority: ib.handshake.authority, requester: requester}
 	// The quota on server blocks is applied after all hosts are built. A host that it denies is built again, and gets here.
-	if h.stage.servers.denied[h.ServedName().In(h.key.Class)] {
+	if ib.stage.servers.denied[ib.ServedName().In(ib.key.Class)] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
 			"%d hosts, and %d for "+
 			"all namespaces; each wildcard host counts as one); use the settings of an older host",
 			requester.Meta.Namespace, MaxServers, maxServerHosts, MaxTotalServers)
-		h.rejectClientCA(problem.TooManySettings, message)
+		ib.rejectClientCA(problem.TooManySettings, message)
 		if cipherIngress != nil {
-			h.ignoreCiphers(cipherIngress, problem.TooManySettings, message)
+			ib.ignoreCiphers(cipherIngress, problem.TooManySettings, message)
 		}
 	}
 }
 
 // newServer describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
-func (h *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
+func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
 	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
 	if caIngress != nil {
@@ -77,85 +77,85 @@ func (h *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.
 		s.Depth = caIngress.Listener.ClientCertificates.Depth
 		parts = append(parts, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
-	if name := h.ServedName(); name.Wildcard() {
+	if name := ib.ServedName(); name.Wildcard() {
 		parts = append(parts, string(name)) // nginx tries wildcards one by one, so each counts against the limit
 	}
-	if h.key.Class != "" {
-		parts = append(parts, "class "+string(h.key.Class)) // the server listens on other addresses
+	if ib.key.Class != "" {
+		parts = append(parts, "class "+string(ib.key.Class)) // the server listens on other addresses
 	}
 	s.ID = core.HashOfTexts(parts...)
 	return s
 }
 
 // whyCannotChangeTLS explains why an Ingress may not change the handshake, or returns "" if it may.
-func (h *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
-	switch oldest := h.entries[0].Served; {
-	case h.Name == model.AnyHost:
+func (ib *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
+	switch oldest := ib.entries[0].Served; {
+	case ib.Name == model.AnyHost:
 		return "TLS settings need a host name; write one into each rule"
 	case oldest.Meta.Namespace != v.Meta.Namespace:
 		return fmt.Sprintf("the TLS handshake of host %q belongs to the namespace of %s, the oldest that names the host; "+
-			"write the same settings there, or use another host", h.Name, oldest.Key())
+			"write the same settings there, or use another host", ib.Name, oldest.Key())
 	}
 	return ""
 }
 
 // chooseAuthority picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
 // request client certificates are served only if they use the same CA.
-func (h *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *versions.Version) {
+func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority
-	for _, e := range h.entries {
+	for _, e := range ib.entries {
 		if e.Served.Listener.ClientCertificates == nil {
 			continue
 		}
-		requestedCA := h.readClientCA(e.Served)
-		h.handshake.requesters = append(h.handshake.requesters, e)
+		requestedCA := ib.readClientCA(e.Served)
+		ib.handshake.requesters = append(ib.handshake.requesters, e)
 		requestedCAs = append(requestedCAs, requestedCA)
-		if clientCA == nil && requestedCA != nil && h.whyCannotChangeTLS(e.Served) == "" {
+		if clientCA == nil && requestedCA != nil && ib.whyCannotChangeTLS(e.Served) == "" {
 			clientCA = requestedCA
 			caIngress = e.Served
-			h.handshake.authority = core.HashOfTexts(requestedCA.Secret.Namespace, requestedCA.Secret.Name)
-			h.handshake.verified = map[*core.Entry]bool{}
+			ib.handshake.authority = core.HashOfTexts(requestedCA.Secret.Namespace, requestedCA.Secret.Name)
+			ib.handshake.verified = map[*core.Entry]bool{}
 		}
 	}
 	// Compare the CA of each requester with the chosen one.
-	for i, e := range h.handshake.requesters {
+	for i, e := range ib.handshake.requesters {
 		switch {
 		case requestedCAs[i] == nil: // readClientCA has reported the problem.
 		case clientCA == nil:
-			h.reportClientCAProblem(e.Served, problem.HostConflict, h.whyCannotChangeTLS(e.Served))
+			ib.reportClientCAProblem(e.Served, problem.HostConflict, ib.whyCannotChangeTLS(e.Served))
 		case requestedCAs[i].Hash != clientCA.Hash:
-			h.reportClientCAProblem(e.Served, problem.HostConflict, fmt.Sprintf(
-				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", h.Name, caIngress.Key()))
+			ib.reportClientCAProblem(e.Served, problem.HostConflict, fmt.Sprintf(
+				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", ib.Name, caIngress.Key()))
 		default:
-			h.handshake.verified[e] = true
+			ib.handshake.verified[e] = true
 		}
 	}
 	return clientCA, caIngress
 }
 
 // rejectClientCA makes all Ingresses that depend on the chosen CA fail closed.
-func (h *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
-	for _, e := range h.handshake.requesters {
-		if h.handshake.verified[e] {
-			h.reportClientCAProblem(e.Served, reason, message)
+func (ib *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
+	for _, e := range ib.handshake.requesters {
+		if ib.handshake.verified[e] {
+			ib.reportClientCAProblem(e.Served, reason, message)
 		}
 	}
-	h.handshake.verified = nil
+	ib.handshake.verified = nil
 }
 
 // chooseCiphers picks the ciphers of the oldest Ingress that may change the handshake, and warns the Ingresses that disagree.
-func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *versions.Version) {
-	for _, e := range h.entries {
+func (ib *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *versions.Version) {
+	for _, e := range ib.entries {
 		v := e.Served
 		if v.Listener.Ciphers == (model.Ciphers{}) || v.Listener.Ciphers == ciphers {
 			continue
 		}
-		switch why := h.whyCannotChangeTLS(v); {
+		switch why := ib.whyCannotChangeTLS(v); {
 		case why != "":
-			h.ignoreCiphers(v, problem.HostConflict, why)
+			ib.ignoreCiphers(v, problem.HostConflict, why)
 		case cipherIngress != nil:
-			h.ignoreCiphers(v, problem.HostConflict, fmt.Sprintf(
-				"the ciphers of host %q are set by %s, which is older; write the same", h.Name, cipherIngress.Key()))
+			ib.ignoreCiphers(v, problem.HostConflict, fmt.Sprintf(
+				"the ciphers of host %q are set by %s, which is older; write the same", ib.Name, cipherIngress.Key()))
 		default:
 			ciphers = v.Listener.Ciphers
 			cipherIngress = v
@@ -165,10 +165,10 @@ func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *ve
 }
 
 // ignoreCiphers warns an Ingress that its cipher annotations are not applied.
-func (h *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason, message string) {
+func (ib *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason, message string) {
 	setting := "ssl-ciphers"
 	if v.Listener.Ciphers.List == "" {
 		setting = "ssl-prefer-server-ciphers"
 	}
-	h.Problems = append(h.Problems, v.Warning(v.Object.Setting(setting).Field, reason, message).Until(problem.SettingIgnored))
+	ib.Problems = append(ib.Problems, v.Warning(v.Object.Setting(setting).Field, reason, message).Until(problem.SettingIgnored))
 }

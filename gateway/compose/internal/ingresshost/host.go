@@ -25,12 +25,12 @@ type ingressBuild struct {
 	current            *candidate      // the path whose route is being made
 	entries            []*core.Entry   // the host's Ingresses, oldest first
 	alias              model.HostName  // set while building a copy of the host under an alias
-	withdrawn          bool            // only the last good version of an invalid Ingress has that alias
+	aliasWithdrawn     bool            // only the last good version of an invalid Ingress has that alias
 	losses             []loss          // paths that have lost a conflict
-	regex              bool            // some paths are regexes
+	hasRegexes         bool            // some paths are regexes
 	hasUnaffectedPaths bool            // some paths keep their normal matching despite those regexes
 	tls                hostWideSetting // the Ingresses that configure TLS
-	order              *claim.Order    // nil if no certificate is ordered
+	acmeOrder          *claim.Order    // nil if no certificate is ordered
 	handshake          handshake
 	canaries           map[canaryKey][]candidate // the oldest first
 }
@@ -54,7 +54,7 @@ func (st *Stage) Build(backends routing.BackendCache) {
 		switch {
 		case alias != nil:
 			h.matchCanaries(nil) // Canaries for the alias itself are reported as unmatched.
-			original := st.newIngressBuild(alias.Of, backends)
+			original := st.newIngressBuild(alias.OriginalHost, backends)
 			st.replaceHost(key, new(original.buildAlias(alias, copies)))
 			h.Problems = append(original.Problems, h.Problems...)
 		case len(h.entries) > 0:
@@ -118,84 +118,84 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 }
 
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
-func (h *ingressBuild) build() Built {
-	candidates := h.assignPaths()
-	invalidRegexes := h.invalidRegexes(candidates)
-	candidates = h.withAppRoot(h.orderPaths(candidates))
-	host := &model.Host{Name: h.Name, Regex: h.regex}
+func (ib *ingressBuild) build() Built {
+	candidates := ib.assignPaths()
+	invalidRegexes := ib.invalidRegexes(candidates)
+	candidates = ib.withAppRoot(ib.orderPaths(candidates))
+	host := &model.Host{Name: ib.Name, Regex: ib.hasRegexes}
 	// Remember which problems concern the certificate, because TLS passthrough removes them below.
-	beforeCertificate := len(h.Problems)
-	host.Certificate, host.TLS = h.chooseCertificate()
-	afterCertificate := len(h.Problems)
+	beforeCertificate := len(ib.Problems)
+	host.Certificate, host.TLS = ib.chooseCertificate()
+	afterCertificate := len(ib.Problems)
 	// HSTS affects the whole host, so send it only if TLS applies to the Ingresses of all paths.
-	lacksTLS := func(c candidate) bool { return !h.tls.appliesTo(c.Entry) }
+	lacksTLS := func(c candidate) bool { return !ib.tls.appliesTo(c.Entry) }
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
-	h.chooseHandshake()
-	h.matchCanaries(candidates)
+	ib.chooseHandshake()
+	ib.matchCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
 	for i := range candidates {
 		c := &candidates[i]
-		h.current = c
-		r := h.Route(&c.ClaimedPath, model.Match{Path: h.pathMatch(c)}, h.redirectAndRewrite(c))
-		r.Withdrawn = r.Withdrawn || h.withdrawn
+		ib.current = c
+		r := ib.Route(&c.ClaimedPath, model.Match{Path: ib.pathMatch(c)}, ib.redirectAndRewrite(c))
+		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn
 		host.Routes = append(host.Routes, r)
 	}
-	passthrough := h.choosePassthrough(candidates, host.Routes)
+	passthrough := ib.choosePassthrough(candidates, host.Routes)
 	if passthrough != nil { // Clients see the backend's certificate, so drop our order and our certificate warnings.
-		h.order = nil
+		ib.acmeOrder = nil
 		host.Passthrough = true
-		h.Problems = slices.Delete(h.Problems, beforeCertificate, afterCertificate)
+		ib.Problems = slices.Delete(ib.Problems, beforeCertificate, afterCertificate)
 	}
-	h.enforceQuota(host, candidates)
-	host.Rest = h.routeForUnmatched(host, candidates)
-	out := Built{Output: h.Done(host)}
-	out.order = h.order
-	out.server = h.handshake.request
+	ib.enforceQuota(host, candidates)
+	host.Rest = ib.routeForUnmatched(host, candidates)
+	out := Built{Output: ib.Done(host)}
+	out.order = ib.acmeOrder
+	out.server = ib.handshake.request
 	out.passthrough = passthrough
 	// Pass on the protected paths that are not served, so that a later stage can keep their requests from unprotected routes.
-	if lost := slices.Concat(h.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
+	if lost := slices.Concat(ib.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
 		out.Lost = &model.Host{Routes: lost}
 	}
-	out.Protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != h.commonChecks() })
+	out.Protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() })
 	return out
 }
 
 // ServedName returns the hostname that clients use, which is the alias while one is being built.
-func (h *ingressBuild) ServedName() model.HostName { return cmp.Or(h.alias, h.Name) }
+func (ib *ingressBuild) ServedName() model.HostName { return cmp.Or(ib.alias, ib.Name) }
 
 // commonChecks returns the value of model.Route.Checks for a route that has only the configuration's global access control.
-func (h *ingressBuild) commonChecks() string { return h.CommonChecksIn(h.key.Class) }
+func (ib *ingressBuild) commonChecks() string { return ib.CommonChecksIn(ib.key.Class) }
 
-func (h *ingressBuild) HasName(name model.HostName) bool { return name == h.ServedName() }
+func (ib *ingressBuild) HasName(name model.HostName) bool { return name == ib.ServedName() }
 
 // Finish adds the filters that depend on the host's other Ingresses. It returns a reason if the route must fail closed, and otherwise "".
-func (h *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
-	c := h.current
-	h.warnOfHostWideSnippet(c, r)
-	if why := h.requireCertificate(c, r); why != "" {
+func (ib *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
+	c := ib.current
+	ib.warnOfHostWideSnippet(c, r)
+	if why := ib.requireCertificate(c, r); why != "" {
 		return why
 	}
-	h.addCanaries(c, r)
+	ib.addCanaries(c, r)
 	return ""
 }
 
 // warnOfHostWideSnippet warns if a server-snippet restricts access on a host that has several Ingresses. ingress-nginx applied such a
 // restriction to the whole host. f.HostWideField is the field path of that snippet, or "".
-func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
+func (ib *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
-	if f.HostWideField != "" && len(h.entries) > 1 {
+	if f.HostWideField != "" && len(ib.entries) > 1 {
 		warning := c.Version.Warning(f.HostWideField, problem.HostConflict, fmt.Sprintf(
 			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; "+
 				"check that each has those that it needs",
-			c.Version.Kind, h.Name))
-		if !slices.Contains(h.Problems, warning) {
-			h.Problems = append(h.Problems, warning)
+			c.Version.Kind, ib.Name))
+		if !slices.Contains(ib.Problems, warning) {
+			ib.Problems = append(ib.Problems, warning)
 		}
 	}
 }
 
 // redirectAndRewrite returns the HTTPS redirect and the rewrite-target of a path.
-func (h *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
+func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
 	target := &settings.Rewrite
@@ -205,10 +205,10 @@ func (h *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
 		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}
 	}
-	redirectsBecauseOfTLS := settings.ToHTTPS == claim.RedirectWithTLS && h.tls.appliesTo(c.Entry)
+	redirectsBecauseOfTLS := settings.ToHTTPS == claim.RedirectWithTLS && ib.tls.appliesTo(c.Entry)
 	if settings.ToHTTPS == claim.RedirectAlways || redirectsBecauseOfTLS {
 		filters = append(filters, model.RedirectHTTPS{
-			Status: h.Options.RedirectStatusOrDefault(), KeepTrailingSlash: settings.KeepTrailingSlash, WithPort: settings.RedirectWithPort,
+			Status: ib.Options.RedirectStatusOrDefault(), KeepTrailingSlash: settings.KeepTrailingSlash, WithPort: settings.RedirectWithPort,
 		})
 	}
 	if rewrites {

@@ -9,24 +9,24 @@ type hostWideSetting struct {
 	namespaces map[string]struct{}
 }
 
-func (i *hostWideSetting) add(e *core.Entry) {
-	if i.oldest == nil || core.CompareAge(e, i.oldest) < 0 {
-		i.oldest = e
+func (s *hostWideSetting) add(e *core.Entry) {
+	if s.oldest == nil || core.CompareAge(e, s.oldest) < 0 {
+		s.oldest = e
 	}
-	if i.namespaces == nil {
-		i.namespaces = map[string]struct{}{}
+	if s.namespaces == nil {
+		s.namespaces = map[string]struct{}{}
 	}
-	i.namespaces[e.Parsed.Meta.Namespace] = struct{}{}
+	s.namespaces[e.Parsed.Meta.Namespace] = struct{}{}
 }
 
 // isEnabled reports whether any Ingress has turned the setting on.
-func (i *hostWideSetting) isEnabled() bool { return i.oldest != nil }
+func (s *hostWideSetting) isEnabled() bool { return s.oldest != nil }
 
 // appliesTo reports whether the setting applies to the paths of an Ingress.
-func (i *hostWideSetting) appliesTo(e *core.Entry) bool {
-	if i.oldest == nil {
+func (s *hostWideSetting) appliesTo(e *core.Entry) bool {
+	if s.oldest == nil {
 		return false
 	}
-	_, sameNamespace := i.namespaces[e.Parsed.Meta.Namespace]
-	return sameNamespace || core.CompareAge(e, i.oldest) >= 0
+	_, sameNamespace := s.namespaces[e.Parsed.Meta.Namespace]
+	return sameNamespace || core.CompareAge(e, s.oldest) >= 0
 }

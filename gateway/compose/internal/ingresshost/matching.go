@@ -39,7 +39,7 @@ const endOfSegment = `(?:/|\z)`
 //
 // For example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
 // /about now also matches /ABOUT-us, whereas /cart is unaffected.
-func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
+func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	// Collect the Ingresses that have regexes. They affect their own namespaces and all younger Ingresses.
 	var regexes hostWideSetting
 	for i := range candidates {
@@ -51,8 +51,8 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		slices.SortFunc(candidates, comparePaths)
 		return candidates
 	}
-	h.regex = true
-	regexMode := slices.ContainsFunc(candidates, h.enablesRegexMode)
+	ib.hasRegexes = true
+	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
 	// Split the paths into the unaffected ones and those that are matched by a regex.
 	var unaffected, regexPaths []candidate
 	for _, c := range candidates {
@@ -66,10 +66,10 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 			}
 			c.duplicate = true // ingress-nginx would also protect /ADMIN, so add a case-insensitive duplicate.
 		}
-		if asRegex, ok := h.implicitRegex(c, regexMode); ok {
+		if asRegex, ok := ib.implicitRegex(c, regexMode); ok {
 			regexPaths = append(regexPaths, asRegex)
 		}
-		h.convertToRegex(&c, regexMode)
+		ib.convertToRegex(&c, regexMode)
 		regexPaths = append(regexPaths, c)
 	}
 	if slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact }) {
@@ -85,13 +85,13 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		}
 	}
 	// Resolve the overlaps that the conversion to regexes has created.
-	regexPaths = h.dropCovered(unaffected, regexPaths)
+	regexPaths = ib.dropCovered(unaffected, regexPaths)
 	anchorExactPaths(regexPaths)
 	yieldToOlder(regexPaths)
-	regexPaths = h.dropEqualPatterns(regexPaths)
+	regexPaths = ib.dropEqualPatterns(regexPaths)
 	slices.SortStableFunc(regexPaths, compareRegexes)
 	slices.SortFunc(unaffected, comparePaths)
-	h.hasUnaffectedPaths = len(unaffected) > 0
+	ib.hasUnaffectedPaths = len(unaffected) > 0
 	// The final order is: unaffected Exact paths, regexes, unaffected Prefix paths.
 	exactCount := 0
 	for exactCount < len(unaffected) && unaffected[exactCount].Path.Exact {
@@ -102,23 +102,23 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 
 // enablesRegexMode reports whether a path switches the host's other paths to regex mode. It must be a valid regex that is served, or
 // that is closed but has access control, which ingress-nginx would have served.
-func (h *ingressBuild) enablesRegexMode(c candidate) bool {
+func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if !c.Path.Regex {
 		return false
 	}
 	if c.Entry.Closed != "" && !c.isProtected() {
 		return false
 	}
-	return h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
+	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasGivenUpRegexes(c)
 }
 
 // hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
 // must not widen the paths of other Ingresses any longer: an open /admin/pub would get /admin/publish from a protected /admin.
-func (h *ingressBuild) hasGivenUpRegexes(c candidate) bool {
+func (ib *ingressBuild) hasGivenUpRegexes(c candidate) bool {
 	if !c.Path.Withdrawn { // The newest version still has this path.
 		return false
 	}
-	newest := c.Entry.Newest.Host(h.key)
+	newest := c.Entry.Newest.Host(ib.key)
 	return newest == nil || !slices.ContainsFunc(newest.Paths, func(p claim.Path) bool { return p.Regex })
 }
 
@@ -127,12 +127,12 @@ func (c *candidate) isProtected() bool { return c.Version.Withheld != "" || c.Ve
 
 // convertToRegex sets the pattern for a path in a host that has regexes. If none of those regexes is in effect (regexMode is false),
 // an ordinary path gets a pattern that is equivalent to its normal matching.
-func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
+func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	c.sortKey = c.Path.Value
 	quoted := regexp.QuoteMeta(c.sortKey)
 	quotedWithoutSlash := regexp.QuoteMeta(urlmatch.WithoutSlash(c.sortKey))
 	switch {
-	case c.Path.Regex && h.WhyUnmatchable(c.Path) != "":
+	case c.Path.Regex && ib.WhyUnmatchable(c.Path) != "":
 		c.matching = byLiteralPrefix
 		c.sortKey = urlmatch.LiteralPrefix(c.sortKey)
 		c.pattern = regexp.QuoteMeta(c.sortKey)
@@ -161,14 +161,14 @@ func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 // implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
 // ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally. If
 // the path restricts access, the duplicate is closed until the proxy has validated the pattern.
-func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
+func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
 	// The path restricts access if it is closed, has an IP list, or has other access control.
 	restrictsAccess := c.Entry.Closed != "" || c.Entry.Clients != nil || c.isProtected()
-	compileError, known := h.RegexVerdicts[c.Path.Value]
+	compileError, validated := ib.RegexVerdicts[c.Path.Value]
 	// There is nothing to add if the path is a regex already, has no special characters, or does not compile.
-	isImplicitRegex := !c.Path.Regex && !c.Path.Plain() && compileError == ""
+	isImplicitRegex := !c.Path.Regex && !c.Path.HasOnlyPlainCharacters() && compileError == ""
 	// A public path gets its duplicate only in regex mode, and only after the proxy has validated the pattern.
-	neededIfPublic := regexMode && known
+	neededIfPublic := regexMode && validated
 	isNeeded := restrictsAccess || neededIfPublic
 	if !isImplicitRegex || !isNeeded {
 		return candidate{}, false
@@ -177,12 +177,12 @@ func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bo
 	asRegex.Regex = true
 	c.Path = &asRegex
 	c.duplicate = true
-	h.convertToRegex(&c, regexMode)
+	ib.convertToRegex(&c, regexMode)
 	return c, true
 }
 
 // dropCovered removes the regexes that could never match, because an unaffected Prefix path owns their literal prefix.
-func (h *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candidate {
+func (ib *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candidate {
 	prefixes := map[string]candidate{}
 	for _, c := range unaffected {
 		if !c.Path.Exact {
@@ -200,7 +200,7 @@ func (h *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candida
 		owner, covered := prefixes[urlmatch.WithoutSlash(literalPrefix)]
 		covered = covered && strings.HasSuffix(literalPrefix, "/") // The Prefix /a covers "/a/.*", but not "/a.*".
 		if covered && !c.duplicate {
-			h.recordLoss(c, owner)
+			ib.recordLoss(c, owner)
 		}
 		return covered
 	})
@@ -228,7 +228,7 @@ func anchorExactPaths(candidates []candidate) {
 		}
 		// Skip the path if it has an anchor already, stands in for an invalid regex, or is a regex with special characters, whose
 		// meaning an anchor would change.
-		hasRegexSyntax := c.matching == byPattern && !c.Path.Plain()
+		hasRegexSyntax := c.matching == byPattern && !c.Path.HasOnlyPlainCharacters()
 		if c.matchesItselfOnly() || c.matching == byLiteralPrefix || hasRegexSyntax {
 			continue
 		}
@@ -288,7 +288,7 @@ func yieldToOlder(candidates []candidate) {
 
 // dropEqualPatterns keeps only the first of the paths that have the same pattern, because the others could never match. A stand-in for
 // an invalid regex always loses to a valid path.
-func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
+func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	owners := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
 		owner, taken := owners[c.pattern]
@@ -303,7 +303,7 @@ func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 		}
 		// Report only the paths that the user wrote and that could have been served.
 		if !c.Path.IsFallback() && c.matching != byLiteralPrefix && !c.duplicate {
-			h.recordLoss(c, owner)
+			ib.recordLoss(c, owner)
 		}
 		return true
 	})
@@ -344,9 +344,9 @@ func comparePaths(a, b candidate) int {
 }
 
 // pathMatch converts a candidate into the match of its route.
-func (h *ingressBuild) pathMatch(c *candidate) model.PathMatch {
+func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
-	case c.matching != byElement && h.hasUnaffectedPaths:
+	case c.matching != byElement && ib.hasUnaffectedPaths:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
 	case c.matching != byElement:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern}

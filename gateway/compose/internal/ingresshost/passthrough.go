@@ -24,66 +24,66 @@ type Passthrough struct {
 }
 
 // choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS. routes[i] is the route of candidates[i].
-func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
+func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	var chosen *Passthrough
-	for _, e := range h.entries {
-		v := e.Served
-		if !v.Listener.Passthrough {
+	for _, e := range ib.entries {
+		ingress := e.Served
+		if !ingress.Listener.Passthrough {
 			continue
 		}
 		// The connections go to the backend of this Ingress's path "/". The redirect of an app-root annotation does not count.
 		rootIndex := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
 		reason := problem.HostConflict
-		why := h.whyCannotPassThrough(e)
+		why := ib.whyCannotPassThrough(e)
 		switch {
 		case why != "": // reported below
-		case !slices.ContainsFunc(h.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }):
+		case !slices.ContainsFunc(ib.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }):
 			reason = problem.UnusedAnnotation
 			why = "the gateway has no https listener; ask the administrator to set listeners.https"
 		// There is no backend to use if an older Ingress already passes the host through, or if "/" is missing or responds by itself.
 		case chosen != nil || rootIndex < 0 || routes[rootIndex].RespondsItself():
 			// Only a warning, because ingress-nginx ignores the annotation here, too, and charts rely on that.
-			h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation, fmt.Sprintf(
+			ib.Problems = append(ib.Problems, ingress.Warning(ingress.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation, fmt.Sprintf(
 				"the annotation is ignored: connections would go to the backend of the path / of host %q, and this %s does not serve "+
-					"that path; add it, or remove the annotation", h.Name, v.Kind)))
+					"that path; add it, or remove the annotation", ib.Name, ingress.Kind)))
 			continue
 		default:
 			reason = problem.Unsupported
-			why = h.bypassedAccessControl(e, candidates)
+			why = ib.bypassedAccessControl(e, candidates)
 		}
 		if why != "" {
-			h.Problems = append(h.Problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
+			ib.Problems = append(ib.Problems, ingress.Problem(ingress.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
 			continue
 		}
 		c := &candidates[rootIndex]
 		chosen = &Passthrough{e, claim.Stream{
-			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: h.ServedName(), Class: h.key.Class,
+			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: ib.ServedName(), Class: ib.key.Class,
 			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},
 		}}
 		// Refuse the connections if the Service expects access control from another gateway product.
 		backend := &chosen.Stream.Backend
-		service := snapshot.Key{Namespace: v.Meta.Namespace, Name: backend.Service}
-		refusal := h.CheckForeignProtection(&c.ClaimedPath, service)
+		service := snapshot.Key{Namespace: ingress.Meta.Namespace, Name: backend.Service}
+		refusal := ib.CheckForeignProtection(&c.ClaimedPath, service)
 		backend.Invalid = cmp.Or(backend.Invalid, refusal)
-		h.warnOfHTTPOnlyFeatures(c, candidates)
+		ib.warnOfHTTPOnlyFeatures(c, candidates)
 	}
 	return chosen
 }
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
-func (h *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
-	for _, older := range h.entries[:slices.Index(h.entries, e)] {
-		if h.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
+func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
+	for _, older := range ib.entries[:slices.Index(ib.entries, e)] {
+		if ib.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
-				older.Served.Key(), h.Name)
+				older.Served.Key(), ib.Name)
 		}
 	}
-	return h.whyCannotChangeTLS(e.Served)
+	return ib.whyCannotChangeTLS(e.Served)
 }
 
 // bypassedAccessControl describes the access control that passthrough for e would skip, or returns "". Only e's namespace counts:
 // other namespaces have other backends, and must not be able to disable the passthrough.
-func (h *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
+func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
 		// Ignore other namespaces, and ACME challenges, which arrive over plain HTTP.
 		if c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
@@ -96,7 +96,7 @@ func (h *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candida
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
 				"it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
-				"write enable-global-auth: \"false\")", c.Version.Key(), h.Name)
+				"write enable-global-auth: \"false\")", c.Version.Key(), ib.Name)
 		}
 		if other.Clients == nil {
 			continue
@@ -106,20 +106,20 @@ func (h *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candida
 		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+
-				"write the same ranges here", c.Version.Key(), h.Name)
+				"write the same ranges here", c.Version.Key(), ib.Name)
 		}
 	}
 	return ""
 }
 
 // warnOfHTTPOnlyFeatures warns about the features and paths that now apply only to plain HTTP, because the gateway cannot see inside TLS.
-func (h *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []candidate) {
+func (ib *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []candidate) {
 	v := root.Version
 	needsRequests := func(f model.Filter) bool {
 		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())
 	}
-	if slices.ContainsFunc(root.Path.Filters.List, needsRequests) || len(h.canaries) > 0 {
-		h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
+	if slices.ContainsFunc(root.Path.Filters.List, needsRequests) || len(ib.canaries) > 0 {
+		ib.Problems = append(ib.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
 				"write backend-protocol: HTTPS instead"))
 	}
@@ -132,8 +132,8 @@ func (h *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []cand
 			continue
 		}
 		warned[c.Entry] = true
-		h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.HostConflict, fmt.Sprintf(
-			"TLS for host %q is passed through to the path / of %s, so other paths get plain HTTP only; write another host", h.Name, v.Key())))
+		ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.HostConflict, fmt.Sprintf(
+			"TLS for host %q is passed through to the path / of %s, so other paths get plain HTTP only; write another host", ib.Name, v.Key())))
 	}
 }
 

@@ -35,34 +35,34 @@ func (c *candidate) key() pathKey {
 	key := pathKey{exact: c.Path.Exact, value: c.Value}
 	if c.Path.Regex {
 		// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
-		isLiteral := c.Path.Unreadable == "" && c.Path.Plain()
+		isLiteral := c.Path.Unreadable == "" && c.Path.HasOnlyPlainCharacters()
 		key.regex = !isLiteral
 	}
 	return key
 }
 
 // assignPaths gives each path to the oldest Ingress that has it. A default backend loses to any explicit path.
-func (h *ingressBuild) assignPaths() []candidate {
-	candidates := make([]candidate, 0, len(h.entries[0].Served.Host(h.key).Paths)) // Most hosts have one Ingress.
+func (ib *ingressBuild) assignPaths() []candidate {
+	candidates := make([]candidate, 0, len(ib.entries[0].Served.Host(ib.key).Paths)) // Most hosts have one Ingress.
 	owners := map[pathKey]candidate{}
-	for _, e := range h.entries {
-		paths := e.Served.Host(h.key).Paths
+	for _, e := range ib.entries {
+		paths := e.Served.Host(ib.key).Paths
 		for i := range paths {
-			c := h.candidate(e, &paths[i])
+			c := ib.candidate(e, &paths[i])
 			key := c.key()
 			if owner, taken := owners[key]; taken {
-				h.recordLoss(c, owner)
+				ib.recordLoss(c, owner)
 				continue
 			}
 			owners[key] = c
 			candidates = append(candidates, c)
 		}
 	}
-	return h.assignDefaultBackend(candidates, owners)
+	return ib.assignDefaultBackend(candidates, owners)
 }
 
 // candidate wraps a path of an Ingress. A Prefix loses its trailing slash, because /a/ and /a match the same requests.
-func (h *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
+func (ib *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
 	c := candidate{ClaimedPath: routing.ClaimedPath{Entry: e, Version: e.Served, Path: p, Value: p.Value}}
 	if !p.Exact && !p.Regex {
 		c.Value = urlmatch.WithoutSlash(p.Value)
@@ -71,22 +71,22 @@ func (h *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
 }
 
 // assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/".
-func (h *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[pathKey]candidate) []candidate {
+func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
-	for _, e := range h.entries {
-		fallback := e.Served.Host(h.key).Fallback
+	for _, e := range ib.entries {
+		fallback := e.Served.Host(ib.key).Fallback
 		if fallback == nil {
 			continue
 		}
-		c := h.candidate(e, fallback)
+		c := ib.candidate(e, fallback)
 		owner, taken := owners[root]
 		if taken {
 			if owner.Path.IsFallback() {
-				h.recordLoss(c, owner)
+				ib.recordLoss(c, owner)
 			} else if owner.Path.Withdrawn {
 				// The path "/" exists only in the last good version of an invalid Ingress. Report no conflict, but record the loss, so that the
 				// access checks of the default backend are not bypassed.
-				h.losses = append(h.losses, loss{c, owner.Path})
+				ib.losses = append(ib.losses, loss{c, owner.Path})
 			}
 			continue
 		}
@@ -104,11 +104,11 @@ type loss struct {
 
 // lostPaths returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access checks.
 // These routes are not served. A later stage uses them to detect a winner that lacks those checks.
-func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
+func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matches map[*claim.Path][]model.PathMatch
-	for i, lost := range h.losses {
-		checks := h.ChecksOfPath(lost.Entry, lost.Path)
+	for i, lost := range ib.losses {
+		checks := ib.ChecksOfPath(lost.Entry, lost.Path)
 		if checks == "" || lost.Path.Withdrawn { // The loser is public, or its newest version has removed the path.
 			continue
 		}
@@ -116,12 +116,12 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 		if matches == nil {
 			matches = map[*claim.Path][]model.PathMatch{}
 			for i := range served {
-				matches[served[i].Path] = append(matches[served[i].Path], h.pathMatch(&served[i]))
+				matches[served[i].Path] = append(matches[served[i].Path], ib.pathMatch(&served[i]))
 			}
 		}
 		winnerMatches := matches[lost.winner]
 		winner := lost.winner
-		for _, next := range h.losses[i:] {
+		for _, next := range ib.losses[i:] {
 			if winnerMatches != nil {
 				break
 			}
@@ -144,12 +144,12 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 //
 // A regex such as "/(admin|metrics" could be meant for any request. If an earlier version of the Ingress had regexes, those are a
 // better guess and still apply. The invalid regex is then left out, so that a typo does not block the whole site.
-func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
+func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
 	hasEarlierRegex := map[*core.Entry]bool{}
 	for i := range candidates {
 		p := candidates[i].Path
 		// The regex comes from an earlier version: either from the last good version, or carried over only to block its requests.
-		fromEarlierVersion := p.Withdrawn || p.Broken == versions.EarlierPath
+		fromEarlierVersion := p.Withdrawn || p.UnservableReason == versions.EarlierPath
 		if p.Regex && fromEarlierVersion {
 			hasEarlierRegex[candidates[i].Entry] = true
 		}
@@ -160,14 +160,14 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 			continue
 		}
 		rejectedByTranslator := c.Path.Unreadable != ""
-		rejectedByProxy := h.RegexVerdicts[c.Path.Value] != ""
+		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != ""
 		if !rejectedByTranslator && !rejectedByProxy {
 			continue
 		}
 		if hasEarlierRegex[c.Entry] && urlmatch.LiteralPrefix(c.Path.Value) == "/" {
 			continue
 		}
-		if checks := h.ChecksOfPath(c.Entry, c.Path); checks != "" && checks != h.commonChecks() {
+		if checks := ib.ChecksOfPath(c.Entry, c.Path); checks != "" && checks != ib.commonChecks() {
 			// The match is flagged as a placeholder, because its regex cannot be run.
 			match := model.Match{Path: model.PathMatch{Type: model.PathRegex, Value: c.Path.Value}, Vague: true}
 			routes = append(routes, &model.Route{Match: match, Checks: checks, Source: c.Version.Source()})
@@ -177,21 +177,21 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 }
 
 // recordLoss records that a path has lost to another, and reports the conflict on the loser.
-func (h *ingressBuild) recordLoss(c, winner candidate) {
-	h.losses = append(h.losses, loss{c, winner.Path})
-	if c.Path.Broken != "" {
+func (ib *ingressBuild) recordLoss(loser, winner candidate) {
+	ib.losses = append(ib.losses, loss{loser, winner.Path})
+	if loser.Path.UnservableReason != "" {
 		return // The path comes from a version that is not served, so there is nothing to report.
 	}
-	subject := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(c.Path.Value), typeName(c.Path), h.Name)
-	if c.Path.IsFallback() {
-		subject = fmt.Sprintf("the default backend of host %q", h.Name)
+	subject := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(loser.Path.Value), typeName(loser.Path), ib.Name)
+	if loser.Path.IsFallback() {
+		subject = fmt.Sprintf("the default backend of host %q", ib.Name)
 	}
 	message := fmt.Sprintf("%s belongs to %s, the oldest that names it; write another path or host, or remove one of the two",
 		subject, winner.Version.Key())
-	if c.Entry == winner.Entry {
-		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", subject, c.Version.Kind, winner.Fields().Whole)
+	if loser.Entry == winner.Entry {
+		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", subject, loser.Version.Kind, winner.Fields().Whole)
 	}
-	h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Match, problem.PathConflict, message))
+	ib.Problems = append(ib.Problems, loser.Version.Problem(loser.Fields().Match, problem.PathConflict, message))
 }
 
 func typeName(p *claim.Path) string {

@@ -30,11 +30,11 @@ type hostQuota struct {
 
 // enforceQuota makes the routes of a host fit into one record of the proxy's state. An oversized record would block all further
 // changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses return 503.
-func (h *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
-	quota := &hostQuota{ingressBuild: h, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
+func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
+	quota := &hostQuota{ingressBuild: ib, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
 	quota.dropSlowRegexes()
 	// Fast path: the whole host fits into the share that a single namespace may take.
-	if len(quota.droppedRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(h.HostBytes) {
+	if len(quota.droppedRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(ib.HostBytes) {
 		return
 	}
 	quota.order = oldestFirst(candidates)
@@ -43,30 +43,30 @@ func (h *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 		return
 	}
 	host.Routes = quota.fitRoutes()
-	h.dropUnusedUpstreams(host)
+	ib.dropUnusedUpstreams(host)
 }
 
 // measure computes the size of each route, and the quota of each namespace. Data that several routes share counts for the oldest one.
-func (s *hostQuota) measure() {
+func (q *hostQuota) measure() {
 	sorted := &model.Host{}
-	for _, i := range s.order {
-		sorted.Routes = append(sorted.Routes, s.routes[i])
+	for _, i := range q.order {
+		sorted.Routes = append(sorted.Routes, q.routes[i])
 	}
-	pathBytes, otherBytes := luastate.RouteSizes(sorted, s.DefaultProfile)
-	s.sizes = make([]int64, len(s.order))
+	pathBytes, otherBytes := luastate.RouteSizes(sorted, q.DefaultProfile)
+	q.sizes = make([]int64, len(q.order))
 	bytesByNamespace := map[string]int64{}
-	for n, i := range s.order {
-		s.sizes[i] = pathBytes[n] + otherBytes[n]
-		bytesByNamespace[s.namespaceOf(i)] += s.sizes[i]
+	for n, i := range q.order {
+		q.sizes[i] = pathBytes[n] + otherBytes[n]
+		bytesByNamespace[q.namespaceOf(i)] += q.sizes[i]
 	}
 	demands := make([]int64, 0, len(bytesByNamespace))
 	for _, sum := range bytesByNamespace {
 		demands = append(demands, sum)
 	}
-	s.namespaceBytes = fairshare.ShareLimit(demands, s.HostBytes)
+	q.namespaceBytes = fairshare.ShareLimit(demands, q.HostBytes)
 }
 
-func (s *hostQuota) namespaceOf(i int) string { return s.candidates[i].Version.Meta.Namespace }
+func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.Meta.Namespace }
 
 // fitAttempt is one way to spend a quota. The part that does not go to served routes is left for routes that block the dropped paths
 // by a prefix. A shorter prefix needs less space, but also blocks requests that another namespace's "/" would serve.
@@ -81,78 +81,78 @@ func fitAttempts() []fitAttempt {
 }
 
 // fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
-func (s *hostQuota) fitRoutes() []*model.Route {
-	sixteenth := s.namespaceBytes / 16
+func (q *hostQuota) fitRoutes() []*model.Route {
+	sixteenth := q.namespaceBytes / 16
 	var plan *droppedPaths
 	for _, attempt := range fitAttempts() {
-		dropped := s.chooseDropped(sixteenth * attempt.servedSixteenths)
-		plan = newDroppedPaths(s, dropped, attempt.prefixLength)
-		if plan.minBytes() > s.HostBytes { // a cheap check before the routes are built and measured
+		dropped := q.chooseDropped(sixteenth * attempt.servedSixteenths)
+		plan = newDroppedPaths(q, dropped, attempt.prefixLength)
+		if plan.minBytes() > q.HostBytes { // a cheap check before the routes are built and measured
 			continue
 		}
 		routes := plan.buildRoutes()
-		if routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
-			s.reportDropped(plan.dropped)
+		if routing.BytesOf(routes, q.DefaultProfile) <= q.HostBytes {
+			q.reportDropped(plan.dropped)
 			return routes
 		}
 	}
 	// Even one-letter prefixes do not fit, because too many namespaces exceed their quota. Use the last attempt anyway.
-	s.reportDropped(plan.dropped)
+	q.reportDropped(plan.dropped)
 	return plan.buildRoutes()
 }
 
 // chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to servedBytes.
-func (s *hostQuota) chooseDropped(servedBytes int64) []bool {
-	dropped := make([]bool, len(s.routes))
-	for i := range s.droppedRegexes {
+func (q *hostQuota) chooseDropped(servedBytes int64) []bool {
+	dropped := make([]bool, len(q.routes))
+	for i := range q.droppedRegexes {
 		dropped[i] = true
 	}
-	if s.namespaceBytes == fairshare.Unlimited {
+	if q.namespaceBytes == fairshare.Unlimited {
 		return dropped
 	}
 	bytesByNamespace := map[string]int64{}
 	grantedBytes := map[string]int64{}
-	for i, size := range s.sizes {
-		bytesByNamespace[s.namespaceOf(i)] += size
+	for i, size := range q.sizes {
+		bytesByNamespace[q.namespaceOf(i)] += size
 	}
-	for _, i := range s.order {
-		owner := s.namespaceOf(i)
-		if bytesByNamespace[owner] <= s.namespaceBytes || dropped[i] {
+	for _, i := range q.order {
+		owner := q.namespaceOf(i)
+		if bytesByNamespace[owner] <= q.namespaceBytes || dropped[i] {
 			continue
 		}
-		if grantedBytes[owner]+s.sizes[i] > servedBytes {
+		if grantedBytes[owner]+q.sizes[i] > servedBytes {
 			dropped[i] = true
 			continue
 		}
-		grantedBytes[owner] += s.sizes[i]
+		grantedBytes[owner] += q.sizes[i]
 	}
 	return dropped
 }
 
 // dropSlowRegexes limits the regexes that the proxy must run one by one for each request, because they cannot be combined with others.
-func (s *hostQuota) dropSlowRegexes() {
-	if !s.regex {
+func (q *hostQuota) dropSlowRegexes() {
+	if !q.hasRegexes {
 		return
 	}
 	var slowIndexes []int
-	for i, r := range s.routes {
+	for i, r := range q.routes {
 		if r.Match.Path.Type == model.PathRegex && !model.Joins(r.Match.Path.Value) {
 			slowIndexes = append(slowIndexes, i)
 		}
 	}
 	// SlowRegexes is the limit for the whole host. Divide it among the namespaces only if one of them could exceed its share.
-	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(s.SlowRegexes) {
+	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(q.SlowRegexes) {
 		return
 	}
-	slices.SortFunc(slowIndexes, func(i, k int) int { return compareCandidates(&s.candidates[i], &s.candidates[k]) })
+	slices.SortFunc(slowIndexes, func(i, k int) int { return compareCandidates(&q.candidates[i], &q.candidates[k]) })
 	items := make([]fairshare.Item, len(slowIndexes))
 	for n, i := range slowIndexes {
-		items[n] = fairshare.Item{Owner: s.namespaceOf(i), Size: 1}
+		items[n] = fairshare.Item{Owner: q.namespaceOf(i), Size: 1}
 	}
-	s.droppedRegexes = map[int]struct{}{}
-	for n, v := range fairshare.Divide(items, s.SlowRegexes) {
+	q.droppedRegexes = map[int]struct{}{}
+	for n, v := range fairshare.Divide(items, q.SlowRegexes) {
 		if v != fairshare.Served {
-			s.droppedRegexes[slowIndexes[n]] = struct{}{}
+			q.droppedRegexes[slowIndexes[n]] = struct{}{}
 		}
 	}
 }
@@ -204,32 +204,32 @@ func sizeUpperBound(h *model.Host) int64 {
 }
 
 // reportDropped reports to each Ingress how many of its paths are dropped. Paths that already returned 503 have been reported before.
-func (s *hostQuota) reportDropped(dropped []bool) {
+func (q *hostQuota) reportDropped(dropped []bool) {
 	first := map[*core.Entry]*candidate{}
 	counts := map[*core.Entry]int{}
 	var affected []*core.Entry
-	for _, i := range s.order {
-		if !dropped[i] || s.routes[i].Unavailable != "" {
+	for _, i := range q.order {
+		if !dropped[i] || q.routes[i].Unavailable != "" {
 			continue
 		}
-		e := s.candidates[i].Entry
+		e := q.candidates[i].Entry
 		if counts[e] == 0 {
-			first[e] = &s.candidates[i]
+			first[e] = &q.candidates[i]
 			affected = append(affected, e)
 		}
 		counts[e]++
 	}
 	for _, e := range affected {
 		c := first[e]
-		s.Problems = append(s.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, fmt.Sprintf(
+		q.Problems = append(q.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, fmt.Sprintf(
 			"namespace %s has more paths or regular expressions on host %q than its share: write fewer or shorter ones, or use another host; "+
 				"%d paths of this %s answer 503, and so may what begins like them, such as %s",
-			c.Version.Meta.Namespace, s.Name, counts[e], c.Version.Kind, problem.Quote(c.Path.Value))))
+			c.Version.Meta.Namespace, q.Name, counts[e], c.Version.Kind, problem.Quote(c.Path.Value))))
 	}
 }
 
 // dropUnusedUpstreams removes the upstreams that only dropped routes used.
-func (h *ingressBuild) dropUnusedUpstreams(host *model.Host) {
+func (ib *ingressBuild) dropUnusedUpstreams(host *model.Host) {
 	stillUsed := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {
 		if pages, ok := model.FilterOf[errorpages.Filter](r.Filters); ok {
@@ -243,7 +243,7 @@ func (h *ingressBuild) dropUnusedUpstreams(host *model.Host) {
 			stillUsed[canaries.List[i].Upstream] = struct{}{}
 		}
 	}
-	h.UsedUpstreams = slices.DeleteFunc(h.UsedUpstreams, func(ref upstream.Ref) bool {
+	ib.UsedUpstreams = slices.DeleteFunc(ib.UsedUpstreams, func(ref upstream.Ref) bool {
 		_, keep := stillUsed[ref.ID()]
 		return !keep
 	})

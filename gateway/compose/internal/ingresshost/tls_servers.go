@@ -33,9 +33,9 @@ func newTLSServers() tlsServers {
 }
 
 // recordRequest records which server block a host needs. host is nil if the host was removed.
-func (s *tlsServers) recordRequest(key model.HostKey, out *Built) {
-	if out != nil && out.server != nil {
-		s.wanted[key] = out.server
+func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
+	if host != nil && host.server != nil {
+		s.wanted[key] = host.server
 		s.changed = true
 	} else if len(s.wanted) > 0 {
 		// A host without a request still matters if it had one, or if it is below a wildcard that has one. See listServers.

@@ -15,29 +15,29 @@ import (
 // ingress-nginx applies all annotations of the host's oldest Ingress to such requests. headgate applies only its redirects and snippet
 // rules. The route never reaches a backend unless the request is matched again, so the only access check that it needs is the client
 // certificate, which is verified before any response.
-func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
-	oldest := h.entries[0]
+func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
+	oldest := ib.entries[0]
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
 	// Served.Rest holds the filters that the Ingress has for unmatched requests. The route is not needed for the catch-all host, without
 	// such filters, or if a Prefix "/" leaves no request unmatched.
-	if h.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
+	if ib.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil
 	}
 	// Make up a path with these filters, so that the functions for ordinary paths can process it.
 	placeholder := &claim.Path{Filters: oldest.Served.Rest}
 	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: placeholder}}
 	route := &model.Route{
-		Inline:   h.redirectAndRewrite(c),
-		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
-		Profile: h.DefaultProfile, Source: oldest.Served.Source(),
+		Inline:   ib.redirectAndRewrite(c),
+		Timeouts: ib.Options.Defaults.Timeouts, Retry: ib.Options.Defaults.Retry, MaxBodyBytes: ib.Options.DefaultMaxBodyBytes,
+		Profile: ib.DefaultProfile, Source: oldest.Served.Source(),
 	}
 	if oldest.Closed == "" { // The Ingress is served normally, instead of failing closed.
 		route.Filters = core.RespondingFilters(oldest.Served.Rest.List)
 	}
 	if route.Filters != nil {
 		// Add the check of the client certificate. If that fails, or if the host would become too large, drop the filters.
-		certificateError := h.requireCertificate(c, route)
-		if certificateError != "" || !h.hasRoomFor(host, route) {
+		certificateError := ib.requireCertificate(c, route)
+		if certificateError != "" || !ib.hasRoomFor(host, route) {
 			route.Filters = nil
 		}
 	}
@@ -49,7 +49,7 @@ func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidat
 }
 
 // hasRoomFor reports whether the route still fits into the host's size limit. It tries a cheap estimate before the exact size.
-func (h *ingressBuild) hasRoomFor(host *model.Host, route *model.Route) bool {
-	room := h.HostBytes - int64(luastate.FiltersSize([]*model.Route{route}))
-	return sizeUpperBound(host) <= room || routing.BytesOf(host.Routes, h.DefaultProfile) <= room
+func (ib *ingressBuild) hasRoomFor(host *model.Host, route *model.Route) bool {
+	room := ib.HostBytes - int64(luastate.FiltersSize([]*model.Route{route}))
+	return sizeUpperBound(host) <= room || routing.BytesOf(host.Routes, ib.DefaultProfile) <= room
 }

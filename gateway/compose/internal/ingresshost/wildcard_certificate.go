@@ -11,45 +11,45 @@ import (
 // borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
 // certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of
 // its Ingresses has any spec.tls entry. Unlike ingress-nginx, the certificate must be valid for the host.
-func (h *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
-	if id, found := h.certificateOfWildcard(); found {
-		h.tls.add(h.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
+func (ib *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
+	if id, found := ib.certificateOfWildcard(); found {
+		ib.tls.add(ib.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
 		return id, true
 	}
-	for _, e := range h.entries {
-		if e.AsksForTLS() && h.stage.defaultCovers(h.key) {
-			h.tls.add(e)
+	for _, e := range ib.entries {
+		if e.AsksForTLS() && ib.stage.defaultCovers(ib.key) {
+			ib.tls.add(e)
 		}
 	}
-	return "", h.tls.isEnabled()
+	return "", ib.tls.isEnabled()
 }
 
 // certificateOfWildcard returns the certificate of a wildcard Ingress that covers the host. Only the namespace of the host's oldest
 // Ingress counts, so that other namespaces can neither choose its certificate nor redirect its clients to HTTPS.
-func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
-	wildcard, found := urlmatch.WildcardOf(h.Name)
-	if !found || len(h.entries) == 0 {
+func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
+	wildcard, found := urlmatch.WildcardOf(ib.Name)
+	if !found || len(ib.entries) == 0 {
 		return "", false
 	}
-	for _, e := range h.Inputs.ByHost[wildcard.In(h.key.Class)] {
-		if e.Served.Meta.Namespace != h.entries[0].Served.Meta.Namespace {
+	for _, e := range ib.Inputs.ByHost[wildcard.In(ib.key.Class)] {
+		if e.Served.Meta.Namespace != ib.entries[0].Served.Meta.Namespace {
 			continue
 		}
-		c, ok := h.findTLSSection(e.Served)
+		tlsEntry, ok := ib.findTLSSection(e.Served)
 		if !ok { // No spec.tls entry of this Ingress applies to the host.
 			continue
 		}
-		if c.section.Secret == "" {
-			if h.stage.defaultCovers(h.key) {
+		if tlsEntry.section.Secret == "" {
+			if ib.stage.defaultCovers(ib.key) {
 				return "", true
 			}
 			continue
 		}
 		// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
-		cert, err := h.readCertificate(c.secret())
+		cert, err := ib.readCertificate(tlsEntry.secret())
 		brokenSinceStart := cert == nil && err != nil
-		if brokenSinceStart || h.hasCertificateForHost(c) {
-			return certs.ID(c.secret()), true
+		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
+			return certs.ID(tlsEntry.secret()), true
 		}
 	}
 	return "", false
@@ -67,17 +67,17 @@ func (st *Stage) markBorrowers() {
 	if !defaultChanged && len(in.DirtyWildcards) == 0 {
 		return
 	}
-	visit := func(key model.HostKey) {
+	markIfAffected := func(key model.HostKey) {
 		wildcard, _ := urlmatch.WildcardOf(key.Name)
 		if _, below := in.DirtyWildcards[wildcard.In(key.Class)]; below || defaultChanged {
 			in.DirtyHosts[key] = struct{}{}
 		}
 	}
 	for key := range in.ByHost {
-		visit(key)
+		markIfAffected(key)
 	}
 	for key := range in.ByAlias {
-		visit(key)
+		markIfAffected(key)
 	}
 	in.DirtyWildcards = nil
 }

@@ -33,19 +33,19 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 		delete(st.lastGood, id)
 	}
 	lastGood := st.lastGood[id]
-	var lastClaim *claim.Claim
+	var lastGoodContents *claim.Claim
 	if lastGood != nil {
-		lastClaim = lastGood.Claim
+		lastGoodContents = lastGood.Claim
 	}
 	// Ask the reader of this kind whether the object is ours, for example by its class.
 	var problems []problem.Problem
-	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastClaim)
+	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastGoodContents)
 	if entry.Ours && dashboard.Refuses(entry.Parsed) {
 		entry.Ours = false
 		problems = append(problems, dashboard.Conflict(entry.Parsed))
 	}
 	// Reset the results of the previous evaluation, including the IP allow-list and the fingerprint of the access checks.
-	newest := st.newestOf(entry)
+	newest := st.draftOrCurrent(entry)
 	entry.Served = nil
 	entry.Newest = newest
 	entry.Closed = ""
@@ -93,11 +93,11 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
 	accessControlError := entry.Parsed.Withheld
-	why := cmp.Or(accessControlError, entry.Parsed.Invalid)
+	whyInvalid := cmp.Or(accessControlError, entry.Parsed.Invalid)
 	switch {
 	case entry.Parsed.Derived: // The Gateway API translator handles last good rules itself.
 		entry.Served = entry.Parsed
-	case why == "" && st.RegexesAccepted(entry.Parsed):
+	case whyInvalid == "" && st.RegexesAccepted(entry.Parsed):
 		entry.Served = entry.Parsed
 		st.lastGood[id] = entry.Parsed
 		st.rememberRegexes(entry.Parsed)
@@ -105,18 +105,18 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 		entry.Served = lastGood
 		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients) // A client must be on both IP allow-lists.
 	default:
-		asksForAccessControl := entry.Parsed.NamedGuards() != "" || accessControlError != ""
+		asksForAccessControl := entry.Parsed.ChecksFingerprint() != "" || accessControlError != ""
 		if asksForAccessControl {
 			// Forget the last good version, which may admit clients that the current version rejects.
 			delete(st.lastGood, id)
 		}
 		entry.Served = entry.Parsed
-		entry.Closed = why
+		entry.Closed = whyInvalid
 	}
 }
 
 // draftOrCurrent returns the object's draft if it has one that is meant for this gateway, and otherwise the current version.
-func (st *Stage) newestOf(entry *core.Entry) *versions.Version {
+func (st *Stage) draftOrCurrent(entry *core.Entry) *versions.Version {
 	draft := entry.Parsed.NewestVersion
 	if draft == nil || st.Options.Dashboard.Refuses(draft) {
 		return entry.Parsed
@@ -160,7 +160,7 @@ func (st *Stage) ChooseVersions() {
 			in.Shadowed.Set(entry.Parsed.Key(), shadowed)
 		}
 		in.Link(entry)
-		in.Classify(entry)
+		in.UpdateVersionIndexes(entry)
 	}
 	collection.Reset(&in.DirtyEntries)
 }

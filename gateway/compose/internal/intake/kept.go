@@ -38,8 +38,8 @@ func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 	return restored
 }
 
-// Kept returns the state that must survive a restart: the last good versions of invalid objects, and the state of the readers.
-func (st *Stage) Kept() snapshot.Kept {
+// PersistentState returns the state that must survive a restart: the last good versions of invalid objects, and the state of the readers.
+func (st *Stage) PersistentState() snapshot.Kept {
 	var earlier []*versions.Version
 	for e := range st.Inputs.ServingLastGood {
 		id := e.Parsed.ID()

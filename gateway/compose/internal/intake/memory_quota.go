@@ -36,24 +36,24 @@ func (st *Stage) LimitMemory() {
 	verdicts := fairshare.Divide(items, st.StateBytes)
 	in.OverQuota = 0
 	for n, e := range entries {
-		share := fairshare.Served
+		decision := fairshare.Served
 		if verdicts != nil { // nil means that everything fits.
-			share = verdicts[n]
+			decision = verdicts[n]
 		}
-		if share != fairshare.Served {
+		if decision != fairshare.Served {
 			in.OverQuota++
 		}
-		st.applyQuotaDecision(e, share)
+		st.applyQuotaDecision(e, decision)
 	}
 }
 
 // applyQuotaDecision serves, blocks or drops an object according to the quota decision, and updates its indexes and its problem.
-func (st *Stage) applyQuotaDecision(e *core.Entry, share fairshare.Verdict) {
-	if share == e.Share {
+func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
+	if decision == e.Share {
 		return
 	}
 	st.Inputs.Unlink(e)
-	e.Share = share
+	e.Share = decision
 	// Closed holds the reason why the object's paths return 503. Clear a reason that came from the previous decision.
 	if e.Closed == core.NoRoomInState {
 		e.Closed = ""
@@ -61,7 +61,7 @@ func (st *Stage) applyQuotaDecision(e *core.Entry, share fairshare.Verdict) {
 	e.ReapplyQuota()
 	st.Inputs.Link(e)
 	var problems []problem.Problem
-	if share != fairshare.Served {
+	if decision != fairshare.Served {
 		problems = []problem.Problem{e.Parsed.Problem(e.Parsed.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
 			"the %s of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
 				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.Parsed.Object.Plural(), e.Parsed.Meta.Namespace))}

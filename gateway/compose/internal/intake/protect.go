@@ -18,29 +18,29 @@ import (
 //
 // For example, an invalid edit adds /admin to an Ingress that requires a login. The last good version has no /admin, so a public "/"
 // of another Ingress would get those requests. Adding /admin as a closed path prevents that.
-func (st *Stage) enforceNewestProtection(e *core.Entry) []problem.Problem {
-	newest := e.Newest
-	e.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(e.Served))
-	if e.Served == newest {
+func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
+	newest := entry.Newest
+	entry.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served))
+	if entry.Served == newest {
 		// No older version is involved. But an Ingress with access control, enforceable or not, may have an unusable regex.
 		isIngress := !newest.Derived
 		hasAccessControl := newest.HasGuards() || newest.Withheld != ""
 		if isIngress && hasAccessControl {
-			e.Served = st.withEarlierRegexPaths(newest)
+			entry.Served = st.withEarlierRegexPaths(newest)
 		}
 		return nil
 	}
-	if !e.Served.StandsInFor(newest) {
+	if !entry.Served.StandsInFor(newest) {
 		// The older version is not a safe substitute. Close its paths too, because the newest manifest could be read only in part, and some
 		// of its paths may be missing.
-		e.Served = newest.WithPathsOf(e.Served, anyPath)
-		e.Closed = versions.UnservedVersion
-		e.Clients = newest.Clients
-		return []problem.Problem{closedPathsProblem(e.Parsed, "its paths")}
+		entry.Served = newest.WithClosedPathsOf(entry.Served, anyPath)
+		entry.Closed = versions.UnservedVersion
+		entry.Clients = newest.Clients
+		return []problem.Problem{closedPathsProblem(entry.Parsed, "its paths")}
 	}
-	e.Clients = e.Clients.Intersect(newest.Clients) // A client must be on both IP allow-lists.
-	served, closed := e.Served.WithProtectionOf(newest)
-	e.Served = served
+	entry.Clients = entry.Clients.Intersect(newest.Clients) // A client must be on both IP allow-lists.
+	served, closed := entry.Served.WithProtectionOf(newest)
+	entry.Served = served
 	if closed == nil {
 		return nil
 	}
@@ -48,7 +48,7 @@ func (st *Stage) enforceNewestProtection(e *core.Entry) []problem.Problem {
 	if len(closed) > 1 {
 		affectedPaths += fmt.Sprintf(" and %d more", len(closed)-1)
 	}
-	return []problem.Problem{closedPathsProblem(e.Parsed, affectedPaths)}
+	return []problem.Problem{closedPathsProblem(entry.Parsed, affectedPaths)}
 }
 
 func closedPathsProblem(v *versions.Version, affectedPaths string) problem.Problem {
@@ -65,7 +65,7 @@ func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 		return v
 	}
 	if before := st.lastRegexes[v.ID()]; before != nil {
-		return v.WithPathsOf(before, func(p *claim.Path) bool { return p.Regex && !p.Plain() })
+		return v.WithClosedPathsOf(before, func(p *claim.Path) bool { return p.Regex && !p.HasOnlyPlainCharacters() })
 	}
 	return v
 }
@@ -74,13 +74,13 @@ func anyPath(*claim.Path) bool { return true }
 
 // protectedServices lists the backends of the paths that have access control. A canary's backends always count, because a canary
 // inherits the access control of its main Ingress.
-func (st *Stage) protectedServices(e *core.Entry) (services []snapshot.Key) {
-	if e.Served == nil {
+func (st *Stage) protectedServices(entry *core.Entry) (services []snapshot.Key) {
+	if entry.Served == nil {
 		return nil
 	}
-	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
+	for _, v := range slices.Compact([]*versions.Version{entry.Served, entry.Newest}) {
 		v.EachBackendPath(func(p *claim.Path) {
-			if v.Canary != nil || len(v.Policies) > 0 || st.ChecksOfPath(e, p) != "" {
+			if v.Canary != nil || len(v.Policies) > 0 || st.ChecksOfPath(entry, p) != "" {
 				services = collection.AppendChanged(services, v.ServiceOf(p.Backend))
 			}
 		})

@@ -64,7 +64,7 @@ func (st *Stage) UnknownRegexes() []string {
 
 // eachPattern visits the regexes in the newest and the served version of each object that is meant for this gateway.
 func (st *Stage) eachPattern(visit func(string)) {
-	for e := range st.Inputs.WithPatterns {
+	for e := range st.Inputs.WithRegexes {
 		if !e.Ours {
 			continue
 		}
@@ -102,7 +102,7 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 		}
 	}
 	st.shareRegexVerdicts()
-	for e := range st.Inputs.WithPatterns {
+	for e := range st.Inputs.WithRegexes {
 		markIfChanged := func(pattern string) {
 			if changed[pattern] {
 				st.Inputs.DirtyEntries[e] = struct{}{}

@@ -11,44 +11,44 @@ import (
 // Read compares a snapshot of the cluster with the previous snapshot, object by object, and marks the changed objects as dirty. The
 // later stages of the build then redo only the work that depends on those objects.
 func (st *Stage) Read(s *snapshot.Snapshot) {
-	in := &st.Inputs
+	inputs := &st.Inputs
 	for kind, reader := range st.readers {
 		st.readClaims(kind, reader, s)
 	}
-	snapshot.EachChange(in.Last.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
-		collection.PutOrDelete(in.Services, key, service)
+	snapshot.EachChange(inputs.Last.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
+		collection.PutOrDelete(inputs.Services, key, service)
 		st.upstreams.UpdateService(key, service)
 		st.upstreams.MarkOriginals(old, service)
-		in.DirtyServices[key] = struct{}{}
+		inputs.DirtyServices[key] = struct{}{}
 	})
-	for old, slice := range in.Last.EndpointSlices.Changes(s.EndpointSlices) {
-		in.ReplaceEndpointSlice(in.EndpointSlices, old, slice)
+	for old, slice := range inputs.Last.EndpointSlices.Changes(s.EndpointSlices) {
+		inputs.ReplaceEndpointSlice(inputs.EndpointSlices, old, slice)
 	}
-	snapshot.EachChange(in.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
-		collection.PutOrDelete(in.Secrets, key, secret)
+	snapshot.EachChange(inputs.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
+		collection.PutOrDelete(inputs.Secrets, key, secret)
 		if secret == nil {
 			st.certs.ForgetSecret(key)
 		}
-		in.DirtySecrets[key] = struct{}{}
+		inputs.DirtySecrets[key] = struct{}{}
 	})
 	st.certs.ForgetDeletedCertificates()
-	snapshot.EachChange(in.Last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
-		collection.PutOrDelete(in.ConfigMaps, key, configMap)
+	snapshot.EachChange(inputs.Last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
+		collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
 		st.routing.MarkConfigMap(key)
 	})
 	// Resolutions are DNS results. Routes with a URL, such as an auth-url, watch its hostname like a Service, under a special key.
-	snapshot.EachChange(in.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
-		collection.PutOrDelete(in.Resolutions, key.Name, resolution)
-		in.DirtyNames[key.Name] = struct{}{}
-		in.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
+	snapshot.EachChange(inputs.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
+		collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
+		inputs.DirtyDNSNames[key.Name] = struct{}{}
+		inputs.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
 	})
-	in.UpdateProviders(s.Providers) // identity providers
-	in.MarkChangedGrants(s.ReferenceGrants)
+	inputs.UpdateProviders(s.Providers) // identity providers
+	inputs.MarkChangedGrants(s.ReferenceGrants)
 	st.upstreams.UpdateClusters(s)        // endpoints in additional clusters
 	st.upstreams.UpdateHealth(s.Verdicts) // results of active health checks
 	st.policies.MarkChangedPolicies(s)
 	st.policies.MarkIfPluginsChanged(s)
-	in.Last = s
+	inputs.Last = s
 }
 
 // readClaims reads the changed objects of one source. A claim is the translated form of an object: the hosts, paths and ports that it
@@ -67,8 +67,8 @@ func (st *Stage) readClaims(kind string, reader claim.Reader, s *snapshot.Snapsh
 
 // replaceClaim replaces the claim of an object; c is nil if the object was deleted.
 func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
-	in := &st.Inputs
-	old := in.Entries[key]
+	inputs := &st.Inputs
+	old := inputs.Entries[key]
 	var next *core.Entry
 	if c != nil {
 		next = &core.Entry{Source: source, Parsed: versions.New(c)}
@@ -77,13 +77,13 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 			next.Ours = old.Ours         // meant for this gateway
 			next.Shadowed = old.Shadowed // still owned by another controller
 		}
-		in.DirtyEntries[next] = struct{}{}
+		inputs.DirtyEntries[next] = struct{}{}
 	}
-	collection.PutOrDelete(in.Entries, key, next)
+	collection.PutOrDelete(inputs.Entries, key, next)
 	if old == nil {
 		return
 	}
-	in.Forget(old)
+	inputs.Forget(old)
 	st.policies.SetUsedPolicies(old, nil)
 	st.AllProblems.Set("state", key.String(), nil) // the problems about its memory quota
 	// The last good version must not outlive its object, or pass to a new object with the same name.
@@ -93,12 +93,12 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	}
 	if next == nil {
 		st.AllProblems.Set("claim", key.String(), nil)
-		in.ListedClasses.Set(key, "")
+		inputs.ListedClasses.Set(key, "")
 		if old.Ours {
-			in.Served.Set(key, false)
+			inputs.Served.Set(key, false)
 		}
 		if old.Shadowed {
-			in.Shadowed.Set(key, false)
+			inputs.Shadowed.Set(key, false)
 		}
 	}
 }

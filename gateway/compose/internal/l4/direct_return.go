@@ -166,14 +166,14 @@ func (s *streamBuild) addRequests(template directRequest) {
 		}
 		request.address = a
 		if len(request.streams) > 0 {
-			s.direct = append(s.direct, &request)
+			s.directReturnRequests = append(s.directReturnRequests, &request)
 		}
 	}
 }
 
 // findSharers records, for each request, the other objects that have been assigned the same address.
 func (s *streamBuild) findSharers() {
-	if len(s.direct) == 0 {
+	if len(s.directReturnRequests) == 0 {
 		return
 	}
 	owners := map[netip.Addr][]claim.Key{}
@@ -182,7 +182,7 @@ func (s *streamBuild) findSharers() {
 			owners[a.Address] = append(owners[a.Address], l.Owner)
 		}
 	}
-	for _, request := range s.direct {
+	for _, request := range s.directReturnRequests {
 		request.sharers = slices.DeleteFunc(slices.Clone(owners[request.address]), func(k claim.Key) bool {
 			return k == request.entry.Served.Key()
 		})
@@ -202,7 +202,7 @@ type directPlan struct {
 
 // PlanDirectReturn decides which ports use DSR. It runs in every build, because it depends on endpoints, nodes and probe results.
 func (st *Stage) PlanDirectReturn() DirectReturn {
-	if len(st.built.direct) == 0 {
+	if len(st.built.directReturnRequests) == 0 {
 		st.AllProblems.Set("direct", "", nil)
 		return DirectReturn{}
 	}
@@ -211,9 +211,9 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		address netip.Addr
 	}
 	// First decide each request on its own.
-	plans := make([]directPlan, len(st.built.direct))
+	plans := make([]directPlan, len(st.built.directReturnRequests))
 	possible := map[lease]bool{}
-	for i, request := range st.built.direct {
+	for i, request := range st.built.directReturnRequests {
 		plans[i] = st.planRequest(request)
 		plans[i].draining = plans[i].hasIPModeVIP() && st.inUse(request)
 		possible[lease{request.entry.Served.Key(), request.address}] = plans[i].obstacle == "" && !request.ending
@@ -395,29 +395,29 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 	controls = map[netip.Addr]netip.AddrPort{}
 	// Make one entry for each pod, with the address of its node. NodesOf merges the entries of a node into a weight.
 	pods := make([]model.Peer, 0, len(backend.Endpoints))
-	for _, e := range backend.Endpoints {
-		node := st.nodeNamed(e.Node)
+	for _, endpoint := range backend.Endpoints {
+		node := st.nodeNamed(endpoint.Node)
 		if node == nil {
 			obstacle = fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate "+
-				"read Nodes (headgate rbac)", e.Address.Addr())
-			if e.Node == "" {
+				"read Nodes (headgate rbac)", endpoint.Address.Addr())
+			if endpoint.Node == "" {
 				return nil, nil, obstacle
 			}
 			continue // the pods of a deleted Node stay listed for a while, which must not end direct return for the others
 		}
-		address, why := st.nodeAddress(node, e)
+		address, why := st.nodeAddress(node, endpoint)
 		if why != "" {
 			return nil, nil, why
 		}
-		control := cmp.Or(controls[address], healthy[e.Address.Addr()], healthy[address])
+		control := cmp.Or(controls[address], healthy[endpoint.Address.Addr()], healthy[address])
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control
 		}
-		nodeProbe := st.upstreams.Ways.Nodes[e.Node]
+		nodeProbe := st.upstreams.Ways.Nodes[endpoint.Node]
 		nodeIsDead := nodeProbe != nil && nodeProbe.Dead
 		pods = append(pods, model.Peer{
-			Address: netip.AddrPortFrom(address, 0), Draining: e.Draining,
-			Down: down[e.Address.Addr()] || down[address] || nodeIsDead,
+			Address: netip.AddrPortFrom(address, 0), Draining: endpoint.Draining,
+			Down: down[endpoint.Address.Addr()] || down[address] || nodeIsDead,
 		})
 	}
 	if len(pods) == 0 {
@@ -435,21 +435,21 @@ func (st *Stage) nodeNamed(name string) *snapshot.Node {
 }
 
 // nodeAddress returns an address of the node to which packets may be forwarded, in the endpoint's IP family.
-func (st *Stage) nodeAddress(node *snapshot.Node, e reach.Endpoint) (a netip.Addr, obstacle string) {
+func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (a netip.Addr, obstacle string) {
 	var probed []netip.Addr
-	if state := st.upstreams.Ways.Nodes[e.Node]; state != nil {
+	if state := st.upstreams.Ways.Nodes[endpoint.Node]; state != nil {
 		probed = state.Addresses[:]
 	}
 	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
 		// The address must not be on the deny-list for backends. An API server's address is accepted, because its node can run pods too.
 		denial := st.Denied.Refuse(a)
 		permitted := denial == reach.Allowed || denial == reach.APIServer
-		sameFamily := a.Is4() == e.Address.Addr().Is4()
+		sameFamily := a.Is4() == endpoint.Address.Addr().Is4()
 		if permitted && sameFamily && forward.Routable(a) {
 			return a, ""
 		}
 	}
 	return a, fmt.Sprintf("node %s has no %s address that packets may be sent to: it is an edge host, lies in "+
 		"upstreams.deny, or names none in its status",
-		e.Node, snapshot.FamilyOf(e.Address.Addr()))
+		endpoint.Node, snapshot.FamilyOf(endpoint.Address.Addr()))
 }

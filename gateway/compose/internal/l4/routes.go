@@ -149,23 +149,23 @@ func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream
 			Field: claimed.Field, On: requested.On, Transport: requested.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace,
 			Options: requested.Options,
 		}
-		b := routeBackend{StreamBackend: model.StreamBackend{Weight: claimed.Weight}}
+		backend := routeBackend{StreamBackend: model.StreamBackend{Weight: claimed.Weight}}
 		if entry.Closed == "" { // Otherwise the whole route refuses connections.
-			b.service, b.port = s.backendOf(entry, &singleBackend)
+			backend.service, backend.port = s.backendOf(entry, &singleBackend)
 		}
-		if b.port != 0 {
+		if backend.port != 0 {
 			var options model.Stream
-			s.setOptions(&options, &singleBackend, b.service)
-			b.SendProxy = options.SendProxy
+			s.setOptions(&options, &singleBackend, backend.service)
+			backend.SendProxy = options.SendProxy
 			stream.Retry = stream.Retry || options.Retry
 			stream.AccessLog = stream.AccessLog || options.AccessLog
-			b.TLS = claimed.TLS
-			if b.TLS != nil {
-				b.Identity = b.TLS.ID
+			backend.TLS = claimed.TLS
+			if backend.TLS != nil {
+				backend.Identity = backend.TLS.ID
 			}
 		}
-		backends = append(backends, b)
-		stream.Backends = append(stream.Backends, b.StreamBackend)
+		backends = append(backends, backend)
+		stream.Backends = append(stream.Backends, backend.StreamBackend)
 	}
 	return backends
 }
@@ -176,7 +176,7 @@ func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBack
 		if b.port != 0 {
 			ref := upstream.StreamRef(b.service.Key, b.port, stream)
 			b.Upstream = ref.ID()
-			s.refs[ref] = struct{}{}
+			s.usedUpstreams[ref] = struct{}{}
 		}
 		if at := slices.IndexFunc(list, func(other model.StreamBackend) bool { return other.Upstream == b.Upstream }); at >= 0 {
 			list[at].Weight += b.Weight
@@ -210,16 +210,16 @@ func (s *streamBuild) excludeDashboardHost(
 	entry *core.Entry, requested *claim.Stream, names []model.HostName,
 ) (rest, refused []model.HostName) {
 	dashboard := s.Options.Dashboard
-	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
+	routeLists := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
 	if !dashboard.Excludes(entry.Served) { // The route's namespace may use the hostname.
 		return names, nil
 	}
 	// These patterns are the hostname itself and all wildcards that match it.
 	patterns := slices.Collect(model.ServerNamePatterns(string(dashboard.Host)))
-	if !slices.ContainsFunc(patterns, covers) {
+	if !slices.ContainsFunc(patterns, routeLists) {
 		return names, nil
 	}
-	if covers(dashboard.Host) {
+	if routeLists(dashboard.Host) {
 		s.report(entry, requested, problem.HostConflict, "host %q is reserved for the dashboard of the gateway; write another host",
 			dashboard.Host)
 	}

@@ -26,11 +26,11 @@ type streamOutputs struct {
 }
 
 type streamParts struct {
-	byKey          map[streamKey]*model.Stream
-	needsEndpoints map[streamKey]bool // streams that listen only while they have endpoints
-	refs           map[upstream.Ref]struct{}
-	services       map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
-	direct         []*directRequest
+	byKey                map[streamKey]*model.Stream
+	needsEndpoints       map[streamKey]bool // streams that listen only while they have endpoints
+	usedUpstreams        map[upstream.Ref]struct{}
+	services             map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
+	directReturnRequests []*directRequest
 }
 
 // streamKey identifies a stream. Two streams with the same key conflict.
@@ -74,7 +74,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		streamParts: streamParts{
 			byKey:          map[streamKey]*model.Stream{},
 			needsEndpoints: map[streamKey]bool{},
-			refs:           map[upstream.Ref]struct{}{},
+			usedUpstreams:  map[upstream.Ref]struct{}{},
 			services:       map[snapshot.Key]struct{}{},
 		},
 	}
@@ -99,10 +99,10 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	s.findSharers()
 	s.addPassthroughStreams()
 	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
-	for ref := range s.refs {
+	for ref := range s.usedUpstreams {
 		st.upstreams.Use(ref, nil)
 	}
-	for ref := range out.refs {
+	for ref := range out.usedUpstreams {
 		st.upstreams.Release(ref)
 	}
 	out.streamParts = s.streamParts
@@ -179,7 +179,7 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 				ref = ref.ForAppliedService()
 			}
 			stream.Upstream = ref.ID()
-			s.refs[ref] = struct{}{}
+			s.usedUpstreams[ref] = struct{}{}
 		}
 		s.add(&stream)
 		if requested.RequiresEndpoints && !stream.InKernel() { // the kernel refuses connections by itself

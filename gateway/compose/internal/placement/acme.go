@@ -116,7 +116,7 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	noOrderReason := g.orderForRoute(l, host, route)
 	if noOrderReason == "" {
 		choice = g.chooseCertificate(host, stored, l.Certificates)
-		hasUsableSecret := len(l.certificates) > 0
+		hasUsableSecret := len(l.usableCertificates) > 0
 		if choice.Certificate == nil && !hasUsableSecret {
 			list.addPending(host)
 		}

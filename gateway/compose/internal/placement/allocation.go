@@ -28,12 +28,12 @@ func (st *Stage) AllocateAddresses() {
 	if !st.Inputs.DirtyStreams {
 		return
 	}
-	s := st.Inputs.Last
+	current := st.Inputs.Last
 	input := ipam.Input{
-		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: s.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reservedAddresses(),
+		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: current.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reservedAddresses(),
 	}
 	// Add the pools that MetalLB's custom resources define to the configured pools.
-	metalLB := ipam.WithMetalLB(input.Pools, s, input.MetalLBNamespace)
+	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
 	// Collect the requests, oldest object first. A Gateway's site says whether it shares the hosts' addresses or needs a lease.
 	st.Gateways.Sites = map[claim.Key]*site{}
@@ -53,7 +53,7 @@ func (st *Stage) AllocateAddresses() {
 	// Use the history of freed addresses only if the hosts share it through the cluster. Otherwise their histories could differ, and they
 	// would assign different addresses.
 	if input.ByStatus {
-		sharedHistory := ipam.ParseHistory(s.FreedAddresses)
+		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
 		input.History = st.Freed
 	}

@@ -23,23 +23,23 @@ type site struct {
 }
 
 // chooseSite decides whether a Gateway is served on the hosts' addresses. If not, it adds the Gateway's request to the allocator's input.
-func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
-	s := &site{}
-	request := *e.Parsed.Addresses
-	st.Gateways.Sites[e.Parsed.Key()] = s
+func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
+	chosen := &site{}
+	request := *gateway.Parsed.Addresses
+	st.Gateways.Sites[gateway.Parsed.Key()] = chosen
 	// Reject a requested address that the configuration reserves for an Ingress class or for other Gateways.
 	for _, a := range request.Wanted {
 		if class := st.Options.Settings.Classes.ReachedBy(a); class != "" {
-			s.AddressError = fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
+			chosen.AddressError = fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
 			return
 		}
-		if owners := st.Options.ExclusiveAddresses[a]; len(owners) > 0 && !slices.Contains(owners, e.Parsed.Meta.Key) {
-			s.AddressError = fmt.Sprintf("%s is reserved for Gateway %s (gateways); write another address", a, owners[0])
+		if owners := st.Options.ExclusiveAddresses[a]; len(owners) > 0 && !slices.Contains(owners, gateway.Parsed.Meta.Key) {
+			chosen.AddressError = fmt.Sprintf("%s is reserved for Gateway %s (gateways); write another address", a, owners[0])
 			return
 		}
 	}
 	inStatus := request.Status.Addresses
-	leased := leasedTo(e.Parsed.Key(), input.Previous)
+	leased := leasedTo(gateway.Parsed.Key(), input.Previous)
 	isHostAddress := func(a netip.Addr) bool {
 		if slices.Contains(leased, a) {
 			return false
@@ -65,37 +65,37 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	wantsPoolAddress := slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isConfiguredAddress(a) })
 	switch {
 	case request.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
-		s.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
+		chosen.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
 			return !st.isListenAddress(a) || st.Options.IsExclusive(a)
 		})
-		s.Addresses = s.served
+		chosen.Addresses = chosen.served
 		return
 	case request.Unreadable || request.Pool != "": // The allocator decides.
 	case len(request.Wanted) > 0 && !wantsPoolAddress:
 		// All requested addresses belong to the edge hosts.
-		s.Addresses = request.Wanted
-		s.served = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
+		chosen.Addresses = request.Wanted
+		chosen.served = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
 		// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
-		s.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
+		chosen.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 		return
 	case len(request.Wanted) == 0 && !hasLease:
 		// The Gateway requests no address. It uses the hosts' addresses if no pool assigns one automatically. If it uses them already, it
 		// stays there when a pool is added, because DNS may point to them.
-		if slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(e.Parsed.Claim) {
-			s.OnHosts = true
-			s.onAllListeners = true
+		if slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(gateway.Parsed.Claim) {
+			chosen.OnHosts = true
+			chosen.onAllListeners = true
 			return
 		}
 	}
 	// In all other cases the Gateway gets its addresses from a pool. It must not mix them with addresses of the edge hosts.
-	s.pooled = true
-	s.AddressError = completeRequest(&request, e.Parsed.Meta.Namespace)
+	chosen.pooled = true
+	chosen.AddressError = completeRequest(&request, gateway.Parsed.Meta.Namespace)
 	if at := slices.IndexFunc(request.Wanted, st.isConfiguredAddress); at >= 0 && !request.Unreadable {
 		request.Unreadable = true
-		s.AddressError = fmt.Sprintf(
+		chosen.AddressError = fmt.Sprintf(
 			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", request.Wanted[at])
 	}
-	c := *e.Parsed.Claim
+	c := *gateway.Parsed.Claim
 	c.Addresses = &request
 	input.Claims = append(input.Claims, &c)
 }

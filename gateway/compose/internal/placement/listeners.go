@@ -23,9 +23,9 @@ type Gateways struct {
 	Sites map[claim.Key]*site // the addresses of each Gateway
 	Model *model.Gateways
 	// listeners are nginx's listening sockets, and portNumbers the ports that Gateways open on the hosts. Both are nil without Gateways.
-	listeners   []model.Listener
-	portNumbers []uint16
-	hostTLS     bool // Some Ingress host has its own client CA or ciphers.
+	listeners           []model.Listener
+	portNumbers         []uint16
+	ingressHasCustomTLS bool // Some Ingress host has its own client CA or ciphers.
 }
 
 // gatewayParts holds the results that a gatewayBuild collects, and that Gateways keeps afterwards.
@@ -35,10 +35,10 @@ type gatewayParts struct {
 	Slots      slots                             // the owner of each address and port
 	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
 	seenSecrets, servedSecrets map[snapshot.Key]struct{}
-	Kept                       map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
+	LastGoodSecrets            map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
 	bundles                    map[string]*clientBundle               // parsed client CAs, by PEM text
 	Refused                    map[netip.AddrPort]string              // ports that this host cannot open, and why
-	Forwarded, UDP             []netip.AddrPort                       // ports on the hosts' own addresses
+	ForwardedTCP, UDP          []netip.AddrPort                       // ports on the hosts' own addresses
 	Orders                     []ListenerOrder                        // ACME orders
 	routeOrders                routeOrders                            // the routes that those orders depend on
 }
@@ -50,19 +50,19 @@ type Listener struct {
 	Addresses []netip.AddrPort
 	pooled    bool // The addresses come from a pool.
 	// offered lists the listener's certificate Secrets, and usableCertificates holds the ones that could be parsed.
-	offered      []snapshot.Key
-	certificates []*model.Certificate
-	Served       *model.PortListener // the listener as it appears in the model
+	offered            []snapshot.Key
+	usableCertificates []*model.Certificate
+	Served             *model.PortListener // the listener as it appears in the model
 }
 
 // gatewayBuild holds the temporary state while all listeners are placed.
 type gatewayBuild struct {
 	*Stage
 	gatewayParts
-	leases    map[claim.Key][]model.ServiceAddress
-	clientCAs map[string]string // PEM by the ID of model.ClientAuthorities
-	shares    usageByNamespace
-	problems  []problem.Problem
+	leases     map[claim.Key][]model.ServiceAddress
+	clientCAs  map[string]string // PEM by the ID of model.ClientAuthorities
+	quotaUsage usageByNamespace
+	problems   []problem.Problem
 }
 
 // RefusePorts sets the addresses on which this host cannot listen, each with a reason. The next build closes the listeners that need them.
@@ -77,21 +77,21 @@ func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
-	hostTLS := len(st.ingresses.HostTLS().Servers) > 0
+	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0
 	// There are no Gateways, there were none before, and no address is reserved for one.
 	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
 		return false
 	}
 	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
-	settingsChanged := in.DirtyStreams || hostTLS != out.hostTLS || out.Model == nil
+	settingsChanged := in.DirtyStreams || ingressHasCustomTLS != out.ingressHasCustomTLS || out.Model == nil
 	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.seenSecrets) || st.routeNamesChanged(changedHosts)
 	if !changed {
 		return false
 	}
-	g := &gatewayBuild{Stage: st, shares: usageByNamespace{}, gatewayParts: gatewayParts{
+	g := &gatewayBuild{Stage: st, quotaUsage: usageByNamespace{}, gatewayParts: gatewayParts{
 		Placements: map[snapshot.Key]*claim.Placement{}, Placed: map[model.ListenerID]*Listener{}, Slots: slots{},
 		seenSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
-		Refused: map[netip.AddrPort]string{}, Kept: map[snapshot.Key]*certs.LastGoodSecret{}, routeOrders: routeOrders{},
+		Refused: map[netip.AddrPort]string{}, LastGoodSecrets: map[snapshot.Key]*certs.LastGoodSecret{}, routeOrders: routeOrders{},
 	}}
 	g.leases = map[claim.Key][]model.ServiceAddress{}
 	g.clientCAs = map[string]string{}
@@ -118,7 +118,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	}
 	st.Orders.Stale = st.Orders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
-	out.hostTLS = hostTLS
+	out.ingressHasCustomTLS = ingressHasCustomTLS
 	in.DirtyStreams = true // TCP and UDP streams depend on the listeners, so rebuild them.
 	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems)
@@ -158,7 +158,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 		l.Served.Certificates = nil
 		l.Served.Waiting = nil
 		l.Served.Clients = nil
-		l.certificates = nil
+		l.usableCertificates = nil
 	}
 	for _, a := range l.Addresses {
 		g.checkPort(l, a, &faults)
@@ -301,17 +301,17 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	switch {
 	case s.pooled:
-		return g.servesAnyAddress(l, s.scheme)
+		return g.canServePoolAddress(l, s.scheme)
 	// The address is reserved for certain Gateways, and the listener covers it only by listening on all addresses.
 	case g.Options.IsExclusive(s.address.Addr()) && l.Address != s.address:
-		return s.scheme == model.HTTP || !g.Gateways.hostTLS // the client certificates and ciphers of Ingresses do not apply here
+		return s.scheme == model.HTTP || !g.Gateways.ingressHasCustomTLS // the client certificates and ciphers of Ingresses do not apply here
 	}
 	return true
 }
 
-// servesAnyAddress reports whether a configured listener can also serve a pool address. It cannot if it is set up for a load balancer
+// canServePoolAddress reports whether a configured listener can also serve a pool address. It cannot if it is set up for a load balancer
 // in front of the hosts (PROXY protocol, or another public port), or if Ingresses have changed its TLS settings.
-func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) bool {
+func (g *gatewayBuild) canServePoolAddress(l model.Listener, scheme model.Scheme) bool {
 	publicPort := g.Options.Settings.HTTPPort
 	if scheme == model.HTTPS {
 		publicPort = g.Options.Settings.RedirectPort
@@ -320,7 +320,7 @@ func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) b
 	if l.Scheme != scheme || l.ProxyProtocol || hasOtherPublicPort {
 		return false
 	}
-	return scheme == model.HTTP || !g.Gateways.hostTLS
+	return scheme == model.HTTP || !g.Gateways.ingressHasCustomTLS
 }
 
 // ModelListeners returns nginx's listening sockets: the configured ones, and those that Gateways need.

@@ -33,7 +33,7 @@ func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 		if slices.Contains(g.Options.VIPs, a.Addr()) {
 			return ""
 		}
-		g.Forwarded = append(g.Forwarded, a)
+		g.ForwardedTCP = append(g.ForwardedTCP, a)
 	}
 	// The daemon has reported the ports that it could not open after earlier builds.
 	why := g.refusedPorts[a]
@@ -92,7 +92,7 @@ func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 }
 
 // checkUDP records a fault if another program gets the packets of a UDP listener. Packets to a VIP always reach the listener.
-func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
+func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 	if l.Protocol != claim.ListenUDP || l.pooled {
 		return
 	}
@@ -114,11 +114,11 @@ func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 	// A conflict on only some addresses is a warning, whereas Closed takes the listener out of service.
 	switch {
 	case fullConflict != "" && onVIP:
-		f.PortOnSomeAddresses = fullConflict + ", so the listener is served only on the VIPs there" + advice
+		faults.PortOnSomeAddresses = fullConflict + ", so the listener is served only on the VIPs there" + advice
 	case fullConflict != "":
-		f.Port = fullConflict + advice
-		f.Closed = true
+		faults.Port = fullConflict + advice
+		faults.Closed = true
 	case partialConflict != "":
-		f.PortOnSomeAddresses = partialConflict + ", so the listener is served only on its other addresses" + advice
+		faults.PortOnSomeAddresses = partialConflict + ", so the listener is served only on its other addresses" + advice
 	}
 }

@@ -50,7 +50,7 @@ func NameBytes(host model.HostName, id model.ListenerID) int {
 // tlsBytes returns the proxy memory that the listener's certificates and client CAs need, by ID.
 func (l *Listener) tlsBytes() map[string]int {
 	sizes := map[string]int{}
-	for _, c := range l.certificates {
+	for _, c := range l.usableCertificates {
 		sizes[string(c.ID)] = len(c.Key)
 		for _, der := range c.Chain {
 			sizes[string(c.ID)] += len(der)
@@ -69,16 +69,16 @@ func (l *Listener) tlsBytes() map[string]int {
 }
 
 // hasRoomFor reports whether the address's port and socket are either counted already, or still fit into the quota.
-func (s *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
-	portFits := s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts
-	socketFits := s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets
+func (u *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
+	portFits := u.ports[a.Port()] || len(u.ports) < quotaFactor*maxListenerPorts
+	socketFits := u.sockets[a] || len(u.sockets) < quotaFactor*maxListenerSockets
 	return portFits && socketFits
 }
 
 // chargeQuota counts a listener against the quota of its namespace. If it does not fit, it returns an error message.
 func (g *gatewayBuild) chargeQuota(l *Listener) string {
-	usage := g.shares.forNamespace(l.Owner.Namespace)
-	total := g.shares.forNamespace("")
+	usage := g.quotaUsage.forNamespace(l.Owner.Namespace)
+	total := g.quotaUsage.forNamespace("")
 	// A certificate or CA that several listeners of the namespace share counts only once.
 	sizes := l.tlsBytes()
 	tlsBytes := usage.tlsBytes

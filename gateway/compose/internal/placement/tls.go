@@ -39,7 +39,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		}
 		named := model.NamedCertificate{ID: certs.ID(key)}
 		if cert != nil {
-			l.certificates = append(l.certificates, cert.Model)
+			l.usableCertificates = append(l.usableCertificates, cert.Model)
 			if len(l.offered) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
 				named = g.describeOffered(l.offered, cert)
 			}
@@ -48,7 +48,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		// still have the last good certificate.
 		l.Served.Certificates = append(l.Served.Certificates, named)
 	}
-	if len(l.certificates) > 0 {
+	if len(l.usableCertificates) > 0 {
 		return
 	}
 	// The listener has no usable certificate.
@@ -180,9 +180,9 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 
 // keepCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.
 func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certs.Certificate) {
-	kept := g.Gateways.Kept[key]
+	kept := g.Gateways.LastGoodSecrets[key]
 	if kept == nil {
 		kept = &certs.LastGoodSecret{Key: key, Certificate: pki.CertificatesPEM(c.Model.Chain), PrivateKey: pki.KeyPEM(c.Model.Key)}
 	}
-	g.Kept[key] = kept
+	g.LastGoodSecrets[key] = kept
 }

@@ -65,12 +65,12 @@ type hidingReason uint8
 
 // Each constant names the thing that hides the rule.
 const (
-	ByWithdrawn     hidingReason = iota // a rule of a last good version that the newest one lacks
-	ByConflict                          // an older object
-	ByRight                             // an older route that may keep the requests: its match is identical, or its listener verifies clients
-	ByWithdrawnHost                     // the other side of a conflict, which wins the hostname only through a last good version
-	ByInvalidRegex                      // a mistake in the rule's own regex
-	ByWholeSegments                     // headgate's prefixes match whole segments, unlike those of the old gateway
+	ByWithdrawn      hidingReason = iota // a rule of a last good version that the newest one lacks
+	ByConflict                           // an older object
+	ByRightfulWinner                     // an older route that may keep the requests: its match is identical, or its listener verifies clients
+	ByWithdrawnHost                      // the other side of a conflict, which wins the hostname only through a last good version
+	ByInvalidRegex                       // a mistake in the rule's own regex
+	ByWholeSegments                      // headgate's prefixes match whole segments, unlike those of the old gateway
 )
 
 // Gap is a route that gets requests which another rule protects.
@@ -85,14 +85,14 @@ type Findings struct {
 	Gaps []Gap
 	// Closings lists, for each route, the requests that it must refuse.
 	Closings map[*model.Route][]model.Closing
-	// Whole has the routes that must refuse all requests, each with the object that it would leave unprotected.
-	Whole map[*model.Route]model.Source
+	// FullyClosed has the routes that must refuse all requests, each with the object that it would leave unprotected.
+	FullyClosed map[*model.Route]model.Source
 }
 
 // FindGaps compares the rules that a host serves with the protected rules that they hide.
 func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.Listener) Findings {
 	c := comparison{
-		Findings: Findings{Closings: map[*model.Route][]model.Closing{}, Whole: map[*model.Route]model.Source{}},
+		Findings: Findings{Closings: map[*model.Route][]model.Closing{}, FullyClosed: map[*model.Route]model.Source{}},
 		baseline: baseline, listeners: listeners, served: served, skipped: map[string]*Rule{},
 	}
 	for i := range all {
@@ -243,7 +243,7 @@ func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 // closeGap makes a served route reject the requests that hidden.Rules[i] would get. closingRules holds the indexes of all hidden rules
 // that close a part of this route.
 func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules []int) {
-	if _, closed := c.Whole[served.Route]; closed { // The route rejects all requests already.
+	if _, closed := c.FullyClosed[served.Route]; closed { // The route rejects all requests already.
 		return
 	}
 	protected := &hidden.Rules[i]
@@ -286,7 +286,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 	unlimited := rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil
 	rejectsEverything := unlimited && protected.covers(served)
 	if rejectsEverything || closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
-		c.Whole[served.Route] = rejection.For
+		c.FullyClosed[served.Route] = rejection.For
 	}
 }
 
@@ -294,7 +294,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
 	c.skipped[""] = protected
 	// These rules never close a route of their namespace unless that route is withdrawn, which the entry "" covers.
-	if why == ByWithdrawn || why == ByRight || protected.Checks == c.baseline.Checks {
+	if why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks {
 		return
 	}
 	if known := c.skipped[protected.Source.Namespace]; known == nil || !c.baseline.Weaker(protected.Route, known.Route) {
@@ -314,7 +314,7 @@ func (c *comparison) closeForSkipped() {
 			continue
 		}
 		if r.Withdrawn || c.baseline.Weaker(r.Route, protected.Route) {
-			c.Whole[r.Route] = protected.Source
+			c.FullyClosed[r.Route] = protected.Source
 			c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Closed: true, Why: ByConflict})
 		}
 	}

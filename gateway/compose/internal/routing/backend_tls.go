@@ -19,7 +19,7 @@ import (
 
 // setBackendTLS gives a route with an HTTPS or GRPCS backend its "identity": the client certificate, CA and other TLS settings from
 // the proxy-ssl-* annotations. It returns a reason if the route must return 503, and otherwise "".
-func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
+func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
 	settings := c.Path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
 	if settings == nil || !speaksTLS {
@@ -32,14 +32,14 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	if settings.Secret == "" { // Without a Secret there is no CA to verify the backend with.
 		unverified := *settings
 		unverified.Verify = false
-		r.Profile.Identity = h.buildIdentity(&unverified, &certs.LastGoodSecret{}, ref).ID
+		r.Profile.Identity = b.buildIdentity(&unverified, &certs.LastGoodSecret{}, ref).ID
 		return ""
 	}
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: settings.Secret}
 	// Rebuild the route when the Secret changes, and have the daemon fetch the Secret by name.
-	h.SeenSecrets = append(h.SeenSecrets, key)
-	h.PeerSecretKeys = append(h.PeerSecretKeys, key)
-	secret, err := h.certs.ReadBackendSecret(key)
+	b.SeenSecrets = append(b.SeenSecrets, key)
+	b.PeerSecretKeys = append(b.PeerSecretKeys, key)
+	secret, err := b.certs.ReadBackendSecret(key)
 	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
 	lacksCA := secret != secret.WithCA()
 	if settings.Verify && lacksCA {
@@ -50,18 +50,18 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 		}
 	}
 	if err != nil {
-		h.reportBackendSecret(c, key, secret, err)
+		b.reportBackendSecret(c, key, secret, err)
 	}
 	if secret == nil {
 		return fmt.Sprintf("Secret %s of %s cannot be used", problem.SecretName(key), c.Version.Object.Setting("proxy-ssl-secret").Name)
 	}
-	identity := h.buildIdentity(settings, secret, ref)
+	identity := b.buildIdentity(settings, secret, ref)
 	r.Profile.Identity = identity.ID
 	return ""
 }
 
 // reportBackendSecret reports a missing or invalid Secret. That is only a warning if a last good version can be used instead.
-func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
+func (b *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
 	field := c.Version.Object.Setting("proxy-ssl-secret").Field
 	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
 	p.Missing = certs.Missing(key, err)
@@ -71,14 +71,14 @@ func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood
 			problem.SecretName(key), core.TLSSecretType)).WaitsFor("Secret", key)
 	}
 	if lastGood != nil {
-		h.Problems = append(h.Problems, p.AsWarning().UntilThen(problem.LastGood, "its last good version is used"))
+		b.Problems = append(b.Problems, p.AsWarning().UntilThen(problem.LastGood, "its last good version is used"))
 		return
 	}
-	h.Problems = append(h.Problems, p.UntilThen(problem.Refused, "the paths that need it answer 503"))
+	b.Problems = append(b.Problems, p.UntilThen(problem.Refused, "the paths that need it answer 503"))
 }
 
 // buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
-func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, ref upstream.Ref) *model.Identity {
+func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, ref upstream.Ref) *model.Identity {
 	const defaultVerifyDepth = 1
 	identity := &model.Identity{
 		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey),
@@ -94,7 +94,7 @@ func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodS
 	case !settings.Verify && !settings.ServerName:
 		identity.Name = "" // The name is used only for verification and SNI.
 	case settings.NameOfHost: // Expect the hostname of the Ingress rule.
-		identity.Name = h.Name
+		identity.Name = b.Name
 	case identity.Name == "":
 		// Default to the Service's DNS name. nginx would use the name of its upstream block, which no certificate contains. That remains the
 		// fallback for a Service from a manifest file whose name is not a valid DNS label.
@@ -103,10 +103,10 @@ func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodS
 		}
 	}
 	identity.ID = identityID(identity)
-	if known := h.identities[identity.ID]; known != nil {
+	if known := b.identities[identity.ID]; known != nil {
 		return known
 	}
-	collection.Store(&h.identities, identity.ID, identity)
+	collection.Store(&b.identities, identity.ID, identity)
 	return identity
 }
 
@@ -120,8 +120,8 @@ func identityID(identity *model.Identity) model.IdentityID {
 }
 
 // dropUnused removes the identities and FastCGI settings that none of the final routes uses.
-func (h *Builder) dropUnused(profiles []model.Profile) {
-	if len(h.identities)+len(h.fastcgis) == 0 {
+func (b *Builder) dropUnused(profiles []model.Profile) {
+	if len(b.identities)+len(b.fastcgis) == 0 {
 		return
 	}
 	identities := map[model.IdentityID]struct{}{}
@@ -130,6 +130,6 @@ func (h *Builder) dropUnused(profiles []model.Profile) {
 		identities[p.Identity] = struct{}{}
 		fastcgis[p.FastCGI] = struct{}{}
 	}
-	maps.DeleteFunc(h.identities, func(id model.IdentityID, _ *model.Identity) bool { _, used := identities[id]; return !used })
-	maps.DeleteFunc(h.fastcgis, func(id model.FastCGIID, _ *model.FastCGI) bool { _, used := fastcgis[id]; return !used })
+	maps.DeleteFunc(b.identities, func(id model.IdentityID, _ *model.Identity) bool { _, used := identities[id]; return !used })
+	maps.DeleteFunc(b.fastcgis, func(id model.FastCGIID, _ *model.FastCGI) bool { _, used := fastcgis[id]; return !used })
 }

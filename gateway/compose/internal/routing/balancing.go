@@ -22,21 +22,21 @@ type choiceKey struct {
 }
 
 // ChooseBalancing determines whether an object's annotations override the balancing settings of a Service. The result is cached.
-func (h *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.Service) balancingChoice {
+func (b *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.Service) balancingChoice {
 	if overrides == nil {
 		return balancingChoice{}
 	}
 	key := choiceKey{overrides, service.Key}
-	c, known := h.choices[key]
+	choice, known := b.choices[key]
 	if known {
-		return c
+		return choice
 	}
-	c.Variant, c.Cookie = h.upstreams.VariantFor(service, overrides)
-	if c.Variant != "" {
-		collection.Store(&h.overlays, c.Variant, overrides) // Remember the overrides, so that a later stage can build the variant.
+	choice.Variant, choice.Cookie = b.upstreams.VariantFor(service, overrides)
+	if choice.Variant != "" {
+		collection.Store(&b.overlays, choice.Variant, overrides) // Remember the overrides, so that a later stage can build the variant.
 	}
-	collection.Store(&h.choices, key, c)
-	return c
+	collection.Store(&b.choices, key, choice)
+	return choice
 }
 
 // WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http" instead of 80.

@@ -12,9 +12,9 @@ import (
 const maxIdleTimeout = 24 * 24 * time.Hour
 
 // addDelivery applies a model.Delivery to a route: the Gateway API settings for deadlines, retries, session persistence and backend TLS.
-func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
+func (b *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
-	d := settings.Delivery
+	wanted := settings.Delivery
 	if r.RespondsItself() { // The route only redirects, so it has no backend.
 		return
 	}
@@ -22,16 +22,16 @@ func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	// that they do not end a request earlier.
 	if settings.NoIdleTimeout {
 		idleTimeout := maxIdleTimeout
-		if d != nil {
+		if wanted != nil {
 			// Prefer the deadline of one try to the deadline of the whole request. Each is zero if it is not set.
-			deadline := cmp.Or(d.Try, d.Request, maxIdleTimeout)
+			deadline := cmp.Or(wanted.Try, wanted.Request, maxIdleTimeout)
 			idleTimeout = min(maxIdleTimeout, deadline+time.Second) // The extra second lets the deadline expire first.
 		}
 		r.Timeouts.Send = max(r.Timeouts.Send, idleTimeout)
 		r.Timeouts.Read = max(r.Timeouts.Read, idleTimeout)
 	}
-	if d != nil {
-		r.Filters = append(r.Filters, delivery.New(h.Env(c, r), d))
+	if wanted != nil {
+		r.Filters = append(r.Filters, delivery.New(b.Env(c, r), wanted))
 		r.Profile = supervisedProfile(r.Profile)
 	}
 }

@@ -31,14 +31,14 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 	for _, key := range out.peerSecrets { // Secrets for authentication and for TLS to backends
 		st.certs.PeerSecretUsers[key]++
 	}
-	st.upstreams.CountCallers(out.called, 1) // upstreams that filters call
-	st.allIdentities.Use(out.identities)     // TLS settings for backends
+	st.upstreams.CountCallers(out.calledUpstreams, 1) // upstreams that filters call
+	st.allIdentities.Use(out.identities)              // TLS settings for backends
 	st.allFastCGI.Use(out.fastcgis)
 	st.allClients.Use(out.clients) // IP allow-lists
 	st.sharedValues.Use(out.shared)
 	// A profile is a set of proxy settings in nginx.conf. Count those in use, and those requested, which a quota may deny.
 	st.profiles.use(out.Profiles)
-	st.requests.use(out.wanted)
+	st.requests.use(out.requestedProfiles)
 	if id := out.Host.Certificate; id != "" {
 		st.certs.CountUsers(certs.KeyOf(id), 1)
 	}
@@ -69,13 +69,13 @@ func (st *Stage) Release(unit core.Unit, out, next *Output) {
 			delete(st.certs.PeerSecretUsers, key)
 		}
 	}
-	st.upstreams.CountCallers(out.called, -1)
+	st.upstreams.CountCallers(out.calledUpstreams, -1)
 	st.allIdentities.Release(out.identities)
 	st.allFastCGI.Release(out.fastcgis)
 	st.allClients.Release(out.clients)
 	st.sharedValues.Release(out.shared)
 	st.profiles.release(out.Profiles)
-	st.requests.release(out.wanted)
+	st.requests.release(out.requestedProfiles)
 	if id := out.Host.Certificate; id != "" {
 		st.certs.CountUsers(certs.KeyOf(id), -1)
 	}

@@ -13,12 +13,12 @@ import (
 )
 
 // setFastCGI gives a route its FastCGI index and parameters. It returns a reason if the route must return 503, and otherwise "".
-func (h *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
+func (b *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	if route.Profile.Protocol != model.ProtocolFastCGI {
 		return ""
 	}
 	settings := path.Path.Settings
-	env := h.Env(path, route)
+	env := b.Env(path, route)
 	setting := path.Version.Object.Setting("fastcgi-params-configmap")
 	configMap, err := env.OptionalConfigMap(settings.FastCGIParams, setting)
 	if err != nil {
@@ -41,6 +41,6 @@ func (h *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	}
 	f.ID = model.FastCGIID(filter.Hash(hashInput))
 	route.Profile.FastCGI = f.ID
-	collection.Store(&h.fastcgis, f.ID, f)
+	collection.Store(&b.fastcgis, f.ID, f)
 	return ""
 }

@@ -32,11 +32,11 @@ type filterWorld struct {
 }
 
 // Env returns the environment in which the filters of a path look up other objects.
-func (h *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
-	w := &filterWorld{Builder: h, claimedPath: c}
-	o := &h.Options
+func (b *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
+	w := &filterWorld{Builder: b, claimedPath: c}
+	o := &b.Options
 	w.env = filter.Env{
-		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.onStandby, Memo: h.memo,
+		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.usesErrorBackend, Memo: b.memo,
 		Options: filter.Options{
 			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountriesReason: o.NoCountries,
 		},
@@ -68,7 +68,7 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
 		return nil, w.env.RefuseMissing(setting, problem.SecretNotFound, problem.Ref{Kind: "Secret", Key: key}, why)
 	case secret.Draft != nil: // The Secret's manifest has an invalid edit.
-		return nil, w.env.Refuse(setting, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
+		return nil, w.env.Refuse(setting, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.DraftMessage))
 	default:
 		return secret, nil
 	}
@@ -187,7 +187,7 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 	ownService := snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service}
 	ownBackends := w.servicesBehind(ownService)
 	for _, service := range w.servicesBehind(key) {
-		hasProtectedRoute := w.Inputs.Protected[service] > 0
+		hasProtectedRoute := w.Inputs.ProtectedServices[service] > 0
 		if hasProtectedRoute || slices.Contains(ownBackends, service) || len(w.policiesOfService(service)) > 0 {
 			return ref.ID(), true
 		}
@@ -246,7 +246,7 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
 	var why string
-	if service, certain := snapshot.ServiceOfName(url.Host); certain { // a name such as idp.auth.svc
+	if service, isService := snapshot.ServiceOfName(url.Host); isService { // a name such as idp.auth.svc
 		id, why = resolver.serviceUpstream(service)
 	} else {
 		id, why = resolver.externalUpstream(url.Host)
@@ -298,13 +298,13 @@ func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 //
 // For a listener on all addresses, it is never a loopback address. The author of any policy can cause such a call, and an allowlist of
 // 127.0.0.1 is a common way to keep everybody out.
-func (b *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
+func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {
 		return bound, true
 	}
-	for _, own := range b.Options.OwnAddresses {
-		isVirtualIP := b.Denied.Refuse(own) == reach.VIP // A virtual IP can move to another host.
+	for _, own := range r.Options.OwnAddresses {
+		isVirtualIP := r.Denied.Refuse(own) == reach.VIP // A virtual IP can move to another host.
 		if own.IsGlobalUnicast() && own.Is4() == bound.Is4() && !isVirtualIP {
 			return own, true
 		}
@@ -313,10 +313,10 @@ func (b *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 }
 
 // servicesBehind lists a Service and the chain of Services that its ExternalName may refer to, regardless of DNS.
-func (h *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
+func (b *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
 	keys := []snapshot.Key{key}
 	for range snapshot.MaxAliases {
-		s := h.Inputs.Services[key]
+		s := b.Inputs.Services[key]
 		if s == nil || s.Type != snapshot.ServiceExternalName {
 			break
 		}
@@ -325,7 +325,7 @@ func (h *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
 			break
 		}
 		keys = append(keys, key)
-		h.SeenServices = append(h.SeenServices, key)
+		b.SeenServices = append(b.SeenServices, key)
 	}
 	return keys
 }

@@ -25,10 +25,10 @@ func readyFilters(list []model.Filter) []model.Filter {
 
 // addFilters gives a route the filters that depend on other objects, such as Secrets and policies. It returns a reason if the route
 // must fail closed, and otherwise "".
-func (h *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
+func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 	for _, unresolved := range claimed.Path.Filters.List {
 		if resolver, ok := unresolved.(filter.Resolver); ok {
-			f, err := resolver.Resolve(h.Env(claimed, route))
+			f, err := resolver.Resolve(b.Env(claimed, route))
 			if err != nil {
 				return cmp.Or(err.Error(), "a filter cannot be applied")
 			}
@@ -38,28 +38,28 @@ func (h *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 		}
 	}
 	// If the route has an nginx snippet, tell it the route's path, and copy its nginx settings to the route.
-	h.completeSnippet(claimed, route)
-	if why := h.addPolicies(claimed, route); why != "" {
+	b.completeSnippet(claimed, route)
+	if why := b.addPolicies(claimed, route); why != "" {
 		return why
 	}
 	// A Service in another namespace may trust a header such as X-User. Strip such headers, so that this route cannot forge them.
-	if why := h.withholdIdentity(claimed, route); why != "" {
+	if why := b.withholdIdentity(claimed, route); why != "" {
 		return why
 	}
-	h.addDelivery(claimed, route)                // Gateway API deadlines, retries and backend TLS
-	why := h.dialect.Finish(claimed, route)      // the steps specific to Ingresses or to Gateway API
+	b.addDelivery(claimed, route)                // Gateway API deadlines, retries and backend TLS
+	why := b.dialect.Finish(claimed, route)      // the steps specific to Ingresses or to Gateway API
 	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
 
 // UseAllowList adds an IP allow-list to the values that are sent to the proxy, and returns its ID. It returns "" for nil, which allows
 // all.
-func (h *Builder) UseAllowList(c *model.IPAllowList) model.IPAllowListID {
+func (b *Builder) UseAllowList(c *model.IPAllowList) model.IPAllowListID {
 	if c == nil {
 		return ""
 	}
-	if h.clients[c.ID] == nil {
-		collection.Store(&h.clients, c.ID, c)
+	if b.clients[c.ID] == nil {
+		collection.Store(&b.clients, c.ID, c)
 	}
 	return c.ID
 }
@@ -71,7 +71,7 @@ func hasFixedResponse(p *claim.Path) bool {
 }
 
 // addPolicies gives a route the filters of its EdgePolicies. It returns a reason if the route must fail closed, and otherwise "".
-func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
+func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	attached := claimed.Path.Filters.Attached
 	if attached == nil {
 		return "" // The path has no policies.
@@ -86,7 +86,7 @@ func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 		if !ok {
 			continue
 		}
-		fitted, err := fitter.Fit(h.Env(claimed, route))
+		fitted, err := fitter.Fit(b.Env(claimed, route))
 		if err != nil {
 			return cmp.Or(err.Error(), "a policy cannot be applied")
 		}
@@ -102,12 +102,12 @@ func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	}
 	// The keys, pages and IP lists of a policy are sent to the proxy only if a route uses the policy, so register them here.
 	for _, key := range attached.Policies {
-		values, lists := h.PolicyValues(key)
+		values, lists := b.PolicyValues(key)
 		for name, value := range values {
-			collection.Store(&h.shared, name, value)
+			collection.Store(&b.shared, name, value)
 		}
 		for _, clients := range lists {
-			h.UseAllowList(clients)
+			b.UseAllowList(clients)
 		}
 	}
 	return ""

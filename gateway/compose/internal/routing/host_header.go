@@ -11,7 +11,7 @@ import (
 
 // setBackendHost sets the Host header for a route's backend from the upstream-vhost annotation, which may contain variables such as
 // $host. It returns a reason if the route must return 503, and otherwise "".
-func (h *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) string {
+func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) string {
 	if len(claimed.Path.Settings.PeerHost) == 0 {
 		return ""
 	}
@@ -19,7 +19,7 @@ func (h *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 	var name model.HostName
 	isHostVariable := func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }
 	if slices.ContainsFunc(claimed.Path.Settings.PeerHost, isHostVariable) {
-		name = h.dialect.ServedName()
+		name = b.dialect.ServedName()
 	}
 	variables := map[claim.PeerHostField]string{
 		claim.RequestHost: string(name), claim.RouteNamespace: route.Source.Namespace, claim.RouteName: route.Source.Name,
@@ -34,7 +34,7 @@ func (h *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 	host, err := claimed.Path.Settings.PeerHost.Resolve(value)
 	if err != nil {
 		setting := claimed.Version.Object.Setting("upstream-vhost")
-		h.Problems = append(h.Problems, claimed.Version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
+		b.Problems = append(b.Problems, claimed.Version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
 			"%s: for %s it gives what is %v; until then the path returns 503", setting.Title, claimed.Fields().Whole, err)))
 		return "the Host for its backend is invalid"
 	}

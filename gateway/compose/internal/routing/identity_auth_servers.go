@@ -26,19 +26,19 @@ import (
 
 // withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
-func (h *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string {
+func (b *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string {
 	// There are three sources of such requests: the auth-url annotation, Gateway API's ExternalAuth filter, and EdgePolicies.
-	h.withholdFromAuthURL(r)
+	b.withholdFromAuthURL(r)
 
-	why := h.withholdFromExternalAuth(c, r)
+	why := b.withholdFromExternalAuth(c, r)
 	policies, _ := model.FilterOf[authenticate.Filter](r.Filters)
 	for _, policy := range policies.List {
 		for _, method := range policy.Methods {
 			if method.External == nil {
 				continue
 			}
-			if service, isService := h.serviceOfServer(method.External.Server); isService {
-				why = cmp.Or(why, h.withholdFromServer(c, r, service))
+			if service, isService := b.serviceOfServer(method.External.Server); isService {
+				why = cmp.Or(why, b.withholdFromServer(c, r, service))
 			}
 		}
 	}
@@ -46,28 +46,28 @@ func (h *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string
 }
 
 // serviceOfServer returns the Service that the URL of an authentication server names. server may be nil.
-func (h *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, bool) {
+func (b *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, bool) {
 	if server == nil || server.URL == nil {
 		return snapshot.Key{}, false
 	}
-	return h.upstreams.ServiceMeantBy(server.URL.Host)
+	return b.upstreams.ServiceMeantBy(server.URL.Host)
 }
 
 // withholdFromAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
-func (h *Builder) withholdFromAuthURL(r *model.Route) {
+func (b *Builder) withholdFromAuthURL(r *model.Route) {
 	// The basicauth filter also implements auth-url. External is the server that the annotation names.
 	auth, _ := model.FilterOf[basicauth.Filter](r.Filters)
-	service, isService := h.serviceOfServer(auth.External)
+	service, isService := b.serviceOfServer(auth.External)
 	if !isService {
 		return
 	}
-	forgeable := h.FindForgeableHeaders(r, service)
+	forgeable := b.FindForgeableHeaders(r, service)
 	if forgeable.target == (snapshot.Key{}) { // There is no target to protect.
 		return
 	}
 
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
-	trusted := h.trustedNames(forgeable.target)
+	trusted := b.trustedNames(forgeable.target)
 	namesToRemove := slices.Concat(trusted, forgeable.fromRoute)
 	// Also check the {name, value} pairs that the route adds to the authentication request.
 	for _, header := range auth.External.Headers {
@@ -96,7 +96,7 @@ func isCredentialHeader(name string) bool { return name == "authorization" || na
 
 // withholdFromExternalAuth removes the headers from the allowedHeaders of each ExternalAuth filter. It returns a reason if the route
 // must fail closed, and otherwise "".
-func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) string {
+func (b *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) string {
 	auth, has := model.FilterOf[forwardauth.Filter](r.Filters)
 	if !has {
 		return ""
@@ -106,11 +106,11 @@ func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 	for i, check := range auth.Checks {
 		service := c.Version.ServiceOf(check.Callee.Backend)
 		if len(check.Headers) == 0 { // the server gets all headers
-			why = cmp.Or(why, h.withholdFromServer(c, r, service))
+			why = cmp.Or(why, b.withholdFromServer(c, r, service))
 			continue
 		}
-		forgeable := h.FindForgeableHeaders(r, service)
-		trusted := h.trustedNames(forgeable.target)
+		forgeable := b.FindForgeableHeaders(r, service)
+		trusted := b.trustedNames(forgeable.target)
 		// Drop the headers that the target trusts, and the identity headers that the route sets, but keep the credentials.
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
 			if isCredentialHeader(name) {
@@ -137,9 +137,9 @@ func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 
 // withholdFromServer protects a server that gets all headers, by removing the identity headers from the whole route.
 // It returns why the route must be closed, or "".
-func (h *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
-	forgeable := h.FindForgeableHeaders(r, service)
-	if len(h.Inputs.Trusted[forgeable.target]) == 0 {
+func (b *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
+	forgeable := b.FindForgeableHeaders(r, service)
+	if len(b.Inputs.TrustedHeaders[forgeable.target]) == 0 {
 		// A normal authentication server trusts no identity header, so leave the headers in place for the route's backend.
 		return ""
 	}
@@ -150,17 +150,17 @@ func (h *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service sna
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",
 				rule.Name, forgeable.target)
 			advice := core.GrantAdvice(core.ExternalNameReferrer(service.Namespace), forgeable.target)
-			h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
+			b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 			return why
 		}
 	}
-	return h.Withhold(c, r, forgeable)
+	return b.Withhold(c, r, forgeable)
 }
 
 // trustedNames lists the identity headers that the routes of a Service fill in.
-func (h *Builder) trustedNames(service snapshot.Key) []string {
+func (b *Builder) trustedNames(service snapshot.Key) []string {
 	var names []string
-	for header := range h.Inputs.Trusted[service] {
+	for header := range b.Inputs.TrustedHeaders[service] {
 		names = append(names, header.Name)
 	}
 	return collection.SortedUnique(names, strings.Compare)

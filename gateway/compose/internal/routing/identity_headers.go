@@ -72,16 +72,16 @@ type forgeableHeaders struct {
 
 // FindForgeableHeaders returns the identity headers that a route could forge for a backend. There are none unless the backend is an
 // ExternalName that leads into another namespace without a ReferenceGrant.
-func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) forgeableHeaders {
-	target, ungranted := h.ungrantedTarget(backend)
+func (b *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) forgeableHeaders {
+	target, ungranted := b.ungrantedTarget(backend)
 	if !ungranted {
 		return forgeableHeaders{}
 	}
-	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target)) // Rebuild when the trusted headers change.
+	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target)) // Rebuild when the trusted headers change.
 	// trustedBySource counts the objects that send the target each pair of header and source. isTrusted has only the header names.
-	trusted := h.Inputs.Trusted[target]
+	trustedBySource := b.Inputs.TrustedHeaders[target]
 	isTrusted := map[string]bool{}
-	for _, name := range h.trustedNames(target) {
+	for _, name := range b.trustedNames(target) {
 		isTrusted[name] = true
 	}
 
@@ -90,7 +90,7 @@ func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 	for _, own := range IdentityHeadersOf(r.Filters) {
 		delete(fromClient, own.Name) // the route's own check removes the client's value
 		// The target trusts this header, but from another policy or server.
-		if isTrusted[normalizeHeaderName(own.Name)] && trusted[own] == 0 {
+		if isTrusted[normalizeHeaderName(own.Name)] && trustedBySource[own] == 0 {
 			fromRoute = append(fromRoute, own.Name)
 		}
 	}
@@ -131,45 +131,45 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 
 // withholdIdentity removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
 // route must fail closed, and otherwise "".
-func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
-	why := h.withholdFromAuthServers(c, r)
+func (b *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
+	why := b.withholdFromAuthServers(c, r)
 	if r.RespondsItself() { // The route only redirects.
 		return why
 	}
 	backend := c.Version.ServiceOf(c.Path.Backend)
-	backendReason := h.Withhold(c, r, h.FindForgeableHeaders(r, backend))
+	backendReason := b.Withhold(c, r, b.FindForgeableHeaders(r, backend))
 	why = cmp.Or(why, backendReason)
 
 	pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
 	if pages.Service != "" {
 		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real
 		// backend. If the real backend is missing (usesErrorBackend), the Service of the error pages gets all requests.
-		forgeable := h.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
-		if c.onStandby || len(h.Inputs.Trusted[forgeable.target]) > 0 {
-			why = cmp.Or(why, h.Withhold(c, r, forgeable))
+		forgeable := b.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
+		if c.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
+			why = cmp.Or(why, b.Withhold(c, r, forgeable))
 		}
 	}
-	h.withholdFromMirrors(c, r)
+	b.withholdFromMirrors(c, r)
 	return why
 }
 
 // withholdFromMirrors drops a mirror that would get an identity header set by the route. The header cannot be removed for the mirror,
 // because requests are copied before the final header edits.
-func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
+func (b *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 	// protectMirror makes the route remove the client's identity headers for a mirror. It returns false if the mirror must be dropped.
 	protectMirror := func(service snapshot.Key) bool {
-		forgeable := h.FindForgeableHeaders(r, service)
+		forgeable := b.FindForgeableHeaders(r, service)
 		if len(forgeable.fromRoute) > 0 {
-			h.warnOfForgeries(c, forgeable, "requests are not mirrored to it")
+			b.warnOfForgeries(c, forgeable, "requests are not mirrored to it")
 			return false
 		}
-		why := h.Withhold(c, r, forgeable)
+		why := b.Withhold(c, r, forgeable)
 		return why == ""
 	}
 	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
 	// An Ingress has a single mirror with a URL. A Gateway API route has a list of Services, Copies.
 	if mirrors.URL != nil {
-		service, isService := h.upstreams.ServiceMeantBy(mirrors.URL.Host)
+		service, isService := b.upstreams.ServiceMeantBy(mirrors.URL.Host)
 		if !isService {
 			return
 		}
@@ -195,7 +195,7 @@ func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 
 // Withhold makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a reason if the
 // route must fail closed instead, and otherwise "".
-func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
+func (b *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
 	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.fromRoute), strings.Compare)
 	if len(names) == 0 {
 		return ""
@@ -203,11 +203,11 @@ func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHe
 	if len(names) > maxWithheldHeaders {
 		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", forgeable.target, maxWithheldHeaders)
 		advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
-		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
+		b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 		return why
 	}
 	if len(forgeable.fromRoute) > 0 {
-		h.warnOfForgeries(c, forgeable, "these headers are removed")
+		b.warnOfForgeries(c, forgeable, "these headers are removed")
 	}
 	// First removal: strip the client's values on arrival, merged into the route's filter for forwarded identities.
 	if len(forgeable.fromClient) > 0 {
@@ -227,9 +227,9 @@ func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHe
 	return ""
 }
 
-func (h *Builder) warnOfForgeries(c *ClaimedPath, forgeable forgeableHeaders, consequence string) {
+func (b *Builder) warnOfForgeries(c *ClaimedPath, forgeable forgeableHeaders, consequence string) {
 	advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
-	h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
+	b.Problems = append(b.Problems, c.Version.Warning(c.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
 		"the route sets identity headers (%s) for Service %s of another namespace, so %s; %s",
 		strings.Join(forgeable.fromRoute, ", "), forgeable.target, consequence, advice)))
 }
@@ -241,20 +241,20 @@ func withoutKind(filters []model.Filter, kind string) []model.Filter {
 
 // ungrantedTarget returns the Service at the end of a chain of ExternalName Services, if the chain enters another namespace
 // without a ReferenceGrant.
-func (h *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungranted bool) {
+func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungranted bool) {
 	for range snapshot.MaxAliases {
-		alias := h.Inputs.Services[key]
+		alias := b.Inputs.Services[key]
 		if alias == nil || alias.Type != snapshot.ServiceExternalName {
 			break
 		}
 		// SeenServices records what the route depends on. It also takes special keys for DNS names and ReferenceGrants.
-		h.SeenServices = append(h.SeenServices, core.KeyOfName(alias.ExternalHost()))
-		next, isService := h.upstreams.ServiceMeantBy(alias.ExternalHost())
+		b.SeenServices = append(b.SeenServices, core.KeyOfName(alias.ExternalHost()))
+		next, isService := b.upstreams.ServiceMeantBy(alias.ExternalHost())
 		if !isService {
 			return key, false // the chain ends outside the cluster
 		}
-		h.SeenServices = append(h.SeenServices, next, core.KeyOfGrants(next.Namespace))
-		ungranted = ungranted || !h.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)
+		b.SeenServices = append(b.SeenServices, next, core.KeyOfGrants(next.Namespace))
+		ungranted = ungranted || !b.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)
 		key = next
 	}
 	return key, ungranted

@@ -72,35 +72,35 @@ func (p *profileRequests) release(all []profileRequest) {
 
 // requestProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "". A profile is free
 // if it differs from the default only in a common body size limit or in running filters, because there are few such profiles.
-func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
+func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	normalized := p
 	normalized.Steps = false // Steps says whether the profile runs filters.
-	if p.BodyClass.Shared() || h.isConfiguredBody(p.BodyClass.Bytes()) {
-		normalized.BodyClass = h.DefaultProfile.BodyClass
+	if p.BodyClass.Shared() || b.isDefaultBodyLimit(p.BodyClass.Bytes()) {
+		normalized.BodyClass = b.DefaultProfile.BodyClass
 	}
-	if normalized == h.DefaultProfile {
+	if normalized == b.DefaultProfile {
 		return ""
 	}
 	// Keep one request for each namespace and profile, on behalf of the oldest object.
 	namespace := c.Version.Meta.Namespace
 	key := profileKey{namespace, p}
-	at, known := h.wantedAt[key]
+	at, known := b.requestIndexes[key]
 	switch {
 	case !known:
-		collection.Store(&h.wantedAt, key, len(h.wanted))
-		h.wanted = append(h.wanted, profileRequest{p, c.Version.Claim})
-	case claim.CompareAge(c.Version.Claim, h.wanted[at].requester) < 0:
-		h.wanted[at].requester = c.Version.Claim
+		collection.Store(&b.requestIndexes, key, len(b.requestedProfiles))
+		b.requestedProfiles = append(b.requestedProfiles, profileRequest{p, c.Version.Claim})
+	case claim.CompareAge(c.Version.Claim, b.requestedProfiles[at].requester) < 0:
+		b.requestedProfiles[at].requester = c.Version.Claim
 	}
-	if _, denied := h.requests.denied[key]; !denied {
+	if _, denied := b.requests.denied[key]; !denied {
 		return ""
 	}
-	h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManySettings, fmt.Sprintf(
+	b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManySettings, fmt.Sprintf(
 		"the annotations of namespace %s ask nginx for too many different combinations of protocol, TLS, buffers and retries "+
 			"(at most %d, and fewer "+
 			"where many namespaces ask for many): those of the oldest %[3]s are served, and this path returns 503; write the values that other "+
 			"%[3]s of the namespace have",
-		namespace, h.NamespaceProfiles, c.Version.Object.Plural())))
+		namespace, b.NamespaceProfiles, c.Version.Object.Plural())))
 	return "its namespace asks for too many different settings"
 }
 
@@ -150,7 +150,7 @@ func (st *Stage) profileQuota(servers int) int {
 func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
 	oldest := map[model.Profile]*claim.Claim{}
 	for _, out := range units {
-		for _, request := range out.wanted {
+		for _, request := range out.requestedProfiles {
 			if request.requester.Meta.Namespace != namespace {
 				continue
 			}
@@ -197,7 +197,7 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 		return hasChanged && request.requester.Meta.Namespace == namespace
 	}
 	for u, out := range units {
-		if slices.ContainsFunc(out.wanted, isAffected) {
+		if slices.ContainsFunc(out.requestedProfiles, isAffected) {
 			st.Inputs.MarkUnit(u)
 		}
 	}

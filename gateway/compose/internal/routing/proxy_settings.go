@@ -9,11 +9,11 @@ import (
 )
 
 // applySettings applies the per-request settings of a path, such as timeouts and logging, to its route.
-func (h *Builder) applySettings(r *model.Route, settings *claim.Settings) {
+func (b *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 	r.NoAccessLog = settings.NoAccessLog
 	r.Trace = settings.Trace
 	if settings.Proxying != nil {
-		h.applyProxySettings(r, settings.Proxying)
+		b.applyProxySettings(r, settings.Proxying)
 	}
 	// If the object has explicitly asked for request buffering, the proxy must not fall back to streaming.
 	r.MustBuffer = settings.OwnBuffering && !r.Profile.Streams()
@@ -22,7 +22,7 @@ func (h *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 // applyProxySettings applies timeouts, retries, body limits and buffering to a route. Some of them go into the route's profile, which
 // is the set of nginx directives that it needs in nginx.conf. The function is called a second time if an EdgePolicy has a "proxy"
 // block.
-func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
+func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	if settings.Connect > 0 {
 		r.Timeouts.Connect = settings.Connect
 	}
@@ -42,10 +42,10 @@ func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 		r.MaxBodyBytes = *settings.MaxBody
 	}
 	ApplyToProfile(&r.Profile, settings)
-	r.Profile.BodyClass = h.bodyClass(r)
+	r.Profile.BodyClass = b.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	// BodyMinutes is the idle timeout for reading the request body. A streamed body may pause for as long as the backend's timeouts allow.
-	r.Profile.BodyMinutes = h.DefaultProfile.BodyMinutes
+	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
 	if r.Profile.Streams() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
 	}
@@ -59,7 +59,7 @@ func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
 	defaultLimit := st.Options.DefaultMaxBodyBytes
-	if st.isConfiguredBody(limit) || limit == 0 { // 0 means no limit.
+	if st.isDefaultBodyLimit(limit) || limit == 0 { // 0 means no limit.
 		return model.ExactBody(limit)
 	}
 	// nginx must enforce the exact limit if it streams the body to the backend, or if Lua supervises retries and would retry a rejection.
@@ -83,8 +83,8 @@ func sharedBodyClass(limit int64) model.BodyClass {
 	return model.BodyUnlimited
 }
 
-// isConfiguredBody reports whether a body size limit is the configured default for Ingresses or for HTTPRoutes.
-func (st *Stage) isConfiguredBody(limit int64) bool {
+// isDefaultBodyLimit reports whether a body size limit is the configured default for Ingresses or for HTTPRoutes.
+func (st *Stage) isDefaultBodyLimit(limit int64) bool {
 	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.RuleMaxBodyBytes
 }
 

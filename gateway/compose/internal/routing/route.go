@@ -26,8 +26,8 @@ type ClaimedPath struct {
 	Version *versions.Version // the version of the object that is served
 	Path    *claim.Path
 	Value   string // path of the route; without the slash at the end for a prefix
-	// onStandby is set if the backend does not exist, and the Service from the default-backend annotation replaces it.
-	onStandby bool
+	// usesErrorBackend is set if the backend does not exist, and the Service from the default-backend annotation replaces it.
+	usesErrorBackend bool
 }
 
 // Fields returns the path's location in its object, for use in problem reports.
@@ -36,16 +36,16 @@ func (c *ClaimedPath) Fields() claim.PathFields { return c.Version.Object.PathFi
 // Route makes the route of one path. A path that cannot be served still gets a route, with the reason in Unavailable, so that its
 // requests fail instead of falling through to another path. The steps that can fail return such a reason, or "" on success.
 // inline lists the HTTPS redirect and the rewrite, which the router applies without a filter.
-func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
+func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := &model.Route{
 		Match:        match,
 		Inline:       inline,
 		Filters:      readyFilters(claimed.Path.Filters.List),
-		Timeouts:     h.Options.Defaults.Timeouts,
-		Retry:        h.Options.Defaults.Retry,
-		MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
-		Profile:      h.DefaultProfile,
-		Checks:       h.ChecksOfPath(claimed.Entry, claimed.Path),
+		Timeouts:     b.Options.Defaults.Timeouts,
+		Retry:        b.Options.Defaults.Retry,
+		MaxBodyBytes: b.Options.DefaultMaxBodyBytes,
+		Profile:      b.DefaultProfile,
+		Checks:       b.ChecksOfPath(claimed.Entry, claimed.Path),
 		Policies:     claimed.Path.Filters.AttachedPolicies().Names,
 		Withdrawn:    claimed.Path.Withdrawn, // The path exists only in the last good version of an object that is now invalid.
 		SkipsLogin:   claimed.Path.SkipsLogin(),
@@ -57,48 +57,48 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	if claimed.Path.Backend.Invalid == "" {
 		route.Source.Port = claimed.Path.Backend.Port()
 	}
-	h.applySettings(route, claimed.Path.Settings)
+	b.applySettings(route, claimed.Path.Settings)
 	isGatewayAPI := claimed.Version.Derived
 	// Unless FixedTimeout is set, the proxy extends the read timeout of a Gateway API route for streamed responses.
-	route.FixedTimeout = isGatewayAPI && h.hasCustomReadTimeout()
+	route.FixedTimeout = isGatewayAPI && b.hasCustomReadTimeout()
 	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
-	if h.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.Streams() {
+	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.Streams() {
 		route.MustBuffer = true
 	}
 	// The route must fail if its whole object is blocked, or if its match cannot be run.
-	closedReason := cmp.Or(claimed.Entry.Closed, h.WhyUnmatchable(claimed.Path))
+	closedReason := cmp.Or(claimed.Entry.Closed, b.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
 		route.Unavailable = closedReason
-		route.Profile = h.DefaultProfile // The route redirects or responds by itself, so it needs no backend.
-		h.finishRoute(claimed, route)
+		route.Profile = b.DefaultProfile // The route redirects or responds by itself, so it needs no backend.
+		b.finishRoute(claimed, route)
 		return route
 	}
 	// Find the backend. If there is none, a snippet such as "return 301" may still be able to respond.
-	ref, hasStickyCookie, backendError := h.resolveOrStandby(claimed)
+	ref, hasStickyCookie, backendError := b.resolveOrStandby(claimed)
 	if backendError != "" && closedReason == "" {
-		finished := h.respondWithoutBackend(claimed, route)
+		finished := b.respondWithoutBackend(claimed, route)
 		if finished {
 			return route
 		}
 	}
-	backend := h.cachedBackend(ref)
-	if backendError == "" && !claimed.onStandby {
+	backend := b.cachedBackend(ref)
+	if backendError == "" && !claimed.usesErrorBackend {
 		route.Source.Port = backend.port // Replace a port name by its number.
 	}
-	protectionError := h.CheckForeignProtection(claimed, ref.Service)
+	protectionError := b.CheckForeignProtection(claimed, ref.Service)
 	route.Unavailable = cmp.Or(closedReason, backendError, protectionError)
 	if route.Unavailable == "" {
-		fastCGIError := h.setFastCGI(claimed, route)
-		hostError := h.setBackendHost(claimed, route)
-		tlsError := h.setBackendTLS(claimed, route, ref)
+		fastCGIError := b.setFastCGI(claimed, route)
+		hostError := b.setBackendHost(claimed, route)
+		tlsError := b.setBackendTLS(claimed, route, ref)
 		route.Unavailable = cmp.Or(fastCGIError, hostError, tlsError)
 	}
-	isServed := h.finishRoute(claimed, route)
+	isServed := b.finishRoute(claimed, route)
 	if !isServed {
 		return route
 	}
 	route.Backends = backend.backends
-	h.UsedUpstreams = collection.AppendChanged(h.UsedUpstreams, ref)
+	b.UsedUpstreams = collection.AppendChanged(b.UsedUpstreams, ref)
 	if hasStickyCookie && !claimed.Path.Regex {
 		route.CookiePath = CookiePath(claimed.Value)
 	}
@@ -106,25 +106,25 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 }
 
 // finishRoute gives a route its filters, its nginx profile (proxy settings) and its IP allow-list. It reports whether the route is served.
-func (h *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
+func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 	if route.Unavailable == "" {
-		route.Unavailable = h.addFilters(claimed, route)
+		route.Unavailable = b.addFilters(claimed, route)
 	}
 	if route.Unavailable == "" {
-		route.Profile.BodyClass = h.bodyClass(route)
-		route.Unavailable = h.requestProfile(claimed, route.Profile)
+		route.Profile.BodyClass = b.bodyClass(route)
+		route.Unavailable = b.requestProfile(claimed, route.Profile)
 	}
 	if route.Unavailable == "" {
-		route.Unavailable = h.profileRejected(claimed, route.Profile)
+		route.Unavailable = b.profileRejected(claimed, route.Profile)
 	}
 	if route.Unavailable != "" {
 		// The route only returns an error, so keep its profile out of nginx.conf.
-		route.Profile = h.DefaultProfile
+		route.Profile = b.DefaultProfile
 		route.PeerHost = ""
 		route.Filters = nil
 		return false
 	}
-	route.Clients = h.UseAllowList(claimed.Entry.Clients)
+	route.Clients = b.UseAllowList(claimed.Entry.Clients)
 	return true
 }
 
@@ -137,77 +137,77 @@ type sharedBackend struct {
 	backends []model.Backend
 }
 
-func (h *Builder) cachedBackend(ref upstream.Ref) sharedBackend {
-	s, known := h.backendCache[ref]
+func (b *Builder) cachedBackend(ref upstream.Ref) sharedBackend {
+	s, known := b.backendCache[ref]
 	if !known {
 		s = sharedBackend{
 			port:     strconv.Itoa(int(ref.Port)),
 			backends: []model.Backend{{Upstream: ref.ID(), Weight: singleBackendWeight}},
 		}
-		h.backendCache[ref] = s
+		b.backendCache[ref] = s
 	}
 	return s
 }
 
 // resolveBackend returns the upstream of a path, and whether that upstream sets a sticky cookie for the path. If there is no upstream,
 // it records a problem and returns the reason as its last result.
-func (h *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, string) {
+func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, string) {
 	backend := claimed.Path.Backend
 	if backend.Invalid != "" {
 		return upstream.Ref{}, false, backend.Invalid
 	}
 	key := snapshot.Key{Namespace: cmp.Or(backend.Namespace, claimed.Version.Meta.Namespace), Name: backend.Service}
-	h.SeenServices = collection.AppendChanged(h.SeenServices, key)
-	service := h.Inputs.Services[key]
+	b.SeenServices = collection.AppendChanged(b.SeenServices, key)
+	service := b.Inputs.Services[key]
 	if service == nil {
 		why := fmt.Sprintf("there is no Service %s", key)
-		h.Problems = append(h.Problems, claimed.Version.Problem(claimed.Fields().Service, problem.BackendNotFound,
+		b.Problems = append(b.Problems, claimed.Version.Problem(claimed.Fields().Service, problem.BackendNotFound,
 			why+"; the path returns 503; create the Service or write the name of one that exists").WaitsFor("Service", key))
 		return upstream.Ref{}, false, why
 	}
 	port, why := upstream.FindPort(service, backend)
 	if why != "" {
-		h.Problems = append(h.Problems, claimed.Version.Problem(claimed.Fields().Port, problem.PortNotFound,
+		b.Problems = append(b.Problems, claimed.Version.Problem(claimed.Fields().Port, problem.PortNotFound,
 			why+"; the path returns 503"))
 		return upstream.Ref{}, false, why
 	}
 	// A path that overrides the Service's load balancing gets a separate upstream, which Variant names.
 	overrides := WithWrittenPort(claimed.Path.Settings.Balancing, backend, port)
-	choice := h.ChooseBalancing(overrides, service)
+	choice := b.ChooseBalancing(overrides, service)
 	return upstream.Ref{Service: key, Port: port, Variant: choice.Variant}, choice.Cookie, ""
 }
 
 // profileRejected records a problem and returns a reason if nginx has rejected the route's profile. Otherwise it returns "".
-func (h *Builder) profileRejected(claimed *ClaimedPath, p model.Profile) string {
-	if len(h.Rejected) == 0 {
+func (b *Builder) profileRejected(claimed *ClaimedPath, p model.Profile) string {
+	if len(b.Rejected) == 0 {
 		return ""
 	}
-	why, rejected := h.Rejected[h.Options.ProfileName(p)]
+	why, rejected := b.Rejected[b.Options.ProfileName(p)]
 	if !rejected {
 		return ""
 	}
-	h.Problems = append(h.Problems, claimed.Version.Problem(claimed.Fields().Whole, problem.ConfigRejected, fmt.Sprintf(
+	b.Problems = append(b.Problems, claimed.Version.Problem(claimed.Fields().Whole, problem.ConfigRejected, fmt.Sprintf(
 		"nginx does not accept the settings of this path: %s; it answers 503; take back the last change of its annotations", why)))
 	return "nginx does not accept the settings of the path"
 }
 
 // CheckForeignProtection returns a reason if an Ingress must not send requests to a Service, because the Service expects access
 // control from another product. Otherwise it returns "". Gateway API routes were already checked when they were translated.
-func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key) string {
-	service := h.Inputs.Services[key]
+func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key) string {
+	service := b.Inputs.Services[key]
 	isGatewayAPI := claimed.Version.Derived
 	if service == nil || isGatewayAPI {
 		return ""
 	}
-	hasForeignAnnotations := len(service.Foreign) > 0
+	hasForeignAnnotations := len(service.ForeignAnnotations) > 0
 	hasInvalidEdit := service.Draft != nil // An invalid edit of the Service's manifest may add such annotations.
 	if !hasForeignAnnotations && !hasInvalidEdit {
 		return ""
 	}
-	mapper := foreign.Mapper{Mappings: h.Options.Mappings, Objects: h.Inputs.Foreign}
+	mapper := foreign.Mapper{Mappings: b.Options.Mappings, Objects: b.Inputs.Foreign}
 	// Each finding is a foreign setting that headgate does not enforce. Drop those that the configuration replaces by a policy, which the
 	// attach stage has already added.
-	findings, _ := mapper.Replace(foreign.OfService(service), foreign.Place{})
+	findings, _ := mapper.Replace(foreign.OfService(service), foreign.TargetAliases{})
 	// An annotation on the Ingress or on the Service can accept the risk of serving without that access control.
 	if claimed.Entry.Parsed.IgnoresForeign || snapshot.IgnoresForeign(service.Annotations) {
 		foreign.AcceptRisk(findings)
@@ -215,9 +215,9 @@ func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	for _, f := range findings {
 		// Skip a problem that the previous call has just recorded.
 		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
-		recentStart := max(0, len(h.Problems)-len(findings))
-		if !slices.Contains(h.Problems[recentStart:], p) {
-			h.Problems = append(h.Problems, p)
+		recentStart := max(0, len(b.Problems)-len(findings))
+		if !slices.Contains(b.Problems[recentStart:], p) {
+			b.Problems = append(b.Problems, p)
 		}
 	}
 	if f := foreign.FirstFailClosed(findings, ""); f != nil {

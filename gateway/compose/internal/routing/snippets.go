@@ -15,22 +15,22 @@ func replaceSnippet(r *model.Route, f snippet.Filter) {
 
 // respondWithoutBackend serves a path whose Service is missing, if its snippet can respond by itself, for example with "return 301".
 // That is common for an Ingress that only redirects. It reports whether the path has such a snippet.
-func (h *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
+func (b *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
 	// The snippet must be one that responds or rewrites the path. A malformed backend, unlike a missing one, is never tolerated.
 	if !f.AffectsRouting || c.Path.Backend.Invalid != "" {
 		return false
 	}
 	f.NoBackend = true
-	r.Profile = h.DefaultProfile
+	r.Profile = b.DefaultProfile
 	replaceSnippet(r, f)
-	h.finishRoute(c, r)
+	b.finishRoute(c, r)
 	return true
 }
 
 // completeSnippet gives the snippet filter its route's path, and copies its nginx settings into the route's profile. It must run after
 // the error pages are resolved, because it adds to their status codes.
-func (h *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
+func (b *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 	f, found := model.FilterOf[snippet.Filter](r.Filters)
 	if !found {
 		return

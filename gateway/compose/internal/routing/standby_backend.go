@@ -15,40 +15,40 @@ import (
 
 // resolveOrStandby finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
 // the Service from the default-backend annotation. why is set if there is no upstream at all.
-func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie bool, why string) {
-	problemIndex := len(h.Problems)
-	ref, cookie, why = h.resolveBackend(c)
+func (b *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
+	problemIndex := len(b.Problems)
+	ref, usesAffinityCookie, why = b.resolveBackend(c)
 	// There is no fallback if the backend was found, or if the reference is malformed.
 	if why == "" || c.Path.Backend.Invalid != "" {
-		return ref, cookie, why
+		return ref, usesAffinityCookie, why
 	}
-	ref, c.onStandby = h.findStandby(c)
-	if !c.onStandby {
+	ref, c.usesErrorBackend = b.findStandby(c)
+	if !c.usesErrorBackend {
 		return ref, false, why
 	}
 	// Soften the problem that was just recorded, because the path is served after all.
-	h.Problems[problemIndex].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.Service)
-	h.Problems[problemIndex].Effect = problem.Served
+	b.Problems[problemIndex].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.Service)
+	b.Problems[problemIndex].Effect = problem.Served
 	return ref, false, ""
 }
 
 // findStandby returns the upstream of the default-backend annotation, whose Service is stored in the filter for error pages.
-func (h *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
+func (b *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
 	errorPages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
 	if errorPages.Service == "" {
 		return upstream.Ref{}, false
 	}
-	return h.firstPort(c, snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: errorPages.Service}, errorPages.Setting)
+	return b.firstPort(c, snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: errorPages.Service}, errorPages.Setting)
 }
 
 // firstPort finds the first TCP port of a Service, or warns that there is none.
-func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
-	h.SeenServices = append(h.SeenServices, key) // rebuild the path when this Service changes
+func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
+	b.SeenServices = append(b.SeenServices, key) // rebuild the path when this Service changes
 	// Do not use a Service whose access control, by another product or by a policy, would be bypassed.
-	if h.CheckForeignProtection(c, key) != "" || h.bypassesPolicy(c, key, setting) {
+	if b.CheckForeignProtection(c, key) != "" || b.bypassesPolicy(c, key, setting) {
 		return upstream.Ref{}, false
 	}
-	if service := h.Inputs.Services[key]; service != nil {
+	if service := b.Inputs.Services[key]; service != nil {
 		for _, port := range service.Ports {
 			if port.Protocol == "TCP" && port.Number != 0 {
 				return upstream.Ref{Service: key, Port: port.Number}, true
@@ -57,29 +57,29 @@ func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 	}
 	message := fmt.Sprintf("%s: there is no Service %s with a TCP port; create it", setting.Title, key)
 	p := c.Version.Warning(setting.Field, problem.BackendNotFound, message)
-	h.Problems = append(h.Problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
+	b.Problems = append(b.Problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
 	return upstream.Ref{}, false
 }
 
 // policiesOfService lists the policies that the configuration attaches to a Service.
-func (h *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
+func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 	service := claim.Key{Kind: "Service", Key: key}
-	return edgepolicy.Targeting(h.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
+	return edgepolicy.Targeting(b.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
 }
 
 // bypassesPolicy returns true, and records a warning, if the configuration protects a Service with a policy that the path lacks. The
 // proxy switches to a default backend only after the path's access checks have run, so it could not apply that policy.
-func (h *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
-	for _, ref := range h.policiesOfService(key) {
+func (b *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
+	for _, ref := range b.policiesOfService(key) {
 		// The policy replaces access rules of another gateway product. why is set if those have changed since that was confirmed.
-		why := h.Inputs.Foreign.Verify(ref.Replaces)
+		why := b.Inputs.Foreign.Verify(ref.Replaces)
 		if ref.Name != "" && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
 			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",
 				key, ref.Key, snapshot.PoliciesAnnotation)
 		}
 		if why != "" {
 			p := c.Version.Warning(setting.Field, problem.ClosedForProtection, setting.Title+": "+why)
-			h.Problems = append(h.Problems, p.Until(problem.SettingIgnored))
+			b.Problems = append(b.Problems, p.Until(problem.SettingIgnored))
 			return true
 		}
 	}

@@ -14,9 +14,9 @@ import (
 // Output is the result of building one unit: its part of the model, and the objects that it depends on. A unit is one Ingress host,
 // one Gateway API route or one EdgePolicy.
 type Output struct {
-	Host      *model.Host
-	upstreams []upstream.Ref
-	called    []upstream.Ref // the upstreams that filters call, such as authentication servers
+	Host            *model.Host
+	upstreams       []upstream.Ref
+	calledUpstreams []upstream.Ref // the upstreams that filters call, such as authentication servers
 	// These objects were looked up, whether they exist or not.
 	services   []snapshot.Key
 	Secrets    []snapshot.Key
@@ -36,7 +36,7 @@ type needs struct {
 	clients    map[model.IPAllowListID]*model.IPAllowList
 	shared     map[string]*model.Shared // keys, pages and other values that filters reference by name
 	// requestedProfiles includes the profiles that a quota denies. Each appears once per namespace.
-	wanted []profileRequest
+	requestedProfiles []profileRequest
 }
 
 // Dialect is what differs between Ingresses and Gateway API when a route is made. The packages ingresshost and rulehost implement it.
@@ -72,7 +72,7 @@ type Builder struct {
 	PeerSecretKeys []snapshot.Key
 	choices        map[choiceKey]balancingChoice // caches the results of ChooseBalancing
 	needs
-	wantedAt map[profileKey]int // indexes into requestedProfiles
+	requestIndexes map[profileKey]int // indexes into requestedProfiles
 }
 
 // NewBuilder returns a Builder for one unit. name is "" unless the unit is a host of Ingresses.
@@ -81,19 +81,19 @@ func (st *Stage) NewBuilder(d Dialect, name model.HostName, backendCache Backend
 }
 
 // Done returns the host together with the dependencies that were recorded while it was built.
-func (h *Builder) Done(host *model.Host) Output {
-	profiles := append(profilesOf(host, h.DefaultProfile), h.preloaded...)
-	h.dropUnused(profiles)
+func (b *Builder) Done(host *model.Host) Output {
+	profiles := append(profilesOf(host, b.DefaultProfile), b.preloaded...)
+	b.dropUnused(profiles)
 	return Output{
-		Host:        host,
-		services:    collection.SortedUnique(h.SeenServices, snapshot.Key.Compare),
-		configMaps:  collection.SortedUnique(h.seenConfigMaps, snapshot.Key.Compare),
-		Secrets:     collection.SortedUnique(h.SeenSecrets, snapshot.Key.Compare),
-		peerSecrets: collection.SortedUnique(h.PeerSecretKeys, snapshot.Key.Compare),
-		upstreams:   collection.SortedUnique(append(h.UsedUpstreams, h.remoteUpstreams...), upstream.CompareRefs),
-		called:      collection.SortedUnique(h.remoteUpstreams, upstream.CompareRefs),
-		Profiles:    profiles,
-		needs:       h.needs,
+		Host:            host,
+		services:        collection.SortedUnique(b.SeenServices, snapshot.Key.Compare),
+		configMaps:      collection.SortedUnique(b.seenConfigMaps, snapshot.Key.Compare),
+		Secrets:         collection.SortedUnique(b.SeenSecrets, snapshot.Key.Compare),
+		peerSecrets:     collection.SortedUnique(b.PeerSecretKeys, snapshot.Key.Compare),
+		upstreams:       collection.SortedUnique(append(b.UsedUpstreams, b.remoteUpstreams...), upstream.CompareRefs),
+		calledUpstreams: collection.SortedUnique(b.remoteUpstreams, upstream.CompareRefs),
+		Profiles:        profiles,
+		needs:           b.needs,
 	}
 }
 
@@ -126,10 +126,10 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 
 // TakeValues removes and returns the shared values collected so far. A policy uses it to keep them out of its own Output, because they
 // are sent to the proxy only while a route uses the policy.
-func (h *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
-	values := h.shared
-	clients := h.clients
-	h.shared = nil
-	h.clients = nil
+func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
+	values := b.shared
+	clients := b.clients
+	b.shared = nil
+	b.clients = nil
 	return values, clients
 }

@@ -40,25 +40,25 @@ type Host struct {
 	// Order lists the routes by precedence, as of the last merge. pending lists the routes that were added or removed since.
 	Order, pending []*rankedRoute
 	Routes         []*model.Route // the same routes as Order; never changed in place
-	Host           *model.Host    // the result for the model, after the quota is applied
+	Result         *model.Host    // the result for the model, after the quota is applied
 }
 
 // buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
 func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
-	h := &ruleBuild{stage: st}
-	h.Builder = st.routing.NewBuilder(h, "", backends)
+	build := &ruleBuild{stage: st}
+	build.Builder = st.routing.NewBuilder(build, "", backends)
 	var parts []*Part
-	var next *routing.Output
+	var newOutput *routing.Output
 	// Build the object if it is still served, and replace its recorded dependencies.
-	if e := st.Inputs.ByObject[name]; e != nil {
-		h.hosts = e.Served.Hosts
-		parts, next = h.buildObject(name, e)
-		st.routing.Use(core.Unit{Object: name}, next)
+	if entry := st.Inputs.RoutesByName[name]; entry != nil {
+		build.hosts = entry.Served.Hosts
+		parts, newOutput = build.buildObject(name, entry)
+		st.routing.Use(core.Unit{Object: name}, newOutput)
 	}
-	if last := st.Outputs[name]; last != nil {
-		st.routing.Release(core.Unit{Object: name}, last, next)
+	if oldOutput := st.Outputs[name]; oldOutput != nil {
+		st.routing.Release(core.Unit{Object: name}, oldOutput, newOutput)
 	}
-	collection.PutOrDelete(st.Outputs, name, next)
+	collection.PutOrDelete(st.Outputs, name, newOutput)
 	// Replace the object's old parts by the new ones.
 	for _, part := range st.ruleParts[name] {
 		st.Hosts[part.host].remove(part)
@@ -75,50 +75,50 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	if parts == nil {
 		delete(st.ruleParts, name)
 	}
-	st.AllProblems.Set("object", string(name), h.Problems)
+	st.AllProblems.Set("object", string(name), build.Problems)
 }
 
 // buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
-func (h *ruleBuild) buildObject(object versions.ObjectName, e *core.Entry) ([]*Part, *routing.Output) {
+func (b *ruleBuild) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
 	// This temporary host only collects the routes, so that Done can list the nginx profiles that they need.
 	all := &model.Host{}
-	parts := make([]*Part, 0, len(e.Served.Hosts))
+	parts := make([]*Part, 0, len(entry.Served.Hosts))
 	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
-	for _, list := range versions.RuleLists(e.Served.Hosts) {
+	for _, list := range versions.RuleLists(entry.Served.Hosts) {
 		for i, host := range list.Hosts {
-			if i > 0 && !h.dependsOnHost {
+			if i > 0 && !b.dependsOnHost {
 				parts = append(parts, parts[len(parts)-1].copyForHost(host))
 				continue
 			}
-			h.Name = host.Name
-			h.dependsOnHost = false // Building a route sets this if it reads the hostname.
-			part := h.buildPart(object, host, e, list.Paths)
+			b.Name = host.Name
+			b.dependsOnHost = false // Building a route sets this if it reads the hostname.
+			part := b.buildPart(object, host, entry, list.Paths)
 			for k := range part.routes {
 				all.Routes = append(all.Routes, part.routes[k].route)
 			}
 			parts = append(parts, part)
 		}
 	}
-	out := h.Done(all)
+	out := b.Done(all)
 	all.Routes = nil
 	return parts, &out
 }
 
-func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e *core.Entry, paths []claim.Path) *Part {
-	part := &Part{object: object, host: host, Version: e.Served, routes: make([]rankedRoute, 0, len(paths))}
+func (b *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path) *Part {
+	part := &Part{object: object, host: host, Version: entry.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
 		// A match with several backends has one consecutive path, called a variant, for each. Build them together.
 		variants := 1
 		for variants < len(paths) && paths[variants].Variant.Follows() {
 			variants++
 		}
-		routes, filterBytes := h.buildMatchRoutes(e, paths[:variants])
+		routes, filterBytes := b.buildMatchRoutes(entry, paths[:variants])
 		for _, r := range routes {
 			r.Rule = uint16(paths[0].Rule + 1) // counted from 1
-			r.Checks = h.ChecksOfPath(e, &paths[0])
+			r.Checks = b.ChecksOfPath(entry, &paths[0])
 			r.Withdrawn = paths[0].Withdrawn
 			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
-			if r.Checks != h.CommonChecks {       // It has more than the global access control.
+			if r.Checks != b.CommonChecks {       // It has more than the global access control.
 				part.protected++
 			}
 			if r.Withdrawn {
@@ -131,7 +131,7 @@ func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e 
 		part.cost += ruleCost(routes, filterBytes)
 		paths = paths[variants:]
 	}
-	if last := h.stage.Hosts[host]; last != nil && last.Parts[object] != nil {
+	if last := b.stage.Hosts[host]; last != nil && last.Parts[object] != nil {
 		part.keepUnchanged(last.Parts[object])
 	}
 	return part
@@ -157,35 +157,35 @@ func (p *Part) copyForHost(host model.HostKey) *Part {
 	return &other
 }
 
-func (r *Host) remove(part *Part) {
-	delete(r.Parts, part.object)
-	r.cost -= part.cost
-	r.Protected -= part.protected
-	r.withdrawn -= part.withdrawn
+func (h *Host) remove(part *Part) {
+	delete(h.Parts, part.object)
+	h.cost -= part.cost
+	h.Protected -= part.protected
+	h.withdrawn -= part.withdrawn
 	part.removed = true
-	r.markPending(part)
+	h.markPending(part)
 }
 
-func (r *Host) add(part *Part) {
-	r.Parts[part.object] = part
-	r.cost += part.cost
-	r.Protected += part.protected
-	r.withdrawn += part.withdrawn
-	r.markPending(part)
+func (h *Host) add(part *Part) {
+	h.Parts[part.object] = part
+	h.cost += part.cost
+	h.Protected += part.protected
+	h.withdrawn += part.withdrawn
+	h.markPending(part)
 }
 
-func (r *Host) markPending(part *Part) {
+func (h *Host) markPending(part *Part) {
 	for i := range part.routes {
-		r.pending = append(r.pending, &part.routes[i])
+		h.pending = append(h.pending, &part.routes[i])
 	}
 }
 
 // reorder merges the pending routes into Order. It finds their positions by binary search, and copies the other pointers without
 // dereferencing them, which avoids CPU cache misses.
-func (r *Host) reorder() {
-	slices.SortFunc(r.pending, comparePrecedence)
-	size := len(r.Order)
-	for _, ranked := range r.pending {
+func (h *Host) reorder() {
+	slices.SortFunc(h.pending, comparePrecedence)
+	size := len(h.Order)
+	for _, ranked := range h.pending {
 		if ranked.Part.removed {
 			size--
 		} else {
@@ -195,22 +195,22 @@ func (r *Host) reorder() {
 	order := make([]*rankedRoute, 0, size)
 	routes := make([]*model.Route, 0, size)
 	// For each pending route, copy the old routes that precede it. Then either skip it in the old list, or insert it.
-	for _, ranked := range r.pending {
-		at, _ := slices.BinarySearchFunc(r.Order, ranked, comparePrecedence)
-		order = append(order, r.Order[:at]...)
-		routes = append(routes, r.Routes[:at]...)
+	for _, ranked := range h.pending {
+		at, _ := slices.BinarySearchFunc(h.Order, ranked, comparePrecedence)
+		order = append(order, h.Order[:at]...)
+		routes = append(routes, h.Routes[:at]...)
 		if ranked.Part.removed {
 			at++
 		} else {
 			order = append(order, ranked)
 			routes = append(routes, ranked.route)
 		}
-		r.Order = r.Order[at:]
-		r.Routes = r.Routes[at:]
+		h.Order = h.Order[at:]
+		h.Routes = h.Routes[at:]
 	}
-	r.Order = append(order, r.Order...)
-	r.Routes = append(routes, r.Routes...)
-	r.pending = nil
+	h.Order = append(order, h.Order...)
+	h.Routes = append(routes, h.Routes...)
+	h.pending = nil
 }
 
 // mergeParts applies the changed parts of a host to the model.
@@ -230,17 +230,17 @@ func (st *Stage) mergeParts(key model.HostKey) {
 	case len(host.Parts) == 0:
 		delete(st.Hosts, key)
 		st.ChangedHosts[key] = nil // nil tells the later stages that the host is deleted.
-	case host.Host == nil || !slices.Equal(host.Host.Routes, routes):
-		host.Host = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
-		st.ChangedHosts[key] = host.Host
+	case host.Result == nil || !slices.Equal(host.Result.Routes, routes):
+		host.Result = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
+		st.ChangedHosts[key] = host.Result
 	}
 }
 
 // Oldest returns the oldest object on the host, or nil if the host is nil.
-func (r *Host) Oldest() *versions.Version {
-	if r == nil {
+func (h *Host) Oldest() *versions.Version {
+	if h == nil {
 		return nil
 	}
-	parts := slices.Collect(maps.Values(r.Parts))
+	parts := slices.Collect(maps.Values(h.Parts))
 	return slices.MinFunc(parts, compareParts).Version
 }

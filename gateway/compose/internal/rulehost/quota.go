@@ -16,8 +16,8 @@ import (
 // Each hostname on a Gateway listener has a cost budget. It limits how much an nginx worker decodes at once, and how many matches it
 // may have to try for one request. A plain route costs 1.
 const (
-	maxRuleCost  = 1 << 16
-	bytesPerCost = 512
+	hostCostBudget = 1 << 16
+	bytesPerCost   = 512
 	// slowRegexCost is the cost of a regex that cannot be combined with others, and must be run separately.
 	slowRegexCost = 64
 )
@@ -74,7 +74,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 
 // partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Omitted.
 func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
-	if host.cost <= fairshare.MaxPerOwner(maxRuleCost) {
+	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) {
 		return nil, nil
 	}
 	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts)
@@ -85,7 +85,7 @@ func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairsh
 	}
 	overQuota := map[*Part]fairshare.Verdict{}
 	var problems []problem.Problem
-	for i, verdict := range fairshare.Divide(items, maxRuleCost) {
+	for i, verdict := range fairshare.Divide(items, hostCostBudget) {
 		if verdict != fairshare.Served {
 			v := parts[i].Version
 			overQuota[parts[i]] = verdict

@@ -36,12 +36,12 @@ func New(state *core.State, routes *routing.Stage) *Stage {
 // Build rebuilds the route objects that are marked as dirty, and merges their rules into their hosts. It returns those hosts.
 func (st *Stage) Build(backends routing.BackendCache) iter.Seq[model.HostKey] {
 	toMerge := map[model.HostKey]struct{}{}
-	for name := range st.Inputs.DirtyObjects {
+	for name := range st.Inputs.DirtyRoutes {
 		st.buildParts(name, backends, toMerge)
 	}
 	for key := range toMerge {
 		st.mergeParts(key)
 	}
-	collection.Reset(&st.Inputs.DirtyObjects)
+	collection.Reset(&st.Inputs.DirtyRoutes)
 	return maps.Keys(toMerge)
 }

@@ -39,8 +39,8 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	for _, override := range overrides {
 		merged.apply(override)
 	}
-	if c := merged.upstream.Cookie; c != nil && c.Persistent && service != nil {
-		c.Key = cookieKey(&service.Meta)
+	if cookie := merged.upstream.Cookie; cookie != nil && cookie.Persistent && service != nil {
+		cookie.Key = cookieKey(&service.Meta)
 	}
 	// SameEndpoints makes the proxy choose the same endpoints as ingress-nginx. That is impossible with hash subsets, because
 	// ingress-nginx forms them in the order of the EndpointSlices, which differs even between its own pods.
@@ -75,11 +75,11 @@ func cookieKey(m *snapshot.Meta) string {
 }
 
 // apply overrides the settings with the values that annotations set.
-func (p *balancing) apply(override *claim.Balancing) {
+func (b *balancing) apply(override *claim.Balancing) {
 	if override == nil {
 		return
 	}
-	u := &p.upstream
+	u := &b.upstream
 	if override.Algorithm != "" {
 		u.Algorithm = override.Algorithm
 	}
@@ -94,12 +94,12 @@ func (p *balancing) apply(override *claim.Balancing) {
 		u.Cookie = &cookie
 	}
 	if override.Reach != "" {
-		p.mode = override.Reach
-		p.useClusterIP = override.Reach == model.ReachService
+		b.mode = override.Reach
+		b.useClusterIP = override.Reach == model.ReachService
 	}
-	p.clusters = cmp.Or(override.Clusters, p.clusters)
+	b.clusters = cmp.Or(override.Clusters, b.clusters)
 	if override.ServiceUpstream != nil {
-		p.useClusterIP = *override.ServiceUpstream
+		b.useClusterIP = *override.ServiceUpstream
 	}
 	if override.Limits != (model.Limits{}) {
 		u.Limits = normalizeLimits(override.Limits)
@@ -138,34 +138,34 @@ const defaultEjectMax = 300 * time.Second
 
 // applyEjection overrides the settings for taking failing endpoints out of rotation. Base is the duration of the first ejection, and
 // Max is the longest duration.
-func applyEjection(e model.Ejection, override *claim.Balancing) model.Ejection {
+func applyEjection(ejection model.Ejection, override *claim.Balancing) model.Ejection {
 	if override.Eject != nil {
-		e.Off = !*override.Eject
+		ejection.Off = !*override.Eject
 	}
 	if override.EjectFailures > 0 {
-		e.Failures = override.EjectFailures
+		ejection.Failures = override.EjectFailures
 	}
 	if len(override.EjectStatuses) > 0 {
-		e.Statuses = override.EjectStatuses
+		ejection.Statuses = override.EjectStatuses
 	}
 	if override.EjectTime > 0 {
-		e.Base = override.EjectTime
+		ejection.Base = override.EjectTime
 	}
 	if override.EjectMaxTime > 0 {
-		e.Max = override.EjectMaxTime
+		ejection.Max = override.EjectMaxTime
 	}
 	// Base and Max can come from different sources. If Base exceeds Max, the value from this annotation wins.
-	if maxTime := cmp.Or(e.Max, defaultEjectMax); e.Base > maxTime {
+	if maxTime := cmp.Or(ejection.Max, defaultEjectMax); ejection.Base > maxTime {
 		if override.EjectTime > 0 {
-			e.Max = e.Base
+			ejection.Max = ejection.Base
 		} else {
-			e.Base = maxTime
+			ejection.Base = maxTime
 		}
 	}
-	if e.Off {
+	if ejection.Off {
 		return model.Ejection{Off: true}
 	}
-	return e
+	return ejection
 }
 
 // variantName returns a hash of an object's overrides, which distinguishes its upstream from the other upstreams of the same Service.

@@ -27,17 +27,17 @@ type upstreamOutput struct {
 	backends         []*reach.Backend // the endpoints of each cluster, for planning how to reach them
 	dnsNames         []string         // DNS names to resolve
 	followedServices []snapshot.Key   // the Services that ExternalNames have led to, existing or not
-	peers            int              // the number of peers before the quota is applied
+	requestedPeers   int              // the number of peers before the quota is applied
 }
 
-// buildMarked rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
-func (st *Stage) buildMarked() {
+// rebuildDirty rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
+func (st *Stage) rebuildDirty() {
 	// Find the upstreams that depend on a changed Service, on its endpoints, or on a changed DNS name.
 	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
 	for key := range st.Inputs.DirtyEndpoints {
 		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
-	for name := range st.Inputs.DirtyNames {
+	for name := range st.Inputs.DirtyDNSNames {
 		st.upstreamsOfName.Each(name, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
 	for id := range st.dirtyUpstreams {
@@ -52,7 +52,7 @@ func (st *Stage) buildMarked() {
 			}
 		}
 		if out.users == 0 {
-			st.peerQuota.count(out, 0)
+			st.peerQuota.setDemand(out, 0)
 			delete(st.upstreams, id)
 			st.upstreamsOfService.Remove(out.ref.Service, id)
 			st.AllProblems.Set("upstream", string(id), nil)
@@ -65,14 +65,14 @@ func (st *Stage) buildMarked() {
 	collection.Reset(&st.dirtyUpstreams)
 	collection.Reset(&st.Inputs.DirtyServices)
 	collection.Reset(&st.Inputs.DirtyEndpoints)
-	collection.Reset(&st.Inputs.DirtyNames)
+	collection.Reset(&st.Inputs.DirtyDNSNames)
 }
 
 // buildUpstream computes the settings and the peers of one upstream, and records its dependencies and problems.
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
-	overrides := slices.Concat(u.aliases, []*claim.Balancing{out.overrides})
+	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
 	next := u.balancing.upstream
@@ -82,7 +82,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	next.NodePorts = u.nodePorts
 	next.Reserve = u.viaClusterIP // The endpoints are kept in reserve, in case the cluster IP fails.
 	next.Outside = u.hasExternalPeers
-	st.peerQuota.count(out, len(next.Peers))
+	st.peerQuota.setDemand(out, len(next.Peers))
 	u.limitPeers(&next)
 	u.markUnhealthy(&next)
 	if out.upstream == nil || !reflect.DeepEqual(out.upstream, &next) {
@@ -136,7 +136,7 @@ type upstreamBuild struct {
 	hasExternalPeers bool             // some peers may be outside the cluster
 	dnsNames         []string
 	followedServices []snapshot.Key
-	aliases          []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
+	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
 	problems         []problem.Problem
 	// unreachable is set if the probes of all peers fail.
 	unreachable bool

@@ -23,23 +23,23 @@ func (st *Stage) homeIndex() clusterIndex {
 }
 
 // UpdateClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
-func (st *Stage) UpdateClusters(s *snapshot.Snapshot) {
-	last := st.Inputs.Last
+func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
+	previous := st.Inputs.Last
 	// A change to the list of clusters, their traffic shares or their test clients can affect every upstream.
-	sameClusters := slices.EqualFunc(last.Clusters, s.Clusters, sameSettings)
-	sameTestClients := slices.Equal(last.ClusterTestNetworks, s.ClusterTestNetworks)
+	sameClusters := slices.EqualFunc(previous.Clusters, current.Clusters, sameSettings)
+	sameTestClients := slices.Equal(previous.ClusterTestNetworks, current.ClusterTestNetworks)
 	if !sameClusters || !sameTestClients {
 		for id := range st.upstreams {
 			st.dirtyUpstreams[id] = struct{}{}
 		}
 	}
-	before := st.otherClusters
+	oldIndexes := st.otherClusters
 	st.otherClusters = nil
-	for _, c := range s.Clusters {
+	for _, c := range current.Clusters {
 		if c.Home {
 			continue
 		}
-		index, known := before[c.Name]
+		index, known := oldIndexes[c.Name]
 		if !known {
 			index = clusterIndex{
 				qualifier: c.Name, objects: &snapshot.Snapshot{},

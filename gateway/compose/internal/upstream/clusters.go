@@ -57,9 +57,9 @@ func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 		u.addHomePeersOnly(covering, why)
 		return
 	}
-	last := u.Inputs.Last
+	objects := u.Inputs.Last
 	// Sticky sessions from before there were several clusters belong to the first one. Clients in TestNetworks may pick a cluster by header.
-	clusters := &model.Clusters{First: last.Clusters[0].Name, TestNetworks: last.ClusterTestNetworks}
+	clusters := &model.Clusters{First: objects.Clusters[0].Name, TestNetworks: objects.ClusterTestNetworks}
 	parts := make([]*upstreamBuild, len(covering))
 	for i, c := range covering {
 		share := c.ShareIn(u.service.Namespace)

@@ -35,7 +35,7 @@ func (u *upstreamBuild) followAliases() {
 		if !isService || key == u.Options.Dashboard.Service {
 			return
 		}
-		granted := u.mayFollow(key)
+		granted := u.checkAliasGrant(key)
 		if !granted {
 			u.keepResolvingIfAmbiguous(name)
 			u.service = nil
@@ -54,7 +54,7 @@ func (u *upstreamBuild) followAliases() {
 			return
 		}
 		// Keep the alias's annotations. They are applied in order, so the alias nearest to the route wins.
-		u.aliases = slices.Insert(u.aliases, 0, u.ServiceAnnotations[u.service.Key])
+		u.aliasSettings = slices.Insert(u.aliasSettings, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
 		u.ref.Service = key
 		u.ref.Port = port
@@ -69,7 +69,7 @@ func (u *upstreamBuild) keepResolvingIfAmbiguous(name string) {
 }
 
 // checkAliasGrant returns true if the alias may lead to a Service. Otherwise it records a problem about the missing ReferenceGrant.
-func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
+func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
@@ -86,7 +86,7 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 // targetPort returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
 // the message of a problem. The reason code has no meaning if the message is "".
 func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Reason, string) {
-	if len(u.aliases) == snapshot.MaxAliases {
+	if len(u.aliasSettings) == snapshot.MaxAliases {
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
@@ -137,7 +137,7 @@ func (u *upstreamBuild) addExternalNamePeers() {
 		message := fmt.Sprintf("%q does not resolve: %s; its paths return 503; "+
 			"write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
 			name, resolution.Err)
-		if key, certain := snapshot.ServiceOfName(name); certain {
+		if key, isCertainlyService := snapshot.ServiceOfName(name); isCertainlyService {
 			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths return 503; "+
 				"create it, in a namespace that headgate reads, or correct the name", name, key)
 		}

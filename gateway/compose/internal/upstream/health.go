@@ -36,8 +36,8 @@ func (st *Stage) updateCheckList() {
 
 // UpdateHealth stores the results of the health checks, and marks the upstreams in which an endpoint has failed or recovered.
 func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
-	in := &st.Inputs
-	if sorted.SameSlice(in.Last.Verdicts, verdicts) {
+	inputs := &st.Inputs
+	if sorted.SameSlice(inputs.Last.Verdicts, verdicts) {
 		return
 	}
 	unhealthy := map[model.UpstreamID][]netip.AddrPort{}
@@ -46,18 +46,18 @@ func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 			unhealthy[model.UpstreamID(v.Upstream)] = append(unhealthy[model.UpstreamID(v.Upstream)], v.Address)
 		}
 	}
-	mark := func(id model.UpstreamID) {
-		if st.upstreams[id] != nil && !slices.Equal(unhealthy[id], in.Unhealthy[id]) {
+	markIfChanged := func(id model.UpstreamID) {
+		if st.upstreams[id] != nil && !slices.Equal(unhealthy[id], inputs.Unhealthy[id]) {
 			st.dirtyUpstreams[id] = struct{}{}
 		}
 	}
 	for id := range unhealthy {
-		mark(id)
+		markIfChanged(id)
 	}
-	for id := range in.Unhealthy {
-		mark(id)
+	for id := range inputs.Unhealthy {
+		markIfChanged(id)
 	}
-	in.Unhealthy = unhealthy
+	inputs.Unhealthy = unhealthy
 }
 
 func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {

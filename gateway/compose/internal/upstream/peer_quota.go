@@ -26,12 +26,12 @@ type peerQuota struct {
 	sumChanged     bool
 }
 
-// count sets the number of peers that an upstream asks for, and updates the total.
-func (p *peerQuota) count(out *upstreamOutput, peers int) {
-	if change := int64(peers - out.peers); change != 0 {
+// setDemand sets the number of peers that an upstream asks for, and updates the total.
+func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
+	if change := int64(peers - out.requestedPeers); change != 0 {
 		p.sum += change
 		p.sumChanged = true
-		out.peers = peers
+		out.requestedPeers = peers
 	}
 }
 
@@ -48,15 +48,15 @@ func (st *Stage) enforcePeerQuota() {
 	}
 	quota.sumChanged = false
 	peerCounts := map[string][]int64{} // for each namespace, the number of peers in each of its upstreams
-	sums := map[string]int64{}
+	namespaceTotals := map[string]int64{}
 	for _, out := range st.upstreams {
 		namespace := out.ref.Service.Namespace
-		peerCounts[namespace] = append(peerCounts[namespace], int64(out.peers))
-		sums[namespace] += int64(out.peers)
+		peerCounts[namespace] = append(peerCounts[namespace], int64(out.requestedPeers))
+		namespaceTotals[namespace] += int64(out.requestedPeers)
 	}
-	share := fairshare.ShareLimit(slices.Collect(maps.Values(sums)), st.TotalPeers)
+	share := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers)
 	newLimits := map[string]int64{}
-	for namespace, sum := range sums {
+	for namespace, sum := range namespaceTotals {
 		if sum > share {
 			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], share))
 		}
@@ -67,7 +67,7 @@ func (st *Stage) enforcePeerQuota() {
 		}
 	}
 	quota.maxPerUpstream = newLimits
-	st.buildMarked() // Rebuilding does not change the demand, so one pass is enough.
+	st.rebuildDirty() // Rebuilding does not change the demand, so one pass is enough.
 }
 
 // limitPeers drops the peers that exceed the quota or the record size: first the draining peers, then those with the highest addresses.
@@ -106,13 +106,13 @@ func drainingLast(p model.Peer) int {
 // peers.
 func countFitting(next *model.Upstream) int {
 	bytesLeft := luastate.MaxValueBytes - settingsBytes
-	times := 1
+	entriesPerPeer := 1
 	if next.Check != nil {
-		times = 2
+		entriesPerPeer = 2
 	}
 	for i := range next.Peers {
-		const quotes = 3 // two quotes and a comma
-		bytesLeft -= times * (len(next.Peers[i].Address.String()) + quotes)
+		const punctuationBytes = 3 // two quotes and a comma
+		bytesLeft -= entriesPerPeer * (len(next.Peers[i].Address.String()) + punctuationBytes)
 		if bytesLeft < 0 {
 			return i
 		}

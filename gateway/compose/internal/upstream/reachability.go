@@ -30,9 +30,9 @@ func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool 
 	if table == st.Ways {
 		return st.AllProblems.Changed()
 	}
-	affects := table.Affects(st.Ways)
+	isAffectedByChange := table.Affects(st.Ways)
 	for backend := range st.backendList.All() {
-		if affects(backend) {
+		if isAffectedByChange(backend) {
 			st.dirtyUpstreams[backend.Upstream] = struct{}{}
 		}
 	}
@@ -42,7 +42,7 @@ func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool 
 
 // choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
-	s := u.service
+	service := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
 	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
@@ -89,10 +89,10 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		settings.Check = u.checkOverTCP(*settings.Check, choice.Peers)
 	}
 	// If all peers are NodePorts, default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
-	canAskKubeProxy := s.HealthCheckNodePort != 0 && nodePortCount > 0
+	canAskKubeProxy := service.HealthCheckNodePort != 0 && nodePortCount > 0
 	if settings.Check == nil && canAskKubeProxy && nodePortCount == len(u.distinctPeers()) {
 		settings.Check = &model.HealthCheck{
-			Protocol: model.ProtocolHTTP, Port: s.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
+			Protocol: model.ProtocolHTTP, Port: service.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
 		}
 	}
 	if !u.viaClusterIP {
@@ -103,14 +103,14 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 // backendSettingsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a
 // Service that headgate creates for this purpose.
 func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.BackendSettings {
-	s := u.service
+	service := u.service
 	settings := reach.BackendSettings{
-		Upstream: u.id, Cluster: u.cluster.qualifier, Service: s.Key, Port: port.Number, UDP: u.ref.isUDP(),
-		Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
-		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6,
+		Upstream: u.id, Cluster: u.cluster.qualifier, Service: service.Key, Port: port.Number, UDP: u.ref.isUDP(),
+		Mode: u.balancing.mode, NodePort: port.NodePort, Local: service.LocalTraffic,
+		PreferIPv6: len(service.Families) > 0 && service.Families[0] == snapshot.IPv6,
 	}
-	companion := u.cluster.services[snapshot.CompanionKey(s.Key)]
-	if port.NodePort != 0 || companion == nil || companion.CompanionOf != s.Name {
+	companion := u.cluster.services[snapshot.CompanionKey(service.Key)]
+	if port.NodePort != 0 || companion == nil || companion.CompanionOf != service.Name {
 		return settings
 	}
 	if companionPort := servicePort(companion, port.Number, port.Protocol); companionPort != nil && companionPort.NodePort != 0 {

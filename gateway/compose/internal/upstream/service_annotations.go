@@ -17,19 +17,19 @@ type LastGoodService struct {
 }
 
 // lastGoodAnnotations holds the most recent valid annotations of a Service.
-type serviceAnnotations struct {
+type lastGoodAnnotations struct {
 	stored *LastGoodService  // the raw annotations, in the form that survives a restart
 	values *claim.Balancing  // the parsed annotations
 	source *snapshot.Service // the version that they come from, or nil if they were restored after a restart
 }
 
 // belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
-func (p *serviceAnnotations) belongsTo(uid string) bool {
-	if p == nil {
+func (a *lastGoodAnnotations) belongsTo(uid string) bool {
+	if a == nil {
 		return false
 	}
-	uidUnknown := p.stored.UID == "" || uid == "" // A Service from a manifest file has no UID.
-	return uidUnknown || p.stored.UID == uid
+	uidUnknown := a.stored.UID == "" || uid == "" // A Service from a manifest file has no UID.
+	return uidUnknown || a.stored.UID == uid
 }
 
 // parseAnnotations parses the annotations of a Service. valid is false if any of them is invalid.
@@ -44,24 +44,24 @@ func (st *Stage) parseAnnotations(in map[string]string) (values *claim.Balancing
 func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	if service == nil || len(service.Annotations) == 0 {
 		delete(st.ServiceAnnotations, key)
-		delete(st.lastServices, key)
+		delete(st.lastGoodAnnotations, key)
 		st.AllProblems.Set("service", key.String(), nil)
 		return
 	}
 	values, valid, faults := st.parseAnnotations(service.Annotations)
-	last := st.lastServices[key]
+	lastGood := st.lastGoodAnnotations[key]
 	switch {
 	case valid:
 		stored := &LastGoodService{Key: key, UID: service.UID, Annotations: service.Annotations}
-		last = &serviceAnnotations{stored: stored, values: values, source: service}
-		st.lastServices[key] = last
-	case !last.belongsTo(service.UID): // The annotations are invalid, and this Service has had no valid ones.
-		delete(st.lastServices, key)
-		last = nil
+		lastGood = &lastGoodAnnotations{stored: stored, values: values, source: service}
+		st.lastGoodAnnotations[key] = lastGood
+	case !lastGood.belongsTo(service.UID): // The annotations are invalid, and this Service has had no valid ones.
+		delete(st.lastGoodAnnotations, key)
+		lastGood = nil
 	}
 	st.ServiceAnnotations[key] = nil
-	if last != nil {
-		st.ServiceAnnotations[key] = last.values
+	if lastGood != nil {
+		st.ServiceAnnotations[key] = lastGood.values
 	}
 	var problems []problem.Problem
 	for _, f := range faults {
@@ -69,7 +69,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 		switch {
 		case f.Kind != annotations.Invalid:
 			p = p.AsWarning()
-		case last != nil:
+		case lastGood != nil:
 			p = p.UntilThen(problem.LastGood, "its last good annotations hold")
 		default:
 			p = p.UntilThen(problem.LeftOut, "the Service is balanced as if it had no annotations of ours")
@@ -81,15 +81,15 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 
 // LacksProxyProtocol reports whether the annotations in effect, which may be the last good ones, do not set the PROXY protocol.
 func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
-	last := st.lastServices[service.Key]
-	return last == nil || last.stored.Annotations[annotations.ProxyProtocol] == ""
+	lastGood := st.lastGoodAnnotations[service.Key]
+	return lastGood == nil || lastGood.stored.Annotations[annotations.ProxyProtocol] == ""
 }
 
-// Kept returns the last good annotations that are in force in place of broken ones, sorted by Service.
-func (st *Stage) Kept() (kept []*LastGoodService) {
-	for key, last := range st.lastServices {
-		if last.source != st.Inputs.Services[key] {
-			kept = append(kept, last.stored)
+// LastGoodServices returns the last good annotations that are in force in place of broken ones, sorted by Service.
+func (st *Stage) LastGoodServices() (kept []*LastGoodService) {
+	for key, lastGood := range st.lastGoodAnnotations {
+		if lastGood.source != st.Inputs.Services[key] {
+			kept = append(kept, lastGood.stored)
 		}
 	}
 	slices.SortFunc(kept, func(a, b *LastGoodService) int { return a.Compare(b.Key) })
@@ -100,7 +100,7 @@ func (st *Stage) Kept() (kept []*LastGoodService) {
 func (st *Stage) Restore(kept []*LastGoodService) {
 	for _, service := range kept {
 		if values, valid, _ := st.parseAnnotations(service.Annotations); valid {
-			st.lastServices[service.Key] = &serviceAnnotations{stored: service, values: values}
+			st.lastGoodAnnotations[service.Key] = &lastGoodAnnotations{stored: service, values: values}
 		}
 	}
 }

@@ -33,8 +33,8 @@ type Stage struct {
 
 	serviceReader *annotations.Reader
 	// ServiceAnnotations holds the annotations in effect for each Service. lastGoodAnnotations holds their last good versions.
-	ServiceAnnotations map[snapshot.Key]*claim.Balancing
-	lastServices       map[snapshot.Key]*serviceAnnotations
+	ServiceAnnotations  map[snapshot.Key]*claim.Balancing
+	lastGoodAnnotations map[snapshot.Key]*lastGoodAnnotations
 
 	// These are the lists of the previous build, and the changes since. A removed entry is nil.
 	upstreamList     sorted.List[*model.Upstream]
@@ -47,29 +47,29 @@ type Stage struct {
 // New returns the stage as it is before the first build.
 func New(state *core.State) *Stage {
 	return &Stage{
-		State:              state,
-		upstreams:          map[model.UpstreamID]*upstreamOutput{},
-		upstreamsOfService: collection.Index[snapshot.Key, model.UpstreamID]{},
-		upstreamsOfName:    collection.Index[string, model.UpstreamID]{},
-		dirtyUpstreams:     map[model.UpstreamID]struct{}{},
-		callers:            map[snapshot.Key]int{},
-		Ways:               &reach.Table{},
-		serviceReader:      annotations.NewServiceReader(),
-		ServiceAnnotations: map[snapshot.Key]*claim.Balancing{},
-		lastServices:       map[snapshot.Key]*serviceAnnotations{},
-		changedUpstreams:   map[sorted.Key]*model.Upstream{},
-		changedBackends:    map[sorted.Key]*reach.Backend{},
+		State:               state,
+		upstreams:           map[model.UpstreamID]*upstreamOutput{},
+		upstreamsOfService:  collection.Index[snapshot.Key, model.UpstreamID]{},
+		upstreamsOfName:     collection.Index[string, model.UpstreamID]{},
+		dirtyUpstreams:      map[model.UpstreamID]struct{}{},
+		callers:             map[snapshot.Key]int{},
+		Ways:                &reach.Table{},
+		serviceReader:       annotations.NewServiceReader(),
+		ServiceAnnotations:  map[snapshot.Key]*claim.Balancing{},
+		lastGoodAnnotations: map[snapshot.Key]*lastGoodAnnotations{},
+		changedUpstreams:    map[sorted.Key]*model.Upstream{},
+		changedBackends:     map[sorted.Key]*reach.Backend{},
 	}
 }
 
 // Inherit copies the last good annotations of Services from the stage of another builder.
 func (st *Stage) Inherit(from *Stage) {
-	st.lastServices = maps.Clone(from.lastServices)
+	st.lastGoodAnnotations = maps.Clone(from.lastGoodAnnotations)
 }
 
 // Build builds the upstreams that are new or affected by a change, and drops those that nobody uses.
 func (st *Stage) Build() {
-	st.buildMarked()
+	st.rebuildDirty()
 	st.enforcePeerQuota()
 
 	st.upstreamList = st.upstreamList.Patch(st.changedUpstreams)

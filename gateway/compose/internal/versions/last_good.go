@@ -34,12 +34,12 @@ func (v *Version) StandsInFor(newer *Version) bool {
 	case v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
 		return false
 	}
-	if v.NamedGuards() == newer.NamedGuards() {
+	if v.ChecksFingerprint() == newer.ChecksFingerprint() {
 		return true
 	}
 	// The checks differ, which is safe only if the newer version is public. Even an IP allow-list alone is unsafe, because with
 	// "satisfy: any", a client could bypass it by passing the old login.
-	return newer.NamedGuards() == "" && newer.Clients == nil
+	return newer.ChecksFingerprint() == "" && newer.Clients == nil
 }
 
 // WithProtectionOf returns the last good version v, adjusted to the access control of the newest version. Each path that only the
@@ -49,7 +49,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	if v.Canary != nil { // A canary inherits the access checks of its main Ingress.
 		return v, nil
 	}
-	merger := versionMerger{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
+	merger := versionMerger{newest: newest.Claim, mergedPaths: map[[2]*claim.Path][]claim.Path{}}
 	if newest.Canary != nil { // A canary owns no paths, so all old paths count as removed.
 		merger.newest = &claim.Claim{}
 	}
@@ -85,13 +85,13 @@ type versionMerger struct {
 	newest *claim.Claim
 	// mergedPaths caches the results of mergePaths, because the hosts of a route share one list of paths. The key holds the addresses of
 	// the first old path and the first new path.
-	lists   map[[2]*claim.Path][]claim.Path
-	closed  []claim.Path // the closed paths that were added
-	changed bool         // set if the result differs from the last good version
+	mergedPaths map[[2]*claim.Path][]claim.Path
+	closed      []claim.Path // the closed paths that were added
+	changed     bool         // set if the result differs from the last good version
 }
 
 // mergeHost merges the paths, the default backend (Fallback) and the aliases of one host.
-func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
+func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	firstOrNil := func(paths []claim.Path) *claim.Path {
 		if len(paths) == 0 {
 			return nil
@@ -105,42 +105,42 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 		return []claim.Path{*p}
 	}
 	key := [2]*claim.Path{firstOrNil(oldHost.Paths), firstOrNil(newHost.Paths)}
-	if _, known := c.lists[key]; !known {
-		c.lists[key] = c.mergePaths(oldHost.Paths, newHost.Paths)
+	if _, known := m.mergedPaths[key]; !known {
+		m.mergedPaths[key] = m.mergePaths(oldHost.Paths, newHost.Paths)
 	}
 	// Merge the default backend like a list of at most one path.
-	fallbacks := c.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))
-	host := claim.Host{HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: firstOrNil(fallbacks)}
+	fallbacks := m.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))
+	host := claim.Host{HostKey: oldHost.HostKey, Paths: m.mergedPaths[key], Fallback: firstOrNil(fallbacks)}
 	for _, alias := range oldHost.Aliases {
 		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
 		host.Aliases = append(host.Aliases, alias)
-		c.changed = c.changed || alias.Withdrawn
+		m.changed = m.changed || alias.Withdrawn
 	}
 	// If the newest version has access control, also take its new aliases, so that no public host gets their requests.
 	for _, alias := range newHost.Aliases {
-		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && c.newest.ProtectsAny() {
+		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && m.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
-			c.changed = true
+			m.changed = true
 		}
 	}
 	return host
 }
 
 // mergePaths returns the old paths that are still safe to serve, followed by a closed path for each newly protected one.
-func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
+func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
 	// Index both lists by the requests that each path matches. The newest claim computes the keys for both, so that they are comparable.
-	oldByMatch := c.newest.ByMatch(oldPaths)
-	newByMatch := c.newest.ByMatch(newPaths)
+	oldByMatch := m.newest.ByMatch(oldPaths)
+	newByMatch := m.newest.ByMatch(newPaths)
 	// oldLacksCheck reports whether the newest version protects its path p in a way that the old version does not.
 	oldLacksCheck := func(p *claim.Path) bool {
-		old := oldByMatch[c.newest.KeyOf(p)]
-		if !c.newest.Protects(p) {
+		old := oldByMatch[m.newest.KeyOf(p)]
+		if !m.newest.Protects(p) {
 			return false
 		}
 		if old == nil {
 			return true
 		}
-		hasOtherChecks := p.Guards != "" && p.Guards != old.Guards
+		hasOtherChecks := p.AccessFingerprint != "" && p.AccessFingerprint != old.AccessFingerprint
 		hasNewUnenforceableCheck := p.Filters.UnenforceableReason != "" && old.Filters.UnenforceableReason == ""
 		oldPolicies := old.Filters.AttachedPolicies()
 		newPolicies := p.Filters.AttachedPolicies()
@@ -150,27 +150,27 @@ func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	var closed []claim.Path
 	for i := range newPaths {
 		p := &newPaths[i]
-		isFirstWithMatch := newByMatch[c.newest.KeyOf(p)] == p
+		isFirstWithMatch := newByMatch[m.newest.KeyOf(p)] == p
 		if isFirstWithMatch && oldLacksCheck(p) {
 			closed = append(closed, closedPath(*p, UnservedVersion))
 		}
 	}
 	for _, p := range oldPaths {
-		next := newByMatch[c.newest.KeyOf(&p)] // the same path in the newest version
+		next := newByMatch[m.newest.KeyOf(&p)] // the same path in the newest version
 		switch {
 		case next == nil, p.Regex && !next.Regex: // The path was removed, or is no longer a regex.
 			p.Withdrawn = true
-			c.changed = true
+			m.changed = true
 		case oldLacksCheck(next): // The closed path replaces it.
 			continue
-		case next.Regex && !p.Regex && c.newest.Protects(next): // The protected path has become a regex, which matches more requests.
+		case next.Regex && !p.Regex && m.newest.Protects(next): // The protected path has become a regex, which matches more requests.
 			p.Match = next.Match
-			c.changed = true
+			m.changed = true
 		}
 		merged = append(merged, p)
 	}
-	c.closed = append(c.closed, closed...)
-	c.changed = c.changed || closed != nil
+	m.closed = append(m.closed, closed...)
+	m.changed = m.changed || closed != nil
 	return append(merged, closed...)
 }
 
@@ -183,22 +183,22 @@ func closedPath(p claim.Path, why string) claim.Path {
 		filters.Attached = &claim.Attached{Names: attached.Names, Guards: attached.Guards, Closed: why}
 	}
 	return claim.Path{
-		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: filters, Settings: &claim.Settings{},
+		Position: p.Position, Match: p.Match, AccessFingerprint: p.AccessFingerprint, Filters: filters, Settings: &claim.Settings{},
 		DelegatedPrefixes: p.DelegatedPrefixes,
 		Backend:           claim.Backend{Invalid: why},
-		Broken:            why, // the rule's reason
+		UnservableReason:  why, // the rule's reason
 	}
 }
 
 // WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that wanted selects. It is used if
 // some of v's protected paths may be unreadable. Their requests then fail, instead of falling through to a public route.
-func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *Version {
-	if before.Canary != nil {
+func (v *Version) WithClosedPathsOf(earlier *Version, wanted func(*claim.Path) bool) *Version {
+	if earlier.Canary != nil {
 		return v
 	}
 	merged := *v.Claim
 	merged.Hosts = slices.Clone(v.Hosts)
-	for _, oldHost := range before.Hosts {
+	for _, oldHost := range earlier.Hosts {
 		// Skip a hostname that a policy does not delegate to this namespace.
 		if protection.WhyHostDenied(v.Delegators, v.Meta.Namespace, oldHost.Name) != "" {
 			continue
@@ -224,7 +224,7 @@ func (v *Version) withClaim(c *claim.Claim) *Version {
 	next := New(c)
 	next.PolicyGuards = v.PolicyGuards
 	next.Delegators = v.Delegators
-	next.NoSolvers = v.NoSolvers
+	next.ACMEDeniedHosts = v.ACMEDeniedHosts
 	return next
 }
 

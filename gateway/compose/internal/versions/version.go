@@ -31,8 +31,8 @@ type Version struct {
 	PolicyGuards string
 	// Delegators are the policies that restrict which hostnames an Ingress may use.
 	Delegators []*edgepolicy.Policy
-	// NoSolvers are the hosts of a route where its namespace may not answer ACME challenges.
-	NoSolvers []model.HostKey
+	// ACMEDeniedHosts are the hosts of a route where its namespace may not answer ACME challenges.
+	ACMEDeniedHosts []model.HostKey
 }
 
 // EachBackendPath visits the paths that name a Service. Paths that several hosts share are visited once.
@@ -76,8 +76,8 @@ func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
 // HasGuards reports whether an Ingress has access control that inspects requests, such as a login, either its own or from a policy.
 func (v *Version) HasGuards() bool { return v.Guards != "" || v.PolicyGuards != "" }
 
-// NamedGuards returns a string that identifies the object's own access checks and the policies that it references.
-func (v *Version) NamedGuards() string {
+// ChecksFingerprint returns a string that identifies the object's own access checks and the policies that it references.
+func (v *Version) ChecksFingerprint() string {
 	guards := v.Guards
 	for _, ref := range v.Policies {
 		// The policies have not been looked up, so assume the strictest kind of check (Selects), which admits only selected clients.
@@ -141,7 +141,7 @@ func New(c *claim.Claim) *Version {
 		for j := range c.Hosts[i].Paths {
 			p := &c.Hosts[i].Paths[j]
 			switch {
-			case p.Unreadable != "" || p.Plain():
+			case p.Unreadable != "" || p.HasOnlyPlainCharacters():
 				continue // The path is already known to be invalid, or has no special characters.
 			case p.Regex:
 				v.Regexes = append(v.Regexes, p.Value)

@@ -110,19 +110,19 @@ type affectedConsumers struct {
 	count int
 }
 
-func (o *affectedConsumers) add(consumer string) {
-	o.count++
-	if o.count == 1 || consumer < o.first {
-		o.first = consumer
+func (c *affectedConsumers) add(consumer string) {
+	c.count++
+	if c.count == 1 || consumer < c.first {
+		c.first = consumer
 	}
 }
 
-func (o *affectedConsumers) warn(parsed *parsedSecret, message string) {
+func (c *affectedConsumers) warn(parsed *parsedSecret, message string) {
 	switch {
-	case o.count == 1:
-		parsed.warnings = append(parsed.warnings, fmt.Sprintf("consumer %s: %s", problem.Quote(o.first), message))
-	case o.count > 1:
-		parsed.warnings = append(parsed.warnings, fmt.Sprintf("consumer %s and %d more: %s", problem.Quote(o.first), o.count-1, message))
+	case c.count == 1:
+		parsed.warnings = append(parsed.warnings, fmt.Sprintf("consumer %s: %s", problem.Quote(c.first), message))
+	case c.count > 1:
+		parsed.warnings = append(parsed.warnings, fmt.Sprintf("consumer %s and %d more: %s", problem.Quote(c.first), c.count-1, message))
 	}
 }
 

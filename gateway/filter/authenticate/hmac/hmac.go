@@ -16,7 +16,7 @@ import (
 
 const (
 	// The names of the entries in the Kubernetes Secret.
-	currentKey, previousKey = "secret", "previous"
+	currentEntry, previousEntry = "secret", "previous"
 
 	// A signing secret that is shorter than this causes a warning.
 	minSafeSecretBytes = 16
@@ -48,7 +48,7 @@ type Conf struct {
 }
 
 // ReadsKey reports whether the method reads an entry of a Secret.
-func ReadsKey(key string) bool { return key == currentKey || key == previousKey }
+func ReadsKey(key string) bool { return key == currentEntry || key == previousEntry }
 
 // Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
@@ -64,16 +64,16 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 
 // Resolve looks up the signing secrets.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
-	secret, err := env.Secret(c.Secret, c.Setting, "the sender's signing secret in the key "+currentKey)
+	secret, err := env.Secret(c.Secret, c.Setting, "the sender's signing secret in the key "+currentEntry)
 	if err != nil {
 		return nil, err
 	}
 	c.Issuer = secret.String()
 	c.Keys = nil
-	for _, name := range []string{currentKey, previousKey} {
+	for _, name := range []string{currentEntry, previousEntry} {
 		text, _ := textfile.Decode(secret.Data[name]) // ignore the error, because a key may be binary
 		value := strings.TrimSpace(string(text))
-		if value == "" && name == previousKey {
+		if value == "" && name == previousEntry {
 			continue
 		}
 		key, err := c.decodeKey(value)

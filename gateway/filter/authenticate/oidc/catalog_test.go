@@ -39,7 +39,7 @@ const (
 // providerCases has a case for each known OpenID provider in package catalog, written from the provider's documentation or source code.
 func providerCases() map[string]providerCase {
 	// This flow gets a refresh token through the scope offline_access. The fallback scopes are tried if the provider rejects the scopes.
-	byScope := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
+	offlineFlow := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
 	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes}
 	const realm = "/realms/REALM/protocol/openid-connect"
 	const tenant = "/TENANT-ID/oauth2/v2.0"
@@ -51,7 +51,7 @@ func providerCases() map[string]providerCase {
 		},
 		"authentik": {
 			discovery{"/application/o/authorize/", "/application/o/token/", "/application/o/SLUG/jwks/", "/end-session/", true},
-			byScope,
+			offlineFlow,
 		},
 		"pocket-id": {
 			discovery{"/authorize", "/api/oidc/token", "/.well-known/jwks.json", "/api/oidc/end-session", true},
@@ -68,10 +68,10 @@ func providerCases() map[string]providerCase {
 			discovery{"/auth", "/token", "/keys", "", true},
 			oidc.Flow{Scopes: groupsScopes, FallbackScopes: []string{basicScopes}, RecheckAfterSeconds: 3600},
 		},
-		"zitadel": {discovery{"/oauth/v2/authorize", "/oauth/v2/token", "/oauth/v2/keys", "/oidc/v1/end_session", true}, byScope},
+		"zitadel": {discovery{"/oauth/v2/authorize", "/oauth/v2/token", "/oauth/v2/keys", "/oidc/v1/end_session", true}, offlineFlow},
 		"entra": {
 			discovery{tenant + "/authorize", tenant + "/token", "/TENANT-ID/discovery/v2.0/keys", tenant + "/logout", true},
-			oidc.Flow{Scopes: byScope.Scopes, FallbackScopes: byScope.FallbackScopes, ExpectsRefresh: true, LoginHint: "preferred_username"},
+			oidc.Flow{Scopes: offlineFlow.Scopes, FallbackScopes: offlineFlow.FallbackScopes, ExpectsRefresh: true, LoginHint: "preferred_username"},
 		},
 		"google": {
 			discovery{"/o/oauth2/v2/auth", "https://oauth2.googleapis.com/token", "https://www.googleapis.com/oauth2/v3/certs", "", false},
@@ -86,12 +86,12 @@ func providerCases() map[string]providerCase {
 		},
 		"okta-custom": {
 			discovery{"/oauth2/default/v1/authorize", "/oauth2/default/v1/token", "/oauth2/default/v1/keys", "/logout", true},
-			byScope,
+			offlineFlow,
 		},
 		"auth0": {
 			discovery{"/authorize", "/oauth/token", "/.well-known/jwks.json", "", true},
 			oidc.Flow{
-				Scopes: byScope.Scopes, FallbackScopes: byScope.FallbackScopes, ExpectsRefresh: true,
+				Scopes: offlineFlow.Scopes, FallbackScopes: offlineFlow.FallbackScopes, ExpectsRefresh: true,
 				Logout: &oidc.Logout{URL: "https://example.eu.auth0.com/v2/logout", ReturnParameter: "returnTo"},
 			},
 		},
@@ -118,8 +118,8 @@ func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenti
 	w := &blocktest.World{
 		Secrets: map[string]map[string]string{"sso": {"clientID": "edge", "clientSecret": longSecret}},
 		Fetched: &snapshot.Provider{Endpoints: snapshot.ProviderEndpoints{
-			Authorization: absolute(d.authorization), Token: absolute(d.token), Keys: absolute(d.keys),
-			EndSession: absolute(d.endSession), Offline: d.listsOffline,
+			Authorization: absolute(d.authorization), Token: absolute(d.token), JWKS: absolute(d.keys),
+			EndSession: absolute(d.endSession), SupportsOfflineAccess: d.listsOffline,
 		}},
 	}
 	filters, err := w.Resolve(t, authenticate.Kind(), fmt.Sprintf("[{oidc: {issuer: %q, secret: sso, %s}}]", issuer, fields))

@@ -142,7 +142,7 @@ func isReservedParameter(name string) bool {
 func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints) Flow {
 	entry := catalog.Named(o.provider)
 	if o.provider == "" {
-		entry = catalog.Recognize(issuer, endpoints.Token, endpoints.Keys)
+		entry = catalog.Recognize(issuer, endpoints.Token, endpoints.JWKS)
 	}
 	// "Offline" means asking for a refresh token. Providers expect either extra parameters or the scope offline_access for that.
 	var offline bool
@@ -152,7 +152,7 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	case entry.Refresh == catalog.RefreshByParameters:
 		offline = true
 	case entry.Refresh == catalog.RefreshByScope:
-		offline = endpoints.Offline // set if the discovery document offers the scope
+		offline = endpoints.SupportsOfflineAccess // set if the discovery document offers the scope
 	}
 	recheckAfter := cmp.Or(o.recheckAfter, entry.RecheckAfter, catalog.DefaultRecheckAfter)
 	if o.recheckDeadline != 0 {

@@ -132,7 +132,7 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	endpoints := fetched.Endpoints
 	p.Pending = fetched.Pending()
 	p.Keys = fetched.Keys
-	p.JWKS = r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
+	p.JWKS = r.resolveEndpoint(cmp.Or(endpoints.JWKS, s.spec.KeysURL))
 	// Also hash the time at which the keys came into use, so that KeysID does not repeat if the provider returns to earlier keys.
 	hashed := fmt.Append(nil, id, fetched.KeysSince)
 	hashed = filter.Append(hashed, p.Keys)
@@ -140,10 +140,10 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.AuthorizationURL = endpoints.Authorization
 	p.EndSessionURL = endpoints.EndSession
 	p.AuthMethods = endpoints.AuthMethods
-	p.Offline = endpoints.Offline
-	p.Token = r.endpoint(endpoints.Token)
-	p.UserInfo = r.endpoint(endpoints.UserInfo)
-	p.Revocation = r.endpoint(endpoints.Revocation)
+	p.Offline = endpoints.SupportsOfflineAccess
+	p.Token = r.resolveEndpoint(endpoints.Token)
+	p.UserInfo = r.resolveEndpoint(endpoints.UserInfo)
+	p.Revocation = r.resolveEndpoint(endpoints.Revocation)
 
 	// Warn if the last fetch has failed, or if the token endpoint is on a server that must not be contacted.
 	reason := fetched.Err
@@ -185,7 +185,7 @@ func (r resolver) addServer(u URL) []problem.Problem {
 }
 
 // resolveEndpoint converts a URL to the form in which the proxy calls it. It returns nil for "", and for a URL that may not be called.
-func (r resolver) endpoint(text string) *Endpoint {
+func (r resolver) resolveEndpoint(text string) *Endpoint {
 	u, err := ParseURL(text)
 	if err != nil {
 		return nil

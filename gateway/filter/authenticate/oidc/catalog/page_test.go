@@ -128,9 +128,9 @@ func logoutText(l *Logout) string {
 	if l == nil {
 		return standard
 	}
-	own := fmt.Sprintf("%s with the parameter %s", codeList(path.Join("/", l.Path)), codeList(l.ReturnParameter))
+	nonStandard := fmt.Sprintf("%s with the parameter %s", codeList(path.Join("/", l.Path)), codeList(l.ReturnParameter))
 	if l.PreferStandard {
-		return standard + "; otherwise " + own
+		return standard + "; otherwise " + nonStandard
 	}
-	return own
+	return nonStandard
 }
