@@ -76,14 +76,16 @@ func (checker *checker) validateGateways(c *Config) {
 			case slices.ContainsFunc(c.IngressClasses, classHasAddress):
 				checker.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
 			case g.Exclusive && c.Publishes(address):
-				checker.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", address)
+				checker.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address",
+					address)
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				checker.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // valid
 			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
 			// status, which headgate does not write in shadow mode.
 			case g.Shadow || !c.LoadBalancer.Enabled():
-				checker.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", address)
+				checker.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
+					address)
 			}
 		}
 	}
@@ -149,7 +151,8 @@ func (checker *checker) validateReplaced(c *Config, key string, r Replaced) {
 		checker.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
 			r.Annotation, foreign.ReferredKind(r.Annotation))
 	default:
-		checker.requireMatch(key+".annotation", r.Annotation, annotationName, "the name of an annotation: write one such as haproxy.org/allow-list")
+		checker.requireMatch(key+".annotation", r.Annotation, annotationName,
+			"the name of an annotation: write one such as haproxy.org/allow-list")
 	}
 }
 

@@ -93,5 +93,6 @@ func (checker *checker) validateGlobalAuth(c *Config) {
 			checker.fail("globalAuth."+s.key, "%v", err)
 		}
 	}
-	checker.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
+	checker.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath,
+		"a path prefix: write one that begins with '/' and has no spaces")
 }

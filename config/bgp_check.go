@@ -50,7 +50,8 @@ func (checker *checker) validateBGP(c *Config) {
 			sharesPool := slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
 			sharesAddresses := sharesVIP || sharesPool
 			if sharesAddresses && a.mode() != earlier.mode() { // the mode is the key `from`: which hosts announce
-				checker.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both", j, earlier.mode())
+				checker.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both",
+					j, earlier.mode())
 			}
 		}
 	}
@@ -82,7 +83,8 @@ func (checker *checker) validateBGPPeer(key string, p BGPPeer) {
 	hasRoutingOptions := p.Multihop || p.Source != ""
 	switch {
 	case p.Interface != "" && p.Address != "":
-		checker.fail(key+".interface", "the peer has both an address and an interface: keep the address, or only the interface for unnumbered BGP")
+		checker.fail(key+".interface",
+			"the peer has both an address and an interface: keep the address, or only the interface for unnumbered BGP")
 	case p.Interface != "" && hasRoutingOptions:
 		checker.fail(key+".interface", "an unnumbered peer is reached directly, from a link-local address: remove multihop and source")
 	case p.Interface != "":
@@ -133,7 +135,8 @@ func (checker *checker) validateBGPTimers(key string, p BGPPeer) {
 func (checker *checker) validateBGPPassword(key string, p BGPPeer) {
 	// The message does not quote the value, because the user may have pasted the password instead of its path.
 	if p.PasswordFile != "" && !safePath.MatchString(p.PasswordFile) {
-		checker.fail(key+".passwordFile", "this is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/bgp.password")
+		checker.fail(key+".passwordFile",
+			"this is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/bgp.password")
 	}
 	if p.TCPAO == (TCPAO{}) {
 		return
@@ -166,7 +169,8 @@ func (checker *checker) validateBGPSelection(key string, a BGPAdvertisement, c *
 	for i, name := range a.Peers {
 		// With MetalLB, the peer may be defined in the cluster, so its name cannot be checked here.
 		if c.LoadBalancer.MetalLBNamespace == "" && !slices.ContainsFunc(c.BGP.Peers, func(p BGPPeer) bool { return p.name() == name }) {
-			checker.fail(fmt.Sprintf("%s.peers[%d]", key, i), "%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
+			checker.fail(fmt.Sprintf("%s.peers[%d]", key, i),
+				"%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
 		}
 	}
 	checker.requireEachMatches(key+".hosts", a.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")

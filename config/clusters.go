@@ -96,7 +96,8 @@ func (checker *checker) completeHomeCluster(key string, c *Config, home *Cluster
 	case home.Kubeconfig == "" || c.Kubeconfig == "": // a flag such as --manifests replaces the home's kubeconfig
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
-		checker.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key", home.Kubeconfig, c.Kubeconfig)
+		checker.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",
+			home.Kubeconfig, c.Kubeconfig)
 	}
 }
 

@@ -77,7 +77,8 @@ func (checker *checker) validateControlPlane(c *Config) {
 		return
 	}
 	if len(plane.Nodes) == 0 || len(plane.Nodes) > maxControlPlaneNodes {
-		checker.fail(section+"nodes", "the list has %d nodes: write 1 to %d addresses, such as [192.0.2.21]", len(plane.Nodes), maxControlPlaneNodes)
+		checker.fail(section+"nodes", "the list has %d nodes: write 1 to %d addresses, such as [192.0.2.21]",
+			len(plane.Nodes), maxControlPlaneNodes)
 	}
 	var seen []netip.Addr
 	for i, text := range plane.Nodes {

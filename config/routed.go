@@ -42,7 +42,8 @@ func (checker *checker) validateRoutedBlocks(section *VIP) {
 		via, _ := netip.ParseAddr(block.Via) // an invalid address matches no VIP, and is reported below
 		isVia := func(text string) bool { vip, err := ParseVIP(text); return err == nil && vip.Addr() == via }
 		if !slices.ContainsFunc(section.All(), func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }) {
-			checker.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s", block.Via, to)
+			checker.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s",
+				block.Via, to)
 		} else if via.Is4() != to.Addr().Is4() {
 			checker.fail(key+".via", "%s and %s are of different families: write a VIP of the same family", via, to)
 		}

@@ -148,7 +148,8 @@ func (checker *checker) validateSources(c *Config) {
 
 func (checker *checker) validateControllerIdentity(c *Config) {
 	checker.requireMatch("ingressClass", c.IngressClass, className, "a class name: write letters, digits, '-', '_' and '.', such as headgate")
-	checker.requireEachMatches("controllerNames", c.ControllerNames, controller, "a controller name: write domain/path, such as headgate.io/ingress")
+	checker.requireEachMatches("controllerNames", c.ControllerNames, controller,
+		"a controller name: write domain/path, such as headgate.io/ingress")
 	if len(c.ControllerNames) == 0 {
 		checker.fail("controllerNames", "the list is empty: write [headgate.io/ingress] or leave out the key")
 	}
@@ -204,7 +205,8 @@ func (checker *checker) validateProxy(p *Proxy) {
 		checker.fail("proxy.stopWithDaemon", "true needs proxy.mode managed: an external proxy is stopped by systemd")
 	}
 	if p.Binary != "" {
-		checker.requireMatch("proxy.binary", p.Binary, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx")
+		checker.requireMatch("proxy.binary", p.Binary, safePath,
+			"an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx")
 	}
 	checker.requireEachMatches("proxy.modules", p.Modules, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
@@ -303,7 +305,8 @@ func (checker *checker) validateAccessLog(a *AccessLog) {
 }
 
 func (checker *checker) validateDirectories(c *Config) {
-	checker.requireMatch("pluginDir", c.PluginDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
+	checker.requireMatch("pluginDir", c.PluginDir, safePath,
+		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
 	if c.GeoIPDatabase != "" {
 		checker.requireMatch("geoipDatabase", c.GeoIPDatabase, safePath,
 			"an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")

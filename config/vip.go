@@ -325,8 +325,9 @@ func (checker *checker) validateVIPHook(c *Config) {
 	checker.requireMatch("vip.hook[0]", c.VIP.Hook[0], safePath,
 		"an absolute path of letters, digits and ._+-: write the program first, such as /etc/headgate/assign-ip")
 	if c.VIP.KeepFlows < minKeepFlowsWithHook {
-		checker.fail("vip.keepFlows", "%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
-			"write %s or more", c.VIP.KeepFlows, minKeepFlowsWithHook)
+		checker.fail("vip.keepFlows",
+			"%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
+				"write %s or more", c.VIP.KeepFlows, minKeepFlowsWithHook)
 	}
 }
 
@@ -362,14 +363,16 @@ func (checker *checker) requireLoopback(key, listen string, suggestedPort int) {
 	if err != nil || a.Port() == 0 {
 		checker.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, suggestedPort)
 	} else if !a.Addr().IsLoopback() {
-		checker.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen", listen, a.Port())
+		checker.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen",
+			listen, a.Port())
 	}
 }
 
 func (checker *checker) validateVIPGroups(section *VIP) {
 	for i, g := range section.Groups {
 		key := fmt.Sprintf("vip.groups[%d]", i)
-		checker.requireMatch(key+".name", g.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
+		checker.requireMatch(key+".name", g.Name, groupName,
+			"a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
 		if g.Priority != 0 {
 			requireInRange(checker, key+".priority", g.Priority, 1, 254)
 		}

@@ -86,7 +86,8 @@ func brokenStatus() Status {
 	s.StateLog.Error = "no space left on device"
 	s.VIPProcess, s.StreamProcess = &Process{PID: 43, Version: "v1.2.2"}, &Process{Error: "it is not running"}
 	s.Health = Health{
-		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1, // results of health checks
+		// results of health checks
+		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1,
 		WentDown: 4, CameUp: 1,
 	}
 	// Many objects have vanished at once, so the loss guard keeps serving them for a while.

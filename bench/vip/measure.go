@@ -350,7 +350,8 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.results.name, key, ipv4, ipv6)
 	if !r.results.bgp { // With BGP, all hosts always have the address.
 		result.splitBrain = append(result.splitBrain,
-			max(r.addressWatcher.Ownership(t, viplab.Web4(), began).LongestOverlap, r.addressWatcher.Ownership(t, viplab.Web6(), began).LongestOverlap))
+			max(r.addressWatcher.Ownership(t, viplab.Web4(), began).LongestOverlap,
+				r.addressWatcher.Ownership(t, viplab.Web6(), began).LongestOverlap))
 	}
 	if ipv4.Lasting || ipv6.Lasting {
 		result.unfinished++

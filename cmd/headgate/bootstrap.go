@@ -143,7 +143,9 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 }
 
 // writeKubeconfigs writes one kubeconfig for all edge hosts, or one for each host in --hosts.
-func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, account rbac.Account) error {
+func (f *bootstrapFlags) writeKubeconfigs(
+	ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, account rbac.Account,
+) error {
 	write := func(host, path, advice string) error {
 		text, err := cluster.Kubeconfig(ctx, account, host, f.server, f.lifetime)
 		if err != nil {
@@ -162,7 +164,8 @@ func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer,
 		return fmt.Errorf("--out: %w", err)
 	}
 	for _, host := range f.hosts {
-		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s", host, account.Namespace, clustersetup.HostSecret(account, host))
+		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s",
+			host, account.Namespace, clustersetup.HostSecret(account, host))
 		if err := write(host, f.kubeconfigPath(host), advice); err != nil {
 			return err
 		}

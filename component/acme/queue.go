@@ -11,8 +11,8 @@ import (
 // These constants limit concurrent ACME orders. They apply separately to each lane (see below), and one namespace may use at most half
 // of each limit.
 const (
-	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just waiting
-	// for the CA or for DNS, which can take up to an hour.
+	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just
+	// waiting for the CA or for DNS, which can take up to an hour.
 	maxStartingOrders = 16
 	startupPhase      = 2 * time.Second
 	// maxOpenOrders limits all orders in progress, including the waiting orders.

@@ -63,7 +63,9 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 	if h.Private {
 		return c, nil
 	}
-	monitor := &Monitor{host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1)}
+	monitor := &Monitor{
+		host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1),
+	}
 	monitor.clusters = manager
 	monitor.tracker = served.NewTracker(time.Now(), served.Memory{})
 	c.Tasks = []component.Task{{Start: monitor.load, Run: monitor.observe}, {Run: monitor.exchange}, {Run: monitor.saveLoop}}

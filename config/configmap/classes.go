@@ -21,7 +21,8 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 			continue
 		}
 		ofClass := &classApplier{name: class.Name, applier: applier{
-			file: r.file, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys, namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
+			file: r.file, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
+			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
 		}}
 		ofClass.apply(class.ConfigMap, verify)
 		ofClass.reportConflicts(r.Config)

@@ -37,7 +37,8 @@ type kernel struct {
 func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
 	k := &kernel{
 		addresses: addresses, markerFile: markerFile, longLifetime: longLifetime, log: log,
-		hasIPv4VIPs: map[string]bool{}, slash32VIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{},
+		hasIPv4VIPs: map[string]bool{}, slash32VIPs: map[string]netip.Addr{}, muteReasons: map[string]string{},
+		muteStates:   map[string]muteState{},
 		recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
 	}
 	k.recheckTimer.Stop() // muteReason starts it when needed.

@@ -108,7 +108,8 @@ type placement struct {
 func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addresses map[netip.Addr]string) *placement {
 	p := &placement{
 		network: &nat.Network{Links: host.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
-		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{}, gatewayAddresses: map[netip.Addr]bool{},
+		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
+		gatewayAddresses: map[netip.Addr]bool{},
 	}
 	host.Networks = slices.Clone(host.Networks)
 	configured := c.VIP.All()

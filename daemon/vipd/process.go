@@ -186,8 +186,9 @@ func (p *Process) openMembers() error {
 	p.proxyHealth.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Yield:   p.throttle.yield,
-		Cluster: gossipConfig.Cluster, Host: p.host, Bind: gossipConfig.Listen, Peers: gossipConfig.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
-		MTU: gossipConfig.MTU, JoinInterval: time.Second, OnKeys: keys.setSecrets, Log: p.log.With("component", "gossip"),
+		Cluster: gossipConfig.Cluster, Host: p.host, Bind: gossipConfig.Listen, Peers: gossipConfig.Peers, Secrets: secrets,
+		Keyring: p.paths.Keyring,
+		MTU:     gossipConfig.MTU, JoinInterval: time.Second, OnKeys: keys.setSecrets, Log: p.log.With("component", "gossip"),
 	})
 	if err != nil {
 		return err

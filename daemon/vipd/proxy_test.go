@@ -77,7 +77,8 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond,
 		},
 		"starved too long": {
-			fakeProxy{delay: neverResponds}, starved, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"}, time.Second,
+			fakeProxy{delay: neverResponds}, starved, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			time.Second,
 		},
 		"full": {
 			fakeProxy{err: luapush.ErrFull}, hung, speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}, 0,

@@ -74,7 +74,8 @@ type Of[S any] struct {
 	// ImpliesRestriction marks a dependent annotation whose presence shows that access is meant to be restricted.
 	// If the annotation in Needs is missing, the paths fail closed.
 	ImpliesRestriction bool
-	// DefaultIfInvalid means that an invalid value causes a warning, and the default is used. It is set where ingress-nginx also uses the default.
+	// DefaultIfInvalid means that an invalid value causes a warning, and the default is used.
+	// It is set where ingress-nginx also uses the default.
 	DefaultIfInvalid bool
 	// ClampToMax means that a value above the maximum causes a warning, and the maximum is used. It is set where ingress-nginx has no maximum.
 	ClampToMax bool

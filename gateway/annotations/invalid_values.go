@@ -61,7 +61,8 @@ func (r *Reader) handleParseError(annotation Annotation, err error, annotations 
 
 func (o Of[S]) invalidFault(fullName string, err error) Fault {
 	return Fault{
-		Name: fullName, Kind: Invalid, FailsClosed: o.RestrictsAccess, Message: "annotation " + fullName + ": " + withExample(err.Error(), o.Example),
+		Name: fullName, Kind: Invalid, FailsClosed: o.RestrictsAccess,
+		Message: "annotation " + fullName + ": " + withExample(err.Error(), o.Example),
 	}
 }
 

@@ -76,8 +76,9 @@ func proxySSLFamily() []Annotation {
 		Parse:          OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
 		NoEffectReason: requiresProxySSLSecret,
 	}, {
-		Name:             "proxy-ssl-verify-depth",
-		Doc:              "Maximum number of intermediate authorities between the certificate of an endpoint and one in ca.crt, with proxy-ssl-verify.",
+		Name: "proxy-ssl-verify-depth",
+		Doc: "Maximum number of intermediate authorities between the certificate of an endpoint and one in ca.crt, " +
+			"with proxy-ssl-verify.",
 		Values:           NumberValues(1, MaxVerifyDepth),
 		Default:          "1",
 		Example:          "2",

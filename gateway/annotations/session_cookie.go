@@ -21,9 +21,11 @@ const (
 // sessionCookieFamily declares the Ingress annotations that configure the cookie for sticky sessions (`affinity: cookie`).
 func sessionCookieFamily() []Annotation {
 	return []Annotation{{
-		Name:             "session-cookie-name",
-		Doc:              "Name of the cookie of affinity. Other paths of the same host with the same name share the cookie if its path permits it.",
-		Values:           fmt.Sprintf("a token (RFC 6265): letters, digits and !#%%&'*+-.^_`~ without spaces; at most %d bytes", maxCookieNameBytes),
+		Name: "session-cookie-name",
+		Doc: "Name of the cookie of affinity. Other paths of the same host with the same name share the cookie " +
+			"if its path permits it.",
+		Values: fmt.Sprintf("a token (RFC 6265): letters, digits and !#%%&'*+-.^_`~ without spaces; at most %d bytes",
+			maxCookieNameBytes),
 		Default:          "INGRESSCOOKIE",
 		Example:          "route",
 		Risk:             Medium,
@@ -41,7 +43,8 @@ func sessionCookieFamily() []Annotation {
 		Name: "session-cookie-path",
 		Doc: "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: " +
 			"for such paths the default is \"/\".",
-		Values:           fmt.Sprintf("a path that begins with \"/\", without spaces, \";\" and control bytes; at most %d bytes", maxCookiePathBytes),
+		Values: fmt.Sprintf("a path that begins with \"/\", without spaces, \";\" and control bytes; at most %d bytes",
+			maxCookiePathBytes),
 		Default:          "the path of the rule",
 		Example:          "/shop",
 		Risk:             Medium,

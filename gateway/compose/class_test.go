@@ -65,7 +65,8 @@ func TestTheDefaultClass(t *testing.T) {
 	}{
 		"ours": {classes: []*snapshot.IngressClass{ours}, wantServed: "manifest"},
 		"ours, one served before": {
-			classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1, suggestedClass: "edge",
+			classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, wantServed: "manifest old", wantWarnings: 1,
+			suggestedClass: "edge",
 		},
 		"ours, one served by a host": {
 			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, wantServed: "manifest old",
@@ -82,8 +83,10 @@ func TestTheDefaultClass(t *testing.T) {
 		"somebody else's": {
 			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true},
 		},
-		"none":                               {servedBefore: []snapshot.Key{old}, wantServed: "old", wantWarnings: 1, suggestedClass: "headgate"},
-		"somebody else's, watchWithoutClass": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, wantServed: "manifest old older"},
+		"none": {servedBefore: []snapshot.Key{old}, wantServed: "old", wantWarnings: 1, suggestedClass: "headgate"},
+		"somebody else's, watchWithoutClass": {
+			classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, wantServed: "manifest old older",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			options := composetest.Defaults()

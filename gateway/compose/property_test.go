@@ -312,7 +312,9 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			scratch.inherit(builder)
 			got, want := builder.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
-			if kept := builder.LastGood(); !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) || !slices.Equal(kept.PeerSecrets, builder.certs.LastGoodBackendSecrets()) {
+			kept := builder.LastGood()
+			if !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) ||
+				!slices.Equal(kept.PeerSecrets, builder.certs.LastGoodBackendSecrets()) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
 			w.randomizeHealth(t, got.Checks.Slice())

@@ -18,7 +18,8 @@ type hostTLS struct {
 	hosts map[serverKey][]model.HostName
 	// authorities has a "host=CA ID" entry for each of those hosts, for use by Lua.
 	authorities []name
-	// sessionCacheSuffix is a suffix for the name of the TLS session cache. It changes whenever client verification changes, which empties the cache.
+	// sessionCacheSuffix is a suffix for the name of the TLS session cache.
+	// It changes whenever client verification changes, which empties the cache.
 	// It is "" if no client is verified.
 	sessionCacheSuffix name
 	files              []File // the CA and CRL files that nginx.conf references

@@ -149,7 +149,9 @@ func (c conf) writeTLSSettings(w *writer) {
 	if t.SessionCacheBytes > 0 {
 		// The cache's name changes with the client CAs, which empties it. Otherwise a resumed session would stay verified
 		// against outdated CAs and revocation lists.
-		w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessionCacheSuffix, literal(":"), formatSize(t.SessionCacheBytes)})
+		w.directive("ssl_session_cache", join{
+			literal("shared:headgate_tls"), c.hostTLS.sessionCacheSuffix, literal(":"), formatSize(t.SessionCacheBytes),
+		})
 	}
 	w.directive("ssl_session_timeout", formatDuration(t.SessionTimeout))
 	w.lines(onOff("ssl_session_tickets", c.issuesTickets()))

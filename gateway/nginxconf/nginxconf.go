@@ -103,8 +103,9 @@ func Render(m *model.Model, layout Layout) (Config, error) {
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
 	config := Config{
-		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: input.logPhase, Passthrough: input.passthrough,
-		Globals: input.hashGlobalSettings(),
+		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: input.logPhase,
+		Passthrough: input.passthrough,
+		Globals:     input.hashGlobalSettings(),
 	}
 	// Render each profile's location again on its own, to hash it separately.
 	for _, p := range input.profiles {

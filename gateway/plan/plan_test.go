@@ -149,7 +149,8 @@ func TestDelta(t *testing.T) {
 			func(a *Applied, _ *Desired) { a.Known = false }, Delta{}, true},
 		"an upstream changed": {
 			func(_ *Applied, d *Desired) { putObject(d, newObject("upstream/u", "hash-v", "v")) },
-			Delta{AddBodies: []Body{{"hash-v", []byte("v")}}, SetPointers: []Pointer{{"upstream/u", "hash-v"}}, DeleteBodies: []string{"hash-u"}}, true},
+			Delta{AddBodies: []Body{{"hash-v", []byte("v")}}, SetPointers: []Pointer{{"upstream/u", "hash-v"}}, DeleteBodies: []string{"hash-u"}},
+			true},
 		"an empty dict gets upstreams before hosts": {
 			func(a *Applied, _ *Desired) { a.Pointers, a.Bodies = nil, nil },
 			Delta{AddBodies: []Body{{"hash-a", []byte("a")}, {"hash-u", []byte("u")}},
@@ -162,8 +163,10 @@ func TestDelta(t *testing.T) {
 				d.State = luastate.NewState(newObject("host/b", "hash-a", "a"), newObject("host/c", "hash-n", "n"),
 					newObject("host/d", "hash-n", "n"), newObject("upstream/u", "hash-u", "u"))
 			},
-			Delta{AddBodies: []Body{{"hash-n", []byte("n")}}, SetPointers: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
-				DeletePointers: []string{"host/a"}}, true},
+			Delta{
+				AddBodies: []Body{{"hash-n", []byte("n")}}, SetPointers: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
+				DeletePointers: []string{"host/a"},
+			}, true},
 		"a body left by an aborted push is dropped": {
 			func(a *Applied, _ *Desired) { a.Bodies["orphan"] = 0 }, Delta{DeleteBodies: []string{"orphan"}}, true},
 		"a pointer without its body": {

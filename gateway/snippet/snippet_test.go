@@ -23,8 +23,8 @@ func outcome(findings []Finding) string {
 	return "whole"
 }
 
-// outcomesBySnippet maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the cases
-// with "\n", a semicolon is missing.
+// outcomesBySnippet maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the
+// cases with "\n", a semicolon is missing.
 var outcomesBySnippet = map[string]string{
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",

@@ -168,7 +168,8 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 // mere note.
 func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 	finding := report.Finding{
-		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(linted.Field, linted.Message),
+		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name),
+		Message: problem.Text(linted.Field, linted.Message),
 	}
 	// Choose the level. linted.Missing is the referenced object that lint did not find, if that is the cause.
 	reason := problem.Reason(linted.Reason)

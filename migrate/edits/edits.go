@@ -139,7 +139,8 @@ func (d document) source() string {
 	return name
 }
 
-// hasFewerClosedRulesThan reports whether an edited object has fewer rules that fail closed than the generated object. It ignores YAML comments.
+// hasFewerClosedRulesThan reports whether an edited object has fewer rules that fail closed than the generated object.
+// It ignores YAML comments.
 func (d document) hasFewerClosedRulesThan(generated document) bool {
 	// A rule fails closed by referencing the policy with the name ClosedPolicy.
 	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }

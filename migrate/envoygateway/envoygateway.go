@@ -108,7 +108,9 @@ type conversion struct {
 }
 
 func convert(base *framework.Conversion) {
-	c := conversion{Conversion: base, appliedPolicies: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
+	c := conversion{
+		Conversion: base, appliedPolicies: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{},
+	}
 	c.trustedProxyCIDRs = c.trustedProxies()
 	// First convert the settings that apply to whole Gateways.
 	for _, o := range c.Objects("EnvoyProxy") {

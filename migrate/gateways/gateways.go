@@ -119,7 +119,8 @@ func (layout *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host str
 	}
 	layout.routeNamespaces[i] = append(layout.routeNamespaces[i], namespaces...)
 	ref := &gatewayv1.ParentReference{
-		Namespace: new(gatewayv1.Namespace(layout.Key.Namespace)), Name: gatewayv1.ObjectName(layout.parentName(i)), SectionName: new(layout.listeners[i].Name),
+		Namespace: new(gatewayv1.Namespace(layout.Key.Namespace)), Name: gatewayv1.ObjectName(layout.parentName(i)),
+		SectionName: new(layout.listeners[i].Name),
 	}
 	if i >= maxListeners {
 		ref.Kind = new(gatewayv1.Kind("ListenerSet"))

@@ -140,7 +140,9 @@ func (f *Files) Documents() []Document { return f.documents }
 func (f *Files) readLooseFile(file string, found *notes) {
 	// If the user has also added a kustomization in the same folder, a file that it does not list is not deployed. Standard input belongs
 	// to no folder.
-	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool { return f.displayNames[name] != "" })
+	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool {
+		return f.displayNames[name] != ""
+	})
 	if !folderHasKustomization || f.displayNames[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, found)...)
 	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {

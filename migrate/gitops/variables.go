@@ -44,8 +44,8 @@ func (f *Files) placeholderFor(name string) string {
 	return f.placeholders[name]
 }
 
-// formatPlaceholder returns placeholder number n. Placeholders have a fixed width, so that none is a prefix of another. The addresses come from
-// the benchmarking range of RFC 2544.
+// formatPlaceholder returns placeholder number n. Placeholders have a fixed width, so that none is a prefix of another. The addresses
+// come from the benchmarking range of RFC 2544.
 func formatPlaceholder(name string, n int) string {
 	switch {
 	case emailName.MatchString(name):

@@ -181,5 +181,7 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if !slashIsCaptured && !strings.HasSuffix(fixedPart, "/") {
 		return nil
 	}
-	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(fixedPart)))}
+	return &gatewayv1.HTTPPathModifier{
+		Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(fixedPart))),
+	}
 }

@@ -150,7 +150,8 @@ func (t *translation) addSettingValues(from framework.Field, key string, values 
 
 func convert(c *framework.Conversion) {
 	t := &translation{
-		Conversion: c, middlewareSteps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{}, idleReasons: map[*framework.Object][]string{},
+		Conversion: c, middlewareSteps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{},
+		idleReasons:  map[*framework.Object][]string{},
 		mtlsGateways: map[string]string{}, http1Ports: map[servicePort]bool{}, dnsNames: map[snapshot.Key][]string{},
 		merged: map[*framework.Object]bool{},
 	}

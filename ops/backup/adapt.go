@@ -240,7 +240,8 @@ func (adapter *adapter) interfaceFor(key, old string) string {
 	case adapter.options.Interface != "":
 		return adapter.options.Interface
 	}
-	adapter.errs = append(adapter.errs, fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, old))
+	adapter.errs = append(adapter.errs,
+		fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, old))
 	return old
 }
 

@@ -32,7 +32,10 @@ import (
 // formats the value, or passes on the error.
 func parts() []part {
 	return []part{
-		{"version.json", func(_ context.Context, bundler *collector) ([]byte, error) { return indentedJSON(bundler.Version, nil) }, (*scrubber).scrubText},
+		{
+			"version.json", func(_ context.Context, bundler *collector) ([]byte, error) { return indentedJSON(bundler.Version, nil) },
+			(*scrubber).scrubText,
+		},
 		{"host.txt", collectHostInfo, (*scrubber).scrubText},
 		{"config.txt", func(_ context.Context, bundler *collector) ([]byte, error) {
 			return describeConfig(bundler.scrubber, bundler.Config, bundler.File)

@@ -95,7 +95,9 @@ func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults c
 }
 
 // buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
-func (r *checker) buildFrom(ctx context.Context, objects *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+func (r *checker) buildFrom(
+	ctx context.Context, objects *snapshot.Snapshot,
+) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	var lastGoodObjects compose.PersistentState
 	var lastGoodSettings configmap.Kept

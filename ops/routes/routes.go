@@ -131,8 +131,8 @@ func (t Table) unavailableReason(route *model.Route) string {
 	return ""
 }
 
-// ClosedReason returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A path
-// is closed if its route is unavailable, or if serving it would bypass the access check of another object.
+// ClosedReason returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A
+// path is closed if its route is unavailable, or if serving it would bypass the access check of another object.
 func (t Table) ClosedReason(key traffic.RouteKey) string {
 	for _, host := range t.Model.Hosts {
 		if string(host.Name) != key.Host {

@@ -51,7 +51,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 		status.Revision = admin.Revision{Desired: loop.Proxy.Revision, Applied: loop.Proxy.Revision}
 		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.StoredState.Pushed}
 		status.Counts = admin.Counts{
-			Hosts: reports.StoredState.Hosts, Routes: reports.StoredState.Routes, Upstreams: reports.StoredState.Upstreams, Peers: reports.StoredState.Peers,
+			Hosts: reports.StoredState.Hosts, Routes: reports.StoredState.Routes, Upstreams: reports.StoredState.Upstreams,
+			Peers:        reports.StoredState.Peers,
 			Certificates: reports.StoredState.Certificates,
 		}
 	}
@@ -150,7 +151,8 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && hasResponded, Error: errorText(reports.Loop.ProxyErr),
 		Restarts:  reports.Process.Restarts,
 		MasterPID: reported.MasterPID, NginxVersion: reported.NginxVersion, LuaBuild: reported.LuaBuild, Generation: reported.Generation,
-		DictCapacityBytes: reported.Dict.Capacity, DictFreeBytes: reported.Dict.Free, WorkerCrashes: reported.WorkerCrashes, LastCrashMs: reported.LastCrashMs,
+		DictCapacityBytes: reported.Dict.Capacity, DictFreeBytes: reported.Dict.Free, WorkerCrashes: reported.WorkerCrashes,
+		LastCrashMs: reported.LastCrashMs,
 	}
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error

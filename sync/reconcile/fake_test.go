@@ -384,7 +384,9 @@ func newProfile(body model.BodyClass, buffering bool) model.Profile {
 
 func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	b.builds++
-	result := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames}
+	result := &compose.Result{
+		Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames,
+	}
 	for _, ingress := range s.Ingresses {
 		path := "/" + strings.Repeat("x", int(ingress.Generation)) // Generation is the N of "name*N"; see setIngresses
 		route := &model.Route{

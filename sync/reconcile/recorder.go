@@ -54,7 +54,9 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 	if l.cfg.Recorder == nil {
 		return func() {}
 	}
-	p := Push{Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers), Config: l.applied.Config, Default: l.storedConfig.Default}
+	p := Push{
+		Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers), Config: l.applied.Config, Default: l.storedConfig.Default,
+	}
 	addEdit := func(pointer, hash string) {
 		if len(p.Edits) == maxEdits {
 			return

@@ -150,7 +150,8 @@ func (s *script) addOpenCommand(chain Chain, opening portRange) {
 	case anyClient:
 		s.insertAcceptRule(chain, nftMatch, iptablesMatch)
 	default:
-		s.insertAcceptRule(chain, fmt.Sprintf("%s saddr %s %s", nftFamily, opening.From, nftMatch), fmt.Sprintf("-s %s %s", opening.From, iptablesMatch))
+		s.insertAcceptRule(chain, fmt.Sprintf("%s saddr %s %s", nftFamily, opening.From, nftMatch),
+			fmt.Sprintf("-s %s %s", opening.From, iptablesMatch))
 	}
 	if chain.table.program == firewalld {
 		s.reloads = appendNew(s.reloads, "firewall-cmd --reload")

@@ -64,7 +64,9 @@ type ownerPair struct {
 }
 
 // limitSplitBrain fails the test if a pair's split brain lasts longer than limit. The map startTimes records when each one began.
-func (s *simulation) limitSplitBrain(startTimes map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration) {
+func (s *simulation) limitSplitBrain(
+	startTimes map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration,
+) {
 	begin, wasSplit := startTimes[pair]
 	switch {
 	case !isSplit && wasSplit:

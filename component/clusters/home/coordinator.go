@@ -107,7 +107,9 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 		proxyObjectHashes: d.ProxyObjectHashes,
 		log:               coordinator.log,
 	})
-	c.Tasks = []component.Task{{Start: coordinator.layer.load}, {Run: coordinator.follow}, {Run: coordinator.fallback.forward}, {Run: coordinator.fallback.run}}
+	c.Tasks = []component.Task{
+		{Start: coordinator.layer.load}, {Run: coordinator.follow}, {Run: coordinator.fallback.forward}, {Run: coordinator.fallback.run},
+	}
 	c.Stop = component.StopWithSources
 	c.Layer = coordinator.layer
 	c.AfterBuild = func(r *compose.Result) *compose.Result {

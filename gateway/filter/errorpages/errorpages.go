@@ -124,7 +124,8 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "default-backend",
 		Doc: "Service whose first port answers while the Service of a path is missing or has no endpoints. It gets the request as it is, with " +
 			"X-Code: 503 and the other headers of custom-http-errors, whose pages it also serves.",
-		Values: "the name of a Service in the namespace of the Ingress", Default: "none", Example: "sorry", Risk: annotations.Low, DefaultIfInvalid: true,
+		Values: "the name of a Service in the namespace of the Ingress", Default: "none", Example: "sorry", Risk: annotations.Low,
+		DefaultIfInvalid: true,
 		Parse: func(value string, into *Filter) error {
 			if !annotations.IsObjectName(value) {
 				return fmt.Errorf("%s is not the name of a Service; write it without a namespace or port", model.QuoteWord(value))

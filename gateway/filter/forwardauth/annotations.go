@@ -176,8 +176,9 @@ func Annotations() []annotations.Annotation {
 			"client certificate, cookies and other headers that may hold credentials. " +
 			"A key that names a credential and not $request_uri lends the answer " +
 			"for one path to all others. Nothing is cached for a request that has none of the credentials in the key.",
-		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium, DefaultIfInvalid: true,
-		Parse: annotations.ParsedBy(parseText, func(v *settings, t model.Template) { v.Cache.Key = t }),
+		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium,
+		DefaultIfInvalid: true,
+		Parse:            annotations.ParsedBy(parseText, func(v *settings, t model.Template) { v.Cache.Key = t }),
 	}, {
 		Name:   "auth-cache-duration",
 		Doc:    "How long answers of auth-url are cached with auth-cache-key, by status. A time without a status is for 200.",

@@ -71,7 +71,8 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 
 func (f Filter) Describe() (s filter.Settings) {
 	for _, e := range f.List {
-		s = s.Add("maintenance of "+e.Policy, "on", "").Add("maintenance.retryAfter of "+e.Policy, filter.Milliseconds(1000*e.RetryAfterSeconds), "0s")
+		s = s.Add("maintenance of "+e.Policy, "on", "").Add("maintenance.retryAfter of "+e.Policy,
+			filter.Milliseconds(1000*e.RetryAfterSeconds), "0s")
 		s = e.Bypass.Describe(s, "maintenance.bypass of "+e.Policy)
 	}
 	return s

@@ -32,7 +32,8 @@ func fromIngress(in *filter.Ingress) {
 	// has no redirect. It must therefore come from the raw annotations, valid or not.
 	permanent, _ := in.Written("permanent-redirect")
 	temporal, _ := in.Written("temporal-redirect")
-	rewritesToURL := values.RewriteURL != "" || values.RewriteTarget.Origin != "" // A rewrite-target such as https://example.com/ redirects too.
+	// A rewrite-target such as https://example.com/ redirects too.
+	rewritesToURL := values.RewriteURL != "" || values.RewriteTarget.Origin != ""
 	in.Redirects = permanent != "" || temporal != "" || rewritesToURL
 	if parsed.AppRoot != "" {
 		in.Root = &claim.Path{

@@ -230,7 +230,8 @@ func (g *gateway) readListenerSets(l *lookup) {
 			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
 				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
 		case g.claim.Gateway == nil: // The Gateway itself is not served.
-			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted, g.key().String()+" is not accepted; see its status")
+			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted,
+				g.key().String()+" is not accepted; see its status")
 		case listenersByNamespace[set.Namespace]+len(specs) > maxSetListeners:
 			member.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(
 				"the ListenerSets of a namespace may add %d listeners to a Gateway; use wildcards, or another Gateway", maxSetListeners))

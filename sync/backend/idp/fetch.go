@@ -102,7 +102,8 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		return endpoints, errorAtURL(found.url, errors.New("it is not the metadata of an OpenID provider"))
 	}
 	if discovered.Issuer != a.settings.Issuer {
-		return endpoints, errorAtURL(found.url, fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
+		return endpoints, errorAtURL(found.url,
+			fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
 	}
 	// Both helpers validate a URL from the document. required stores the first failure in err, and optional drops an invalid URL.
 	required := func(name, url string) string {

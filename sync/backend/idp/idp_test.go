@@ -151,7 +151,8 @@ func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	s := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
 	p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
 	want := snapshot.ProviderEndpoints{
-		JWKS: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, SupportsOfflineAccess: true,
+		JWKS: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"},
+		SupportsOfflineAccess: true,
 	}
 	if fmt.Sprint(p.Endpoints) != fmt.Sprint(want) || len(p.Keys) != 1 || p.Err != "" {
 		t.Errorf("got %+v, want one key and %+v", p, want)

@@ -153,7 +153,8 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
 	p := &reconcilePass{
-		kernel: reconciler.kernel, current: current, validator: newRouteValidator(current.State, reconciler.config.VIPs, reconciler.config.OtherEdgeHosts()),
+		kernel: reconciler.kernel, current: current,
+		validator: newRouteValidator(current.State, reconciler.config.VIPs, reconciler.config.OtherEdgeHosts()),
 	}
 	err = p.apply(desired.Routes)
 	p.logChanges(reconciler.config.Log, previousRoutes)
@@ -177,7 +178,9 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 }
 
 // publish records the result of a pass.
-func (reconciler *Reconciler) publish(routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
+func (reconciler *Reconciler) publish(
+	routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState,
+) {
 	reconciler.mu.Lock()
 	defer reconciler.mu.Unlock()
 	if reconciler.generation == 0 { // until the daemon sends a state, the inherited routes count as desired

@@ -122,7 +122,9 @@ func New(config Config) (*Source, error) {
 	}
 	config.Recheck = cmp.Or(config.Recheck, defaultRecheck)
 	config.Namespaces = slices.Compact(slices.Sorted(slices.Values(config.Namespaces)))
-	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), objects: newObjectCache(), kubeconfigChangedAt: time.Now()}
+	s := &Source{
+		config: config, log: config.Logger, changed: make(chan struct{}, 1), objects: newObjectCache(), kubeconfigChangedAt: time.Now(),
+	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}

@@ -86,7 +86,10 @@ func TestStatusJobs(t *testing.T) {
 			"a has an empty status", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)),
 			[]string{"publish 1"},
 		},
-		{"b was overwritten", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)), []string{"publish 2"}},
+		{
+			"b was overwritten", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)),
+			[]string{"publish 2"},
+		},
 		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
 		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
 		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},

@@ -266,7 +266,9 @@ func (supervisor *Supervisor) Condition() Condition {
 	if supervisor.desired == nil {
 		return Condition{Current: true}
 	}
-	return Condition{Needed: !supervisor.desired.Empty(), Table: supervisor.desired.hash, Current: supervisor.acked == supervisor.desired, Err: supervisor.err}
+	return Condition{
+		Needed: !supervisor.desired.Empty(), Table: supervisor.desired.hash, Current: supervisor.acked == supervisor.desired, Err: supervisor.err,
+	}
 }
 
 // Problems returns a problem for each stream that this host does not serve.

@@ -73,7 +73,9 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	for _, class := range []ingressClass{internal, external} {
 		withClientCerts := classIngress{name: "mtls-" + class.name, class: class, host: "b.test", hasTLS: true}
 		withClientCerts.annotations = "~auth-tls-secret: default/" + class.name + "-ca"
-		withAuthURL := classIngress{name: "checked-" + class.name, class: class, host: "auth.test", annotations: "~auth-url: 'http://$host/check'"}
+		withAuthURL := classIngress{
+			name: "checked-" + class.name, class: class, host: "auth.test", annotations: "~auth-url: 'http://$host/check'",
+		}
 		documents = append(documents, withClientCerts.String(), strings.Replace(withAuthURL.String(), "path: /,", "path: /app,", 1))
 	}
 	s.Write("objects.yaml", documents...)

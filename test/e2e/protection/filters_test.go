@@ -121,7 +121,8 @@ var filters = []*filter{
 	{
 		name: "default allow-list", on: []kind{ingress, httpRoute, tlsRoute},
 		setting:      "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
-		overriddenBy: []string{"allowlist-source-range"}, sufficient: true, admits: func(input checkInput) bool { return input.client != outsider },
+		overriddenBy: []string{"allowlist-source-range"}, sufficient: true,
+		admits: func(input checkInput) bool { return input.client != outsider },
 	},
 
 	{name: "opt-out of globalAuth", on: ingresses, annotations: pairs("enable-global-auth", "false"), often: true},

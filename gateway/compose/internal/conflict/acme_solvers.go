@@ -208,7 +208,9 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 		}
 		// The route takes the requests of an alias. Record that, so that CloseGaps can check that no access control is bypassed.
 		if alias != nil && !alias.Redirect {
-			c.conflicts = append(c.conflicts, core.HostConflict{Winner: c.name.On(id), Loser: alias.OriginalHost, Verified: c.listenerIfMutualTLS(id)})
+			c.conflicts = append(c.conflicts, core.HostConflict{
+				Winner: c.name.On(id), Loser: alias.OriginalHost, Verified: c.listenerIfMutualTLS(id),
+			})
 		}
 	}
 	// Any Ingress that is more than a permitted solver competes. The list is sorted oldest first.

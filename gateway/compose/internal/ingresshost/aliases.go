@@ -75,7 +75,8 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	}
 	entries := st.Inputs.ByHost[alias.OriginalHost] // the Ingresses of the original host, oldest first
 	if owner := entries[0].Served; owner.Meta.Namespace != alias.Entry.Served.Meta.Namespace {
-		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead", alias.OriginalHost.Name, owner.Key())
+		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead",
+			alias.OriginalHost.Name, owner.Key())
 	}
 	// The alias also copies the paths of the host's other Ingresses, and the memory for those is limited.
 	var bytesOfOtherIngresses int64

@@ -125,7 +125,8 @@ func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress 
 			ib.reportClientCAProblem(e.Served, problem.HostConflict, ib.whyCannotChangeTLS(e.Served))
 		case requestedCAs[i].Hash != clientCA.Hash:
 			ib.reportClientCAProblem(e.Served, problem.HostConflict, fmt.Sprintf(
-				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", ib.Name, caIngress.Key()))
+				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host",
+				ib.Name, caIngress.Key()))
 		default:
 			ib.handshake.verified[e] = true
 		}

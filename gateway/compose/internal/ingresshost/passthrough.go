@@ -52,7 +52,8 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 			why = ib.bypassedAccessControl(e, candidates)
 		}
 		if why != "" {
-			ib.Problems = append(ib.Problems, ingress.Problem(ingress.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
+			ib.Problems = append(ib.Problems,
+				ingress.Problem(ingress.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
 			continue
 		}
 		c := &candidates[rootIndex]

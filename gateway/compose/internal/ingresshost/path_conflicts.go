@@ -189,7 +189,8 @@ func (ib *ingressBuild) recordLoss(loser, winner candidate) {
 	message := fmt.Sprintf("%s belongs to %s, the oldest that names it; write another path or host, or remove one of the two",
 		subject, winner.Version.Key())
 	if loser.Entry == winner.Entry {
-		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", subject, loser.Version.Kind, winner.Fields().Whole)
+		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two",
+			subject, loser.Version.Kind, winner.Fields().Whole)
 	}
 	ib.Problems = append(ib.Problems, loser.Version.Problem(loser.Fields().Match, problem.PathConflict, message))
 }

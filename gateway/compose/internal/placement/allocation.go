@@ -30,7 +30,8 @@ func (st *Stage) AllocateAddresses() {
 	}
 	current := st.Inputs.Last
 	input := ipam.Input{
-		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: current.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reservedAddresses(),
+		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: current.Namespaces, VIPs: st.Options.VIPs,
+		Reserved: st.reservedAddresses(),
 	}
 	// Add the pools that MetalLB's custom resources define to the configured pools.
 	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)

@@ -129,7 +129,8 @@ func (b *ruleBuild) buildMatch(version *versions.Version, path *claim.Path) (m m
 	// When holds the conditions on the method, headers and query parameters.
 	if slices.ContainsFunc(path.When.Values(), func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }) {
 		m.When = &model.Conditions{
-			Method: path.When.Method, Headers: relaxUnusableRegexes(path.When.Headers, isUnusable), Query: relaxUnusableRegexes(path.When.Query, isUnusable),
+			Method: path.When.Method, Headers: relaxUnusableRegexes(path.When.Headers, isUnusable),
+			Query: relaxUnusableRegexes(path.When.Query, isUnusable),
 		}
 	}
 	switch {
@@ -166,9 +167,11 @@ func (b *ruleBuild) warnOfDroppedHeaders(version *versions.Version, path *claim.
 		default:
 			continue
 		}
-		b.Problems = append(b.Problems, version.Warning(version.Object.PathFields(path.Position).Match+".headers", problem.DoubtfulInput, fmt.Sprintf(
-			"no request matches, because the gateway drops the header %s; use a name of letters, digits and \"-\", or have the administrator set %s",
-			problem.Quote(header.Name), setting)))
+		b.Problems = append(b.Problems,
+			version.Warning(version.Object.PathFields(path.Position).Match+".headers", problem.DoubtfulInput, fmt.Sprintf(
+				"no request matches, because the gateway drops the header %s; use a name of letters, digits and \"-\", "+
+					"or have the administrator set %s",
+				problem.Quote(header.Name), setting)))
 	}
 }
 
