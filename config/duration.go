@@ -33,7 +33,8 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil
 // UnmarshalJSON parses a JSON string such as "20ms".
 func (d *Duration) UnmarshalJSON(data []byte) (err error) {
 	var text string
-	if err = json.Unmarshal(data, &text); err == nil {
+	err = json.Unmarshal(data, &text)
+	if err == nil {
 		*d, err = ParseDuration(text)
 	}
 	return err

@@ -101,7 +101,8 @@ func (t *testbed) start(ctx context.Context, s *stage.Stage, opts options) error
 		return nil
 	})
 	for err == nil && len(workers) != 1 { // An old worker may still be exiting after the first reload.
-		if err = stage.Wait(ctx, stage.PollInterval); err == nil {
+		err = stage.Wait(ctx, stage.PollInterval)
+		if err == nil {
 			workers, err = t.gateway.Workers(ctx)
 		}
 	}

@@ -151,7 +151,8 @@ func runStorm(ctx context.Context, target side, results *scenarioResults) (loadR
 		})
 	}
 	clients.Wait()
-	if failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil }); len(failures) > 0 {
+	failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil })
+	if len(failures) > 0 {
 		results.failed += len(failures)
 		results.notes = append(results.notes, fmt.Sprintf("%d clients of the %s failed, such as: %v", len(failures), target.name, failures[0]))
 	}

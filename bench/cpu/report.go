@@ -49,7 +49,8 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 	instructionTable.Row("key", "instructions", "min", "median", "max", "budget", base, "its")
 	var tables []*figure.Table // Only tables that have rows are printed.
 	addRow := func(t *figure.Table, cells ...string) {
-		if t.Row(cells...); !slices.Contains(tables, t) {
+		t.Row(cells...)
+		if !slices.Contains(tables, t) {
 			tables = append(tables, t)
 		}
 	}

@@ -24,7 +24,8 @@ func TestSpreadOf(t *testing.T) {
 		}
 	}
 	values := []float64{3, 1, 2}
-	if figure.SpreadOf(values); values[0] != 3 {
+	figure.SpreadOf(values)
+	if values[0] != 3 {
 		t.Error("the values were sorted in place")
 	}
 }

@@ -60,7 +60,8 @@ func exchangeMessages(to netip.AddrPort, count, size int, buffer []byte) error {
 	err = errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 10}),
 		unix.Connect(fd, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}))
 	for ; count > 0 && err == nil; count-- {
-		if _, err = unix.Write(fd, request[:]); err == nil {
+		_, err = unix.Write(fd, request[:])
+		if err == nil {
 			err = readBytes(fd, size, buffer)
 		}
 	}
@@ -129,7 +130,8 @@ func goSplice(from, to netip.AddrPort) error {
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(from))
 	for err == nil {
 		var client *net.TCPConn
-		if client, err = listener.AcceptTCP(); err == nil {
+		client, err = listener.AcceptTCP()
+		if err == nil {
 			go spliceTo(client, to)
 		}
 	}

@@ -104,7 +104,8 @@ func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) err
 	results.changed, err = t.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
 		return t.switchRouteBackend(ctx, target)
 	})
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	if err := t.measureChurn(ctx, results); err != nil {

@@ -130,7 +130,8 @@ func (a *authority) monitor(ctx context.Context, changed func()) {
 		probeCtx, hints := withRetryHints(ctx)
 		date, err := a.probe(probeCtx)
 		a.mu.Lock()
-		if a.err = err; err == nil {
+		a.err = err
+		if err == nil {
 			a.date = date
 			a.dateReadAt = time.Now()
 		}

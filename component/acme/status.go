@@ -188,7 +188,8 @@ func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int)
 		return errors.New(failed.String())
 	}
 	// The account may be the cause, so look it up again to report the real error.
-	if failed.err = m.recheckAccount(ctx, failed); failed.kind() == acme.ProblemTypeUnauthorized {
+	failed.err = m.recheckAccount(ctx, failed)
+	if failed.kind() == acme.ProblemTypeUnauthorized {
 		return fmt.Errorf("%s; a certificate of a closed or earlier account can be revoked only with the reason keyCompromise", failed)
 	}
 	return errors.New(failed.String())

@@ -31,7 +31,8 @@ func splitWords(value string) []string {
 func splitCommas(value string) []string {
 	entries := []string{}
 	for entry := range strings.SplitSeq(value, ",") {
-		if entry = strings.TrimSpace(entry); entry != "" {
+		entry = strings.TrimSpace(entry)
+		if entry != "" {
 			entries = append(entries, entry)
 		}
 	}

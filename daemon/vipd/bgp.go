@@ -59,7 +59,8 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	defer s.mu.Unlock()
 	s.configuredBGP = next.BGPPlan()
 	// If the TCP and UDP services are known, and were set up with other BGP settings, set them up again.
-	if s.updateBGPPlan(); s.desired != nil && !s.served.Load().plan.Equal(s.bgpPlan()) {
+	s.updateBGPPlan()
+	if s.desired != nil && !s.served.Load().plan.Equal(s.bgpPlan()) {
 		s.reconcile(ctx, nil)
 	}
 	return "the BGP settings are in force", nil

@@ -334,7 +334,8 @@ func (d *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 		if a.IsLinkLocalUnicast() {
 			a = netip.AddrFrom16(a.As16()).WithZone(d.current.Load().interfaces[update.vip])
 		}
-		if err = d.kernel.ForwardInRing(vips, a, update.ring, update.until); err == nil {
+		err = d.kernel.ForwardInRing(vips, a, update.ring, update.until)
+		if err == nil {
 			return nil
 		}
 	}

@@ -26,7 +26,8 @@ func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 			p := newTestProxyCheck(nil, hung)
 			requests := 0
 			p.state = func(context.Context) (luapush.State, error) {
-				if requests++; requests <= len(c.failures) {
+				requests++
+				if requests <= len(c.failures) {
 					return luapush.State{}, fmt.Errorf("%w: %w", luapush.ErrUnreachable, c.failures[requests-1])
 				}
 				return healthyProxyState(), nil

@@ -163,7 +163,8 @@ func publicKeyOf(block *pem.Block) (public any, err error) {
 		return nil, errPrivate
 	case block.Type == "CERTIFICATE":
 		var certificate *x509.Certificate
-		if certificate, err = x509.ParseCertificate(block.Bytes); err == nil {
+		certificate, err = x509.ParseCertificate(block.Bytes)
+		if err == nil {
 			public = certificate.PublicKey
 		}
 	case block.Type == "RSA PUBLIC KEY":

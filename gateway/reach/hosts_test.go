@@ -59,7 +59,8 @@ func TestOneRouteToAllPodsIsReplacedAtOnce(t *testing.T) {
 	w.Host.Routes = []reach.ForeignRoute{{To: cidr("10.244.0.0/16"), Via: ip("10.50.0.11")}}
 	w.expect("2.0/24>12 3.0/24>13", allPods)
 	w.Host.Routes = nil
-	if w.replan(); len(w.plan.Desired.Routes) != 3 {
+	w.replan()
+	if len(w.plan.Desired.Routes) != 3 {
 		t.Errorf("requests are lost while the default route is probed: %v", w.plan.Desired.Routes)
 	}
 }

@@ -122,7 +122,8 @@ func TestNewHostReportsMissingFilesUntilInstalled(t *testing.T) {
 			t.Error("the state file still exists although no file is missing")
 		}
 		requestsBefore := established.requestsReceived
-		if newcomer.expectMissingAfter(t, time.Hour); established.requestsReceived != requestsBefore {
+		newcomer.expectMissingAfter(t, time.Hour)
+		if established.requestsReceived != requestsBefore {
 			t.Error("a host that lacks nothing still asks")
 		}
 	})

@@ -18,7 +18,8 @@ var (
 func Blocks(data []byte) ([]*pem.Block, error) {
 	text, err := Decode(data)
 	// Decode fails only because of NUL bytes. Tolerate them at the end, where some programs write the terminator of a C string.
-	if text = bytes.TrimRight(text, "\x00"); bytes.IndexByte(text, 0) >= 0 {
+	text = bytes.TrimRight(text, "\x00")
+	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, err
 	}
 	var blocks []*pem.Block

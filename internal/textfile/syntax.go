@@ -119,7 +119,8 @@ func explainYAML(message string, text []byte) (reason string, offset int) {
 	case message == "did not find expected <document start>":
 		return "text follows the end of a document: correct the indentation, or write --- between documents", -1
 	}
-	if reason, offset = findForbiddenCharacter(text); offset >= 0 {
+	reason, offset = findForbiddenCharacter(text)
+	if offset >= 0 {
 		return reason, offset
 	}
 	return "a value cannot be read: put values with special characters into quotes", -1

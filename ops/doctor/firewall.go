@@ -134,7 +134,8 @@ func portList(addresses []netip.AddrPort) string {
 		ports = append(ports, address.Port())
 	}
 	slices.Sort(ports)
-	if ports = slices.Compact(ports); len(ports) == 1 {
+	ports = slices.Compact(ports)
+	if len(ports) == 1 {
 		return fmt.Sprint("port ", ports[0])
 	}
 	return "ports " + shortList(ports)

@@ -79,7 +79,8 @@ func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
 	var next model.HostTLS
 	for _, h := range desired.Hosts {
 		if h.Server != "" && accepted[h.Server] == nil { // it needs a server of its own, which is untested
-			if h = former[h.Key()]; h.Name == "" {
+			h = former[h.Key()]
+			if h.Name == "" {
 				continue // the hostname has no previous server
 			}
 		}

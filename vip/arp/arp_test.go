@@ -181,7 +181,8 @@ func TestProbe(t *testing.T) {
 	// A probe must not report the local host's own address as in use.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	if ownerMAC, found, err = link.Probe(t.Context(), vip); err != nil || found {
+	ownerMAC, found, err = link.Probe(t.Context(), vip)
+	if err != nil || found {
 		t.Errorf("we have it, got %s, %t, %v", ownerMAC, found, err)
 	}
 }

@@ -40,7 +40,8 @@ func connect(ctx context.Context, p bgpconfig.Peer, path peerPath, password bgpc
 	conn, err := dial(ctx, p, path.source, password, dialTimeout)
 	if isTimeout(err) && password != "" {
 		var probe *net.TCPConn
-		if probe, err = dial(ctx, p, path.source, "", probeTimeout); err == nil {
+		probe, err = dial(ctx, p, path.source, "", probeTimeout)
+		if err == nil {
 			_ = probe.Close() // nothing was written
 			return nil, newFault(bgpconfig.WrongPassword,
 				"the router accepts connections from %s only without a password: set the password for this neighbor there", path.source)

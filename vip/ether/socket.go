@@ -152,7 +152,8 @@ func (s *Socket) Index() (int, error) {
 	defer s.mu.Unlock()
 	index := 0
 	err := s.withFD(func(fd int) (err error) {
-		if index, err = indexOf(fd, s.name); err != nil || index == s.boundIndex {
+		index, err = indexOf(fd, s.name)
+		if err != nil || index == s.boundIndex {
 			return err
 		}
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: s.protocol, Ifindex: index})

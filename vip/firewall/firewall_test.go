@@ -62,7 +62,8 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", got).CombinedOutput(); err != nil {
 				return fmt.Errorf("%s: %w: %s", got, err, out)
 			}
-			if all, err = Read(t.Context()); err != nil || len(all.DroppingByDefault(Forward)) > 0 {
+			all, err = Read(t.Context())
+			if err != nil || len(all.DroppingByDefault(Forward)) > 0 {
 				return fmt.Errorf("still closed after %s: %v (%w)", got, all.DroppingByDefault(Forward), err)
 			}
 			return nil

@@ -28,7 +28,8 @@ func TestOnlyRecentDropsCount(t *testing.T) {
 		{"a flush resets the counters", 67, 0, 0, 0},
 		{"a drop after the flush", 68, 1, 0, 1},
 	} {
-		if detector.update(c.offered, c.passed, start.Add(c.second*time.Second)); detector.inARow != c.wantInARow {
+		detector.update(c.offered, c.passed, start.Add(c.second*time.Second))
+		if detector.inARow != c.wantInARow {
 			t.Errorf("%s: %d in a row, want %d", c.name, detector.inARow, c.wantInARow)
 		}
 	}

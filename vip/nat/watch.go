@@ -24,7 +24,8 @@ func Watch(ctx context.Context, onChange func()) error {
 	err = s.Subscribe(1<<(unix.NFNLGRP_NFTABLES-1), commitFilter(), bufferBytes)
 	for err == nil || errors.Is(err, unix.ENOBUFS) { // ENOBUFS means that notifications were lost, so something has changed
 		onChange()
-		if err = s.Wait(ctx); err == nil {
+		err = s.Wait(ctx)
+		if err == nil {
 			err = s.Drain(batch, func(nfnetlink.Message) {})
 		}
 	}

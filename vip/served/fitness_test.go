@@ -53,7 +53,8 @@ func TestNewClusterIsConfirmedOnceAllHostsReadIt(t *testing.T) {
 	p.a = NewTracker(p.now, p.a.Memory())
 	p.a.SetMembers(nil, 1)
 	p.a.SkipCheck()
-	if p.a.Observe(p.now, reads("green", 20)); !p.a.Summary(p.now).Is(Unfit) {
+	p.a.Observe(p.now, reads("green", 20))
+	if !p.a.Summary(p.now).Is(Unfit) {
 		t.Error("a host has confirmed its own cluster while its partner was down")
 	}
 	p.expectFaults(reads("green", 20), reads("green", 20), "", "")

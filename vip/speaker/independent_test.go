@@ -22,7 +22,8 @@ func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 		sim.runUntil("a host takes the VIP", 5*time.Second, func() bool { return len(sim.serving()) > 0 })
 		sim.run(3 * time.Second)
 		before := sim.transitions
-		if sim.run(time.Minute); sim.transitions != before {
+		sim.run(time.Minute)
+		if sim.transitions != before {
 			t.Error("the VIP moves although nothing happens")
 		}
 		owner := sim.serving()[0]
@@ -43,7 +44,8 @@ func TestIndependentVIPMovesOnlyIfItIsImpeded(t *testing.T) {
 		before := sim.transitions
 		owner.proxyUp = false
 		owner.command(func(m *machine) { m.setGrade(owner.clock(), grade.Healthy().With(grade.Network, "")) })
-		if sim.run(3 * time.Minute); sim.transitions != before {
+		sim.run(3 * time.Minute)
+		if sim.transitions != before {
 			t.Error("the VIP has moved because of the proxy or the grade")
 		}
 		owner.command(func(m *machine) { m.setImpeded([]string{v.Name}) })

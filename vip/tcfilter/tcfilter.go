@@ -46,7 +46,8 @@ func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
 	qdisc := nl.TcMsg{Ifindex: int32(index), Handle: ingressHandle, Parent: netlink.HANDLE_INGRESS}
 	// Info packs the filter's priority and its protocol, in network byte order.
 	filter := nl.TcMsg{Ifindex: int32(index), Handle: 1, Parent: ingressHandle, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
-	if err = createIfMissing(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kindAttribute("ingress")); err == nil {
+	err = createIfMissing(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kindAttribute("ingress"))
+	if err == nil {
 		err = createIfMissing(conn, unix.RTM_NEWTFILTER, filter.Serialize(), kindAttribute("bpf"), options.Serialize())
 	}
 	if err != nil {

@@ -165,7 +165,8 @@ func merge(ours, theirs *Record) *Record {
 	if compareStates(theirs.State, ours.State) > 0 {
 		merged.State = theirs.State
 	}
-	if merged.digest = filter.Hash(merged.Encode()); merged.digest == ours.digest {
+	merged.digest = filter.Hash(merged.Encode())
+	if merged.digest == ours.digest {
 		return ours
 	}
 	return &merged

@@ -26,7 +26,8 @@ func TestTLSRoutesDoNotGetTheHostOfTheDashboard(t *testing.T) {
 		for _, stream := range s.Build().Model.Streams {
 			got = append(got, fmt.Sprint(stream.ServerNames, len(stream.Backends) > 0))
 		}
-		if slices.Sort(got); strings.Join(got, ", ") != want {
+		slices.Sort(got)
+		if strings.Join(got, ", ") != want {
 			t.Errorf("%s: names and whether they have a backend: %v, want %s", hostnames, got, want)
 		}
 	}

@@ -170,7 +170,8 @@ func TestOutcomesOfARealKernel(t *testing.T) {
 		_ = edge.Do(func() error {
 			began := time.Now()
 			got := connect(t.Context(), netip.MustParseAddrPort(target), timeout)
-			if t.Logf("%s: %s after %s", target, got, time.Since(began)); got != want {
+			t.Logf("%s: %s after %s", target, got, time.Since(began))
+			if got != want {
 				t.Errorf("%s: want %s", target, want)
 			}
 			return nil

@@ -53,7 +53,8 @@ func (t *watchTargets) addPath(path string) {
 		}
 		t.addEntry(resolved, next)
 		target, err := os.Readlink(next)
-		if links++; err != nil || links > maxLinks {
+		links++
+		if err != nil || links > maxLinks {
 			return
 		}
 		if filepath.IsAbs(target) {

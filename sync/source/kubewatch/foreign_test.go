@@ -33,7 +33,8 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 		if served := len(tables.snapshot().HTTPRoutes) > 0; served != c.served {
 			t.Errorf("%s: the route is served: %v, want %v", name, served, c.served)
 		}
-		if tables.markRead(kind.Name, exists); len(tables.snapshot().HTTPRoutes) == 0 {
+		tables.markRead(kind.Name, exists)
+		if len(tables.snapshot().HTTPRoutes) == 0 {
 			t.Errorf("%s: the route is not served once the policies are listed", name)
 		}
 	}

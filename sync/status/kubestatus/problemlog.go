@@ -58,7 +58,8 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 		if _, known := l.seen[p]; known {
 			continue
 		}
-		if lines++; lines > maxLines {
+		lines++
+		if lines > maxLines {
 			suppressed++
 			continue
 		}
@@ -70,7 +71,8 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 		if _, stillPresent := identities[identityOf(p)]; stillPresent {
 			continue // if only its message has changed, that was logged above
 		}
-		if ended++; ended <= maxLines {
+		ended++
+		if ended <= maxLines {
 			l.log.Info("problem is over", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason))
 		}
 	}

@@ -53,7 +53,8 @@ func (a *accessLog) add(conn *connState, result outcome, bytesIn, bytesOut uint6
 	if a.counts == nil {
 		a.counts = map[string]int{}
 	}
-	if a.counts[conn.service.Namespace]++; a.counts[conn.service.Namespace] <= maxEntries {
+	a.counts[conn.service.Namespace]++
+	if a.counts[conn.service.Namespace] <= maxEntries {
 		a.entries = append(a.entries, accessLogEntry{
 			now, conn.service.Key, conn.Client, conn.Tried, result, bytesIn, bytesOut, now.Sub(conn.Started).Round(time.Millisecond).Seconds(),
 		})

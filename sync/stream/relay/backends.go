@@ -67,7 +67,8 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	case s.sticky:
 		point := int64(hashOf(client.AsSlice()) % uint64(s.totalWeight))
 		for _, b := range s.backends {
-			if point -= int64(b.Weight); point < 0 {
+			point -= int64(b.Weight)
+			if point < 0 {
 				return b
 			}
 		}
@@ -77,7 +78,8 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	// Each backend earns its weight as credit. The one with the most credit is chosen, and pays the total weight.
 	best := s.backends[0]
 	for _, b := range s.backends {
-		if b.credit += int64(b.Weight); b.credit > best.credit {
+		b.credit += int64(b.Weight)
+		if b.credit > best.credit {
 			best = b
 		}
 	}

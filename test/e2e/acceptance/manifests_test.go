@@ -117,7 +117,8 @@ func join(manifests ...string) string {
 	var all []string
 	for _, m := range manifests {
 		for doc := range strings.SplitSeq("\n"+m, "\n---\n") {
-			if doc = strings.TrimSpace(doc); doc != "" && !seen[doc] {
+			doc = strings.TrimSpace(doc)
+			if doc != "" && !seen[doc] {
 				seen[doc] = true
 				all = append(all, doc)
 			}

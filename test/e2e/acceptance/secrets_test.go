@@ -123,7 +123,8 @@ func (g *gateway) dumpAdminAPI() string {
 		get("/route?"+url.Values{"host": {r.Host}, "type": {r.Type}, "path": {r.Path}, "listener": {r.Listener}, "when": {r.When}}.Encode(),
 			new(any))
 	}
-	if get("/routes?q=hunter", &routes); len(routes.Items) > 0 {
+	get("/routes?q=hunter", &routes)
+	if len(routes.Items) > 0 {
 		g.t.Errorf("a search finds secrets: %+v", routes.Items)
 	}
 	get("/changes", &changes)

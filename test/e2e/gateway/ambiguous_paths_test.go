@@ -167,7 +167,8 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 		// should use a regular expression.
 		if i <= 1 {
 			f.eventually(func() error {
-				if got = f.getOverHTTP1(host, target, header); got != want {
+				got = f.getOverHTTP1(host, target, header)
+				if got != want {
 					return fmt.Errorf("%s: got %s", line, got)
 				}
 				return nil
@@ -179,7 +180,8 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 		if strings.ContainsAny(host, `:@\?#%,`) || target[0] != '/' {
 			continue // Go's HTTP/2 client cannot send such hosts or targets
 		}
-		if got = f.getOverHTTP2(host, target, header); got != want {
+		got = f.getOverHTTP2(host, target, header)
+		if got != want {
 			f.t.Errorf("%s: got %s over HTTP/2", line, got)
 		}
 	}

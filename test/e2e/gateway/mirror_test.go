@@ -105,7 +105,8 @@ func TestMirrorFilters(t *testing.T) {
 		for range 20 {
 			s.expectResponse(httpclient.Request{URL: "http://shop.test/share", Via: keepAlive}, "web")
 		}
-		if sent += 20; halfCount.Load() < 100 {
+		sent += 20
+		if halfCount.Load() < 100 {
 			return errors.New("too few copies")
 		}
 		return nil

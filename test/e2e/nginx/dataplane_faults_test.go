@@ -211,7 +211,8 @@ func TestClockJumpsDoNotAffectEjection(t *testing.T) {
 	p.reload()
 	p.awaitWorkersExit(oldWorkers)
 	p.eventually("the peer is back", func() error {
-		if p.send(defaultRequest()); brieflyEjected.requests.Load() < 2 {
+		p.send(defaultRequest())
+		if brieflyEjected.requests.Load() < 2 {
 			return fmt.Errorf("%+v", p.peerReport())
 		}
 		return nil

@@ -89,7 +89,8 @@ func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body
 		case *http2.RSTStreamFrame, *http2.GoAwayFrame:
 			return body
 		case *http2.DataFrame:
-			if body += string(f.Data()); f.StreamEnded() {
+			body += string(f.Data())
+			if f.StreamEnded() {
 				return body
 			}
 		}

@@ -89,7 +89,8 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 		const minAborts = 4
 		seen := map[string]int{}
 		for line := range strings.SplitSeq(string(aborts), "\n") {
-			if seen[line]++; seen[line] == minAborts && harmfulAbort.MatchString(line) {
+			seen[line]++
+			if seen[line] == minAborts && harmfulAbort.MatchString(line) {
 				t.Errorf("LuaJIT gave up: %s", line)
 			}
 		}

@@ -137,7 +137,8 @@ func (p *testProxy) reloadAndPush() {
 	var oldWorkers []int
 	p.eventually("all workers have started", func() error {
 		// The list must be complete. A worker that is missing from it could still serve requests with the old nginx.conf.
-		if oldWorkers = p.workerPIDs(); len(oldWorkers) != p.model.Settings.WorkerProcesses {
+		oldWorkers = p.workerPIDs()
+		if len(oldWorkers) != p.model.Settings.WorkerProcesses {
 			return fmt.Errorf("%d workers", len(oldWorkers))
 		}
 		return nil

@@ -63,7 +63,8 @@ func (p *testProxy) requestDuringReload(path string) error {
 	defer signal(syscall.SIGCONT)
 	p.eventually("Connection: close for "+path, func() error {
 		var closes bool
-		if closes, err = responseClosesConnection(conn, path); err == nil && !closes {
+		closes, err = responseClosesConnection(conn, path)
+		if err == nil && !closes {
 			return errors.New("the old worker keeps the connection")
 		}
 		return nil

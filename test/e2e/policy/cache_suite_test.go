@@ -73,7 +73,8 @@ func runCacheSuite(t *testing.T, address string) (failures map[string]string, pa
 	}
 	failures = map[string]string{}
 	for name, result := range results {
-		if failures[name] = fmt.Sprint(result); result == true {
+		failures[name] = fmt.Sprint(result)
+		if result == true {
 			failures[name], passed = "", passed+1
 		}
 	}

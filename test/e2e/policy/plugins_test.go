@@ -294,7 +294,8 @@ func (s pluginSite) testWithCompressionAndCache() {
 		for _, user := range []string{"alice", "robert"} {
 			var got httpclient.Response
 			s.eventually(func() error {
-				if got = s.send(get("/"+name, "X-Badge: "+user, "Cookie: badge="+user)); got.Header.Get("X-Cache-Status") != "HIT" {
+				got = s.send(get("/"+name, "X-Badge: "+user, "Cookie: badge="+user))
+				if got.Header.Get("X-Cache-Status") != "HIT" {
 					return fmt.Errorf("%s: %s gets no hit: %s, %v", name, user, got, got.Header)
 				}
 				return nil

@@ -191,7 +191,8 @@ func (s *site) send(r httpclient.Request) httpclient.Response {
 func (s *site) awaitResponse(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
-		if got = s.send(r); got.String() != want {
+		got = s.send(r)
+		if got.String() != want {
 			return fmt.Errorf("%s %q: got %s (%s), want %s", r.URL, r.Header, got, fmt.Sprint(got.Err), want)
 		}
 		return nil

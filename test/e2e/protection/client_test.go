@@ -101,7 +101,8 @@ func (c rawClient) send(req request, id string) (response *http.Response, err er
 			return nil, err
 		}
 	}
-	if response, err = exchange(conn, req.text(id)); err != nil || response.Close || req.protocol == webSocket {
+	response, err = exchange(conn, req.text(id))
+	if err != nil || response.Close || req.protocol == webSocket {
 		_ = conn.Close()
 	} else {
 		c[key] = conn

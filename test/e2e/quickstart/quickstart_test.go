@@ -199,7 +199,8 @@ func awaitStatus(t *testing.T, host, path string, want int) {
 	t.Helper()
 	var got int
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
-		if got = getStatus(t.Context(), host, path); got == want {
+		got = getStatus(t.Context(), host, path)
+		if got == want {
 			return
 		}
 		time.Sleep(20 * time.Millisecond) // poll, because nothing signals when the daemon has noticed an edit

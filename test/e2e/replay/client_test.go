@@ -117,7 +117,8 @@ func (w *environment) overHTTP1(conn net.Conn, r request) (result response, err 
 	// Skip informational responses.
 	for result.status = "100"; result.status == "100" || result.status == "103"; {
 		var first string
-		if first, result.headers = readHead(in); first == "" {
+		first, result.headers = readHead(in)
+		if first == "" {
 			return result, io.ErrUnexpectedEOF
 		}
 		result.status = strings.Fields(first)[1]

@@ -114,7 +114,8 @@ func (r response) flatten() fields {
 	}
 	calls := map[string]int{}
 	for _, c := range r.calls {
-		if calls[c.role]++; calls[c.role] == 1 {
+		calls[c.role]++
+		if calls[c.role] == 1 {
 			f.addCall(c)
 		} else {
 			f[c.role+".calls"] = strconv.Itoa(calls[c.role])

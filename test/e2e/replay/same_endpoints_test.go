@@ -164,7 +164,8 @@ func TestSameEndpoints(t *testing.T) {
 	for _, s := range sites {
 		for range clientCount {
 			pod, cookie := w.visit(t, request{Host: s.host})
-			if nativeSessions = append(nativeSessions, [3]string{s.host, cookie, pod}); strings.Contains(cookie, "|") {
+			nativeSessions = append(nativeSessions, [3]string{s.host, cookie, pod})
+			if strings.Contains(cookie, "|") {
 				t.Errorf("%s sets %s without the setting", s.host, cookie)
 			}
 		}

@@ -34,7 +34,8 @@ func readLine(in *bufio.Reader) string {
 
 // readHead returns the request or status line, and the headers with lower-case names. The line is "" if the connection has ended.
 func readHead(in *bufio.Reader) (first string, all headers) {
-	if first = readLine(in); first == "" {
+	first = readLine(in)
+	if first == "" {
 		return "", nil
 	}
 	for line := readLine(in); line != ""; line = readLine(in) {

@@ -61,7 +61,8 @@ func encodingsOf(secret []byte) []string {
 		strings.ReplaceAll(text, "\n", `\n`),
 	}
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); len(line) >= 20 && !strings.HasPrefix(line, "-----") {
+		line = strings.TrimSpace(line)
+		if len(line) >= 20 && !strings.HasPrefix(line, "-----") {
 			list = append(list, line)
 		}
 	}

@@ -76,7 +76,8 @@ func awaitFirstSnapshot(t *testing.T, source *kubewatch.Source) *snapshot.Snapsh
 	var s *snapshot.Snapshot
 	product.Eventually(t, func() error {
 		var ok bool
-		if s, ok = source.Snapshot(); !ok {
+		s, ok = source.Snapshot()
+		if !ok {
 			return fmt.Errorf("not complete: %+v", source.Health())
 		}
 		return nil
@@ -90,7 +91,8 @@ func awaitSnapshot(t *testing.T, source *kubewatch.Source, check func(*snapshot.
 	var s *snapshot.Snapshot
 	product.Eventually(t, func() error {
 		var ok bool
-		if s, ok = source.Snapshot(); !ok {
+		s, ok = source.Snapshot()
+		if !ok {
 			return fmt.Errorf("not complete: %+v", source.Health())
 		}
 		return check(s)

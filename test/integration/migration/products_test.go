@@ -143,7 +143,8 @@ func (c *conversionCase) buildManifests(t *testing.T, result *convert.Report, ad
 	text := poolRequest.ReplaceAllString(gatewayClass.ReplaceAllString(string(result.Objects), ""), "")
 	c.objects = gatewayStart.ReplaceAllStringFunc(text, func(start string) string {
 		address := fmt.Sprint(addressPrefix, len(c.gateways)+1)
-		if c.gateways[gatewayStart.FindStringSubmatch(start)[1]] = address; len(c.gateways) == 1 {
+		c.gateways[gatewayStart.FindStringSubmatch(start)[1]] = address
+		if len(c.gateways) == 1 {
 			c.gateways[""] = address
 		}
 		return start + "  addresses: [{value: " + address + "}]\n"

@@ -64,7 +64,8 @@ func splitWords(text string) (all []string) {
 
 func readRequests(text string) (all []request) {
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		requestText, expectations, _ := strings.Cut(line, " => ")

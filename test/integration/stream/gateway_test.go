@@ -43,7 +43,8 @@ func newGateway(t *testing.T, settings string, env ...string) *gateway {
 			g.Start()
 			g.Await(t, "the source is read", func(s admin.Status) bool { return s.Source.Synced })
 		}
-		if g.Stop(); relay.IsRunning(g.socketDir()) {
+		g.Stop()
+		if relay.IsRunning(g.socketDir()) {
 			t.Error("the stream process still runs")
 		}
 		if t.Failed() {

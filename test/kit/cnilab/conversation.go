@@ -56,7 +56,8 @@ func (c *Conversation) Ping() error {
 		return c.broken
 	}
 	_ = c.conn.SetDeadline(time.Now().Add(ClientTimeout)) // if this fails, so does Write
-	if _, c.broken = c.conn.Write([]byte("?")); c.broken == nil {
+	_, c.broken = c.conn.Write([]byte("?"))
+	if c.broken == nil {
 		c.broken = c.replies.Decode(new(PodResponse))
 	}
 	return c.broken

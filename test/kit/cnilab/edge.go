@@ -166,7 +166,8 @@ func (e *Edge) AwaitRoutes(want ...string) {
 			route, _, _ := strings.Cut(line, " dev ")
 			got = append(got, route)
 		}
-		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		slices.Sort(got)
+		if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 			return fmt.Errorf("%s has the routes %q, want %q", e.Name, got, want)
 		}
 		return nil

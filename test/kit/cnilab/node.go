@@ -132,7 +132,8 @@ func (l *Lab) AwaitNodePorts() {
 				if err != nil {
 					return err
 				}
-				if missing = slices.DeleteFunc(missing, func(p *Pod) bool { return p.Name == answer.Pod }); len(missing) > 0 {
+				missing = slices.DeleteFunc(missing, func(p *Pod) bool { return p.Name == answer.Pod })
+				if len(missing) > 0 {
 					return fmt.Errorf("the NodePort on %s does not lead to %s", address, missing[0].Name)
 				}
 				return nil

@@ -45,7 +45,8 @@ func (h *Host) RequestPod(network, address string) (response PodResponse, err er
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(time.Second))
-	if _, err = conn.Write([]byte("?")); err == nil {
+	_, err = conn.Write([]byte("?"))
+	if err == nil {
 		err = json.NewDecoder(conn).Decode(&response)
 	}
 	return response, err

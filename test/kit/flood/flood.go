@@ -55,7 +55,8 @@ func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
 			}
 			defer func() { _ = conn.Close() }()
 			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-			if _, err = io.WriteString(conn, bytes); err == nil {
+			_, err = io.WriteString(conn, bytes)
+			if err == nil {
 				_, err = io.Copy(io.Discard, conn)
 			}
 			return err

@@ -68,7 +68,8 @@ func enclosingBlocks(lines []string) [][]int {
 	var open []int
 	for i, line := range lines {
 		blocks[i] = slices.Clone(open)
-		if line = strings.TrimSpace(line); strings.HasSuffix(line, "{") {
+		line = strings.TrimSpace(line)
+		if strings.HasSuffix(line, "{") {
 			open = append(open, i)
 		} else if strings.HasPrefix(line, "}") && len(open) > 0 {
 			open = open[:len(open)-1]

@@ -236,7 +236,8 @@ func (n *Namespace) Addresses(t testing.TB, iface string) []netip.Prefix {
 	for _, a := range list {
 		ip, ok := netip.AddrFromSlice(a.IP)
 		bits, _ := a.Mask.Size()
-		if ip = ip.Unmap(); ok && !ip.IsLinkLocalUnicast() {
+		ip = ip.Unmap()
+		if ok && !ip.IsLinkLocalUnicast() {
 			prefixes = append(prefixes, netip.PrefixFrom(ip, bits))
 		}
 	}

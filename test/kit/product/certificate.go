@@ -30,7 +30,8 @@ func Sign(tb testing.TB, issuer *tls.Certificate, key crypto.Signer, template *x
 	if template.NotBefore.IsZero() {
 		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
 	}
-	if template.BasicConstraintsValid = true; template.IsCA {
+	template.BasicConstraintsValid = true
+	if template.IsCA {
 		template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature
 	}
 	if issuer == nil {

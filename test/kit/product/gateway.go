@@ -182,7 +182,8 @@ func (g *Gateway) await(
 ) (s admin.Status) {
 	tb.Helper()
 	err := Poll(WaitTimeout, func() (err error) {
-		if s, err = fetchStatus(context.WithoutCancel(tb.Context()), g.RuntimeDir); err == nil && !holds(s) {
+		s, err = fetchStatus(context.WithoutCancel(tb.Context()), g.RuntimeDir)
+		if err == nil && !holds(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
 		}
 		return err

@@ -37,7 +37,8 @@ func TestScript(t *testing.T) {
 		synctest.Wait()
 		before := time.Now()
 		cancel()
-		if <-responses; time.Since(before) != 0 {
+		<-responses
+		if time.Since(before) != 0 {
 			t.Error("the call kept waiting after its context was cancelled")
 		}
 		if now, peak := s.Running(); now != 0 || peak != 2 {

@@ -41,7 +41,8 @@ func (h *Host) SetClock(t testing.TB, offset time.Duration) {
 		var deviation time.Duration
 		for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 			reported, err := readClock()
-			if deviation = time.Until(reported) - offset; err == nil && deviation.Abs() < time.Minute {
+			deviation = time.Until(reported) - offset
+			if err == nil && deviation.Abs() < time.Minute {
 				return
 			}
 			if time.Now().After(deadline) {

@@ -263,7 +263,8 @@ func (l *Lab) AwaitSettled(t testing.TB) *Host {
 	reason := ""
 	deadline := time.Now().Add(WaitTimeout)
 	for {
-		if owner, reason = l.checkSettled(); reason == "" {
+		owner, reason = l.checkSettled()
+		if reason == "" {
 			return owner
 		}
 		if time.Now().After(deadline) {

@@ -176,7 +176,8 @@ func (h *Host) AwaitProxy(t testing.TB) {
 	t.Helper()
 	lastErr := error(nil)
 	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
-		if lastErr = h.checkProxyReady(t.Context()); lastErr == nil {
+		lastErr = h.checkProxyReady(t.Context())
+		if lastErr == nil {
 			return
 		}
 		if time.Now().After(deadline) {

@@ -170,7 +170,8 @@ func (p *Pods) Listen(t testing.TB, address netip.AddrPort) {
 	var packets net.PacketConn
 	err := p.Namespace.Do(func() (err error) {
 		config := net.ListenConfig{KeepAlive: -1}
-		if listener, err = config.Listen(t.Context(), "tcp", address.String()); err == nil {
+		listener, err = config.Listen(t.Context(), "tcp", address.String())
+		if err == nil {
 			packets, err = config.ListenPacket(t.Context(), "udp", address.String())
 		}
 		return err

@@ -56,7 +56,8 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 				t.Fatalf("after %s, %s: %v", event, service.Key, err)
 			}
 			t.Cleanup(func() { _ = flow.Close() })
-			if flows = append(flows, flow); flow.Source.Addr() != service.Address.Addr() {
+			flows = append(flows, flow)
+			if flow.Source.Addr() != service.Address.Addr() {
 				t.Fatalf("after %s, the pod of %s sees %s", event, service.Key, flow.Source)
 			}
 		}

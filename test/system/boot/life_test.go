@@ -456,7 +456,8 @@ func (h *host) purge(t *testing.T) {
 	left := h.mustRun(t, `find / -xdev -name '*headgate*' -not -path '/proc/*' -not -path '/repo/*' -not -path '/var/lib/apt/*' `+
 		`-not -path '/var/cache/apt/*' -not -path '/sys/*'; find /run -name '*headgate*'; `+
 		`getent passwd headgate headgate-proxy; getent group headgate headgate-proxy; true`)
-	if left = strings.TrimSpace(left); left != "" {
+	left = strings.TrimSpace(left)
+	if left != "" {
 		t.Errorf("after purge there is still:\n%s", left)
 	}
 	if failed := strings.TrimSpace(h.mustRun(t, "systemctl --failed --no-legend --plain")); failed != "" {

@@ -30,7 +30,8 @@ func (p *pair) testNetworkdReconfigure(t *testing.T) {
 			owner.mustRun(t, tc.script)
 			owner.awaitOutput(t, "networkctl status host0", "State: routable (configured)")
 			clients.awaitRequests(t, requestsAfterEvent)
-			if removalCount = owner.countAddressRemovals(t) - removalsBefore; removalCount > 0 || !expectRemoval {
+			removalCount = owner.countAddressRemovals(t) - removalsBefore
+			if removalCount > 0 || !expectRemoval {
 				break
 			}
 		}

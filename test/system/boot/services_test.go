@@ -99,7 +99,8 @@ func checkUDPEcho(address string) error {
 		return err
 	}
 	_ = conn.SetDeadline(time.Now().Add(time.Second)) // if this fails, the write fails too
-	if _, err = conn.Write([]byte("?")); err == nil {
+	_, err = conn.Write([]byte("?"))
+	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
 	return errors.Join(err, conn.Close())
@@ -223,7 +224,8 @@ func (p *pair) holdRequests(t *testing.T, names ...string) map[string]*http.Resp
 		t.Cleanup(path.transport.CloseIdleConnections)
 		product.Within(t, bootTimeout, func() error { // a worker may not have the route yet
 			response, err := (&http.Client{Transport: path.transport, Timeout: 5 * bootTimeout}).Get(path.url + holdPath)
-			if open[name] = response; err == nil && response.StatusCode != http.StatusOK {
+			open[name] = response
+			if err == nil && response.StatusCode != http.StatusOK {
 				return errors.Join(fmt.Errorf("%s: %s", name, response.Status), response.Body.Close())
 			}
 			return err

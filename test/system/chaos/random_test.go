@@ -68,7 +68,8 @@ func (e *environment) randomMaster(random *rand.Rand) int {
 	e.t.Helper()
 	var masters []int
 	product.Eventually(e.t, func() error {
-		if masters = e.masterPIDs(); len(masters) == 0 {
+		masters = e.masterPIDs()
+		if len(masters) == 0 {
 			return errNoMaster
 		}
 		return nil

@@ -137,7 +137,8 @@ func connectToPod(t *testing.T, lab *cnilab.Lab, via frontend, pod *cnilab.Pod) 
 	t.Helper()
 	lab.Await(func() error {
 		var greeting string
-		if conn, greeting = openWebSocket(t, lab, via); !strings.Contains(greeting, pod.Name) {
+		conn, greeting = openWebSocket(t, lab, via)
+		if !strings.Contains(greeting, pod.Name) {
 			return errors.Join(fmt.Errorf("%s leads to %q", via.name, greeting), conn.Close())
 		}
 		return nil

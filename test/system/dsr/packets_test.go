@@ -142,7 +142,8 @@ func TestPackets(t *testing.T) {
 	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram tested too.
 	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
 		"add rule ip trial in ip frag-off set 0 counter'")
-	if openFlows(t, client, 1, dsrServices()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"),
+	openFlows(t, client, 1, dsrServices()[1])
+	if strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"),
 		"packets 0") {
 		t.Log("this kernel lets no rule clear the flag DF, so that is not tested")
 	} else {

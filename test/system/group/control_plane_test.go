@@ -40,7 +40,8 @@ func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address neti
 	var api, supervisor net.Listener
 	tlsConfig := &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, nil, name, name)}}
 	product.Must(t, node.Namespace.Do(func() (err error) {
-		if api, err = tls.Listen("tcp", ":6443", tlsConfig); err == nil {
+		api, err = tls.Listen("tcp", ":6443", tlsConfig)
+		if err == nil {
 			supervisor, err = net.Listen("tcp", ":9345")
 		}
 		return err

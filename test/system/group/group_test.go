@@ -90,7 +90,8 @@ func (l *lab) checkCookieAndHashAffinity() {
 			c := l.newClient()
 			first := c.get(l.hosts[0].Address, name)
 			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
-			if clientsPerPod[first.Body]++; !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 {
+			clientsPerPod[first.Body]++
+			if !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 {
 				l.t.Fatalf("%s: the clients get %v", name, clientsPerPod)
 			}
 			for _, h := range l.hosts[1:] {

@@ -21,7 +21,8 @@ func quickStartCommands(t *testing.T) []string {
 	}
 	var commands []string
 	for line := range strings.Lines(blocks[0].Text) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
 			commands = append(commands, line)
 		}
 	}

@@ -250,7 +250,8 @@ func (l *lab) testRouteFiltersSkipLoginCookies(t *testing.T) {
 		b.login(t, page, "staff")
 		var got httpclient.Response
 		product.Eventually(t, func() error {
-			if got = b.get(t, page, http.StatusOK); sessionCookie(got) == nil {
+			got = b.get(t, page, http.StatusOK)
+			if sessionCookie(got) == nil {
 				return fmt.Errorf("%s sets no refreshed cookie", page)
 			}
 			return nil

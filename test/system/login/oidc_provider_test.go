@@ -152,7 +152,8 @@ func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) httpclient.R
 	t.Helper()
 	var got httpclient.Response
 	product.Eventually(t, func() (err error) {
-		if got, err = b.send(http.MethodGet, page, ""); err == nil && got.Status != http.StatusSeeOther {
+		got, err = b.send(http.MethodGet, page, "")
+		if err == nil && got.Status != http.StatusSeeOther {
 			return fmt.Errorf("the page still gets %d", got.Status)
 		}
 		return err

@@ -380,7 +380,8 @@ func (f *flow) queryUDP() (response string, err error) {
 	for range waitTimeout / time.Second {
 		_ = f.SetDeadline(time.Now().Add(time.Second))
 		var length int
-		if _, err = f.Write([]byte("?")); err == nil {
+		_, err = f.Write([]byte("?"))
+		if err == nil {
 			length, err = f.Read(buffer)
 		}
 		if !os.IsTimeout(err) {

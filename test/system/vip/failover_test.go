@@ -141,7 +141,8 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 			}
 			for n := range clients {
 				f := connect(t, lab.Client, netip.AddrPortFrom(address(201+n), uint16(20000+len(flows))), s)
-				if flows = append(flows, f); f.Pod.Addr() != address(50) {
+				flows = append(flows, f)
+				if f.Pod.Addr() != address(50) {
 					t.Fatalf("%s leads %s to %s", s.Key, f.LocalAddr(), f.Pod)
 				}
 			}

@@ -210,7 +210,8 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	for _, s := range services {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // a short wait is enough, because no response is expected
 		_, err := viplab.Dial(ctx, lab.Client, anySource, s.Key)
-		if cancel(); errors.Is(err, syscall.ECONNREFUSED) {
+		cancel()
+		if errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s is refused while its rules are missing", s.Key)
 		}
 	}

@@ -155,7 +155,8 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		if err := response.Decode(&echo); err != nil {
 			return err
 		}
-		if pods[echo.Pod] = true; len(pods) < 2 {
+		pods[echo.Pod] = true
+		if len(pods) < 2 {
 			return fmt.Errorf("only %v answered", pods)
 		}
 		if response.Echo.URI != "/cart?x=1" || response.Echo.Host != "shop.test" {
