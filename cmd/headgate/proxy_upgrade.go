@@ -64,7 +64,7 @@ func withMainPIDUpdate(upgrade runFunc) runFunc {
 		}
 		pidAfter, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		if beforeErr != nil || afterErr != nil || pidBefore == 0 {
-			return nil // there is no running unit
+			return nil //nolint:nilerr // the upgrade has succeeded, and there is no running unit to update
 		}
 		tracksOldMaster := pidBefore == pidAfter && isRunning(pidBefore)
 		if !tracksOldMaster {

@@ -264,7 +264,7 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	for key, service := range ss.desired.Services {
 		if ss.placement != old.placement || old.validated[key] != service {
 			var err error
-			if service, err = ss.placement.admit(service); err != nil {
+			if service, err = ss.admit(service); err != nil {
 				ss.validationErrors[key] = err
 			}
 		}

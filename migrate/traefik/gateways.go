@@ -73,8 +73,6 @@ type routeAdapter struct {
 
 // applyEntryPoint applies the middlewares and TLS options of a listener's entry point to the route. If the entry point redirects all
 // requests, it returns a redirect route, which the caller attaches to the listener instead. Otherwise it returns nil.
-//
-//nolint:revive // flag-parameter: a fact about the route
 func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route {
 	entry := a.install.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if entry == nil {

@@ -96,7 +96,7 @@ var (
 	secretAssignment = regexp.MustCompile(
 		`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
 	joinToken = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`) // the token for `headgate join`
-	// the ID of a basic-auth user list, which is a hash of its passwords
+	// userList matches the ID of a basic-auth user list, which is a hash of its passwords.
 	userList = regexp.MustCompile(`\busers-[0-9a-f]{16,}`)
 	query    = regexp.MustCompile(`(\?)([^\s"'<>]+)`) // /path?SECRET
 )

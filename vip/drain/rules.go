@@ -1,6 +1,3 @@
-// MaxHops limits how many hosts may forward a packet in search of its TCP connection.
-// For example, a virtual IP address (VIP) moves from host A to B, and then to C. A client that is still connected to A now sends its
-// packets to C. The nftables rules in this file make C forward them to B, and B to A.
 package drain
 
 import (
@@ -13,6 +10,9 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 )
+
+// The nftables rules in this file keep TCP connections alive while a virtual IP address (VIP) moves. For example, a VIP moves from host A
+// to B, and then to C. A client that is still connected to A now sends its packets to C. C forwards them to B, and B to A.
 
 // MaxHops limits how many hosts may forward a packet along the chain of a virtual IP address's (VIP's) previous owners, in search of
 // the host that has the packet's TCP connection.
