@@ -348,9 +348,10 @@ func TestPreferredReturns(t *testing.T) {
 			sim.runUntil("moved", time.Second, sim.ownedBy(sim.hostAfter(best)))
 			best.machine.draining = false
 			best.step()
-			sim.run(4 * time.Second)
+			// The delay of 5 s counts from when the host became ready, about 2 s ago. A drained host stays ready.
+			sim.run(2 * time.Second)
 			sim.wantOwner(sim.hostAfter(best))
-			sim.run(3 * time.Second)
+			sim.run(5 * time.Second)
 			if got := sim.owner() == best; got != c.returns {
 				sim.fail("the best host owns it: %t, want %t", got, c.returns)
 			}
