@@ -24,7 +24,7 @@ func (r *Reader) OfCanary(annotations map[string]string) (effective map[string]s
 		annotation, known := r.known[name]
 		if hasPrefix && known && !appliesToCanary(name) {
 			delete(effective, fullName)
-			ignoresAccessControl = ignoresAccessControl || annotation.RestrictsAccess // Guards marks an annotation that restricts access
+			ignoresAccessControl = ignoresAccessControl || annotation.RestrictsAccess
 		}
 	}
 	return effective, ignoresAccessControl

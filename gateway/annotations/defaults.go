@@ -7,7 +7,7 @@ import (
 )
 
 // Defaults are the administrator's default values for Ingress annotations. They apply if an Ingress does not have the annotation,
-// or if its value is invalid and the annotation is Lenient.
+// or if its value is invalid and the annotation has DefaultIfInvalid.
 type Defaults struct {
 	// Values holds annotation values by name, without the prefix. All of them must be valid.
 	Values map[string]string `json:"Values,omitempty"`

@@ -20,8 +20,8 @@ const (
 )
 
 // bufferFamily declares the Ingress annotations for the buffering of requests and responses, the HTTP version and the body size.
-// All of them are Lenient: an invalid value only causes a warning, and the default applies. With ClampToMax, a value that is too large
-// is replaced by the maximum instead.
+// All of them have DefaultIfInvalid: an invalid value only causes a warning, and the default applies. With ClampToMax, a value
+// that is too large is replaced by the maximum instead.
 func bufferFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-buffering",

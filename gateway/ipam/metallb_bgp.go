@@ -162,7 +162,8 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	if source.Interface == "" {
 		peer.Multihop = source.Multihop || mayBeDistant
 	}
-	// OneFamily limits the session to the IP family of the router's address. An unnumbered peer, given by its interface, has none.
+	// DisableMultiprotocol limits the session to the IP family of the router's address. An unnumbered peer, given by its
+	// interface, has none.
 	if source.DisableMultiprotocol && source.Interface == "" {
 		peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
 	}

@@ -116,7 +116,8 @@ func Annotations() []annotations.Annotation {
 	list := annotations.OfRouting()
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
-			// If an annotation that restricts access is invalid, its paths must fail closed (Guards). A Lenient one uses its default instead.
+			// If an annotation that restricts access is invalid, its paths must fail closed (RestrictsAccess). A DefaultIfInvalid
+			// one uses its default instead.
 			a.RestrictsAccess = kind.Access == filter.Restricts && !a.DefaultIfInvalid
 			list = append(list, a)
 		}

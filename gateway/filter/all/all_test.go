@@ -78,7 +78,8 @@ func TestEachKindFollowsTheConventions(t *testing.T) {
 	}
 }
 
-// An annotation with Guards makes its paths fail closed if its value is invalid. For filters, Guards is derived from Kind.Access.
+// An annotation with RestrictsAccess makes its paths fail closed if its value is invalid. For filters, RestrictsAccess is derived
+// from Kind.Access.
 func TestWhichAnnotationsFailClosed(t *testing.T) {
 	failsClosed := map[string]bool{}
 	for _, a := range Annotations() {

@@ -51,7 +51,7 @@ func fromIngress(in *filter.Ingress) {
 
 type settings = claim.ClientCertificates
 
-// declareAnnotations declares the annotations for client certificates (mutual TLS). An invalid value of a Lenient annotation only
+// declareAnnotations declares the annotations for client certificates (mutual TLS). An invalid value of a DefaultIfInvalid annotation only
 // causes a warning, and the default applies. If Incomplete returns true, the Ingress's paths fail closed.
 func declareAnnotations() []annotations.Annotation {
 	words := []string{"on", "optional", "optional_no_ca", "off"}

@@ -108,7 +108,8 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-// declareAnnotations declares the filter's annotations. All are Lenient: an invalid value only causes a warning, and the default applies.
+// declareAnnotations declares the filter's annotations. All have DefaultIfInvalid: an invalid value only causes a warning, and
+// the default applies.
 func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: statusesAnnotation,

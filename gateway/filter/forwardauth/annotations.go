@@ -94,8 +94,8 @@ func ServerOf(v *annotations.Values) *Server {
 	return &server
 }
 
-// Annotations declares auth-url and the related annotations. An invalid value of a Lenient annotation only causes a warning, and the
-// default applies.
+// Annotations declares auth-url and the related annotations. An invalid value of a DefaultIfInvalid annotation only causes a
+// warning, and the default applies.
 func Annotations() []annotations.Annotation {
 	const maxIdleConnections = 1024
 	const maxRequests = 1_000_000

@@ -50,7 +50,7 @@ var (
 	pathBelowRoot  = regexp.MustCompile(`^/[^ ]+$`)
 )
 
-// declareAnnotations declares the redirect annotations. An invalid value of a Lenient annotation only causes a warning.
+// declareAnnotations declares the redirect annotations. An invalid value of a DefaultIfInvalid annotation only causes a warning.
 func declareAnnotations() []annotations.Annotation {
 	const (
 		target    = "a URL that begins with http:// or https://, or a path, without spaces"

@@ -94,7 +94,7 @@ local function each_rule(host, visit)
         end
         return
     end
-    -- paths.elder holds the exact and prefix paths that are older than the host's regexes.
+    -- paths.elder holds the prefixes that one of the host's regexes may outrank.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do

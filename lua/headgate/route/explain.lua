@@ -14,7 +14,7 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- paths.elder holds the exact and prefix paths that are older than the host's regexes.
+    -- paths.elder holds the prefixes that one of the host's regexes may outrank.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_key in pairs(paths[kind] or {}) do

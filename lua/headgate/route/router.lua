@@ -9,8 +9,8 @@
 --   lengths        the lengths of the prefixes, the longest first
 --   regex          a list of { pattern, position }
 --   index          for many regexes, an index that skips those that cannot match (regexes.lua)
---   elder          exact, prefix and lengths for the paths that are older than the host's regexes. They keep their requests, unless
---                  a regex has a longer literal prefix: "/api/v[12]" outranks "/api". elder.under lists each regex's literal prefix.
+--   elder          prefix and lengths for the prefixes that a regex may outrank. Such a prefix keeps a request, unless a matching
+--                  regex has a longer literal prefix: "/api/v[12]" outranks "/api". elder.under lists each regex's literal prefix.
 --   rules          set on a Gateway API host
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
@@ -400,7 +400,7 @@ local function run_regex(self, host, regex, path)
     return nil, nil, err
 end
 
---- Report whether a regex outranks an older prefix of the given length. Its literal prefix must be longer and must match the path.
+--- Report whether a regex outranks an elder prefix of the given length. Its literal prefix must be longer and must match the path.
 -- @tparam string literal the literal prefix of the regex; a trailing "/" also matches the end of the path
 local function outranks_prefix(literal, length, path)
     local n = #literal
@@ -419,7 +419,7 @@ local function outranks_prefix(literal, length, path)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil older_prefix_length the length of the matching older prefix, if any; a regex must outrank it
+-- @tparam number|nil older_prefix_length the length of the matching prefix in paths.elder, if any; a regex must outrank it
 -- @return as match()
 local function match_regex(self, host, path, older_prefix_length)
     local paths = host.paths
@@ -445,7 +445,7 @@ local function match_regex(self, host, path, older_prefix_length)
     end
 end
 
---- Match on a host whose older paths take precedence over regexes.
+--- Match on a host with prefixes that a regex may outrank (paths.elder).
 local function match_older(self, host, path)
     local elder = host.paths.elder
     local position = elder.exact and look_up(elder.exact, path)
@@ -457,7 +457,7 @@ local function match_older(self, host, path)
         position, length = match_prefix(elder, path)
     end
     local route, found, err, regex = match_regex(self, host, path, length)
-    -- A regex that outranks the older prefix wins. Otherwise that prefix does, if there is one.
+    -- A regex that outranks the matching prefix wins. Otherwise that prefix does, if there is one.
     if route or err or not position then
         return route, found, err, regex
     end

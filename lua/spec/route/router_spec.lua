@@ -36,7 +36,7 @@ end
 -- Build a host with the routes 1 to paths.n.
 --   exact, prefix  map paths to route numbers; the prefix "" is "/"
 --   regex          lists { pattern, route number, length of the pattern's literal prefix }
---   elder          holds the literal paths that are older than the regexes, and compete with them
+--   elder          holds the literal paths that compete with the regexes; a more specific regex outranks a prefix
 -- The router also needs `lengths`, the distinct lengths of the prefixes, longest first.
 local function host(paths)
     local routes = {}

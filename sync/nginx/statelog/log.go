@@ -156,7 +156,7 @@ func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery
 	return Recovery{FormatErr: incompatible}, l.createEmptyFile()
 }
 
-// truncateCorruptTail removes all bytes after the last complete push. c.end is where that push ends, and c.total is the file's size.
+// truncateCorruptTail removes all bytes after the last complete push. c.end is where that push ends, and c.fileSize is the file's size.
 func (l *Log) truncateCorruptTail(c contents) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err

@@ -343,7 +343,7 @@ func (st *Stage) LastGoodVersions() (kept []*snapshot.EdgePolicy) {
 	return snapshot.SortedBy(kept, keyOfPolicy)
 }
 
-// Restore takes back the policies that Kept returned before a restart.
+// Restore takes back the policies that LastGoodVersions returned before a restart.
 func (st *Stage) Restore(kept []*snapshot.EdgePolicy) {
 	for _, object := range kept {
 		if p := edgepolicy.Read(object, all.Kinds()); !p.Invalid {

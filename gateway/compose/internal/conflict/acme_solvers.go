@@ -45,8 +45,8 @@ func (c *nameContest) placeSolvers() {
 	_, hasSolver := c.ingresses.SolverNames[c.name]
 	if hasSolver && c.names.gateways != nil {
 		for _, port := range c.names.gateways.Ports {
-			// Challenges arrive on port 80. A router may forward that port to another one, so also accept a port that is shared with Ingresses,
-			// and a port on an address that the administrator has reserved for certain Gateways.
+			// Challenges arrive on port 80. A router may forward that port to another one, so also accept a port that is shared
+			// with Ingresses, and a port on an address that the administrator has reserved for certain Gateways.
 			getsChallenges := port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
 			if port.Scheme != model.HTTP || !getsChallenges || len(next) == maxSolverListeners {
 				continue
@@ -157,7 +157,7 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 		routes, host := c.servingRoutes(other)
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
-			// NoSolvers lists the hosts on which the challenge path is not delegated to the route's namespace.
+			// ACMEDeniedHosts lists the hosts on which the challenge path is not delegated to the route's namespace.
 			if !slices.Contains(route.ACMEDeniedHosts, host.On(other)) {
 				namespaces[route.Meta.Namespace] = true
 			}

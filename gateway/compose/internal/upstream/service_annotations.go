@@ -96,7 +96,7 @@ func (st *Stage) LastGoodServices() (kept []*LastGoodService) {
 	return kept
 }
 
-// Restore loads the last good annotations that Kept returned before the daemon restarted.
+// Restore loads the last good annotations that LastGoodServices returned before the daemon restarted.
 func (st *Stage) Restore(kept []*LastGoodService) {
 	for _, service := range kept {
 		if values, valid, _ := st.parseAnnotations(service.Annotations); valid {
