@@ -49,7 +49,7 @@ func writePages(all results) error {
 
 // renderPages returns the new text of each file by its path.
 func renderPages(all results, readme string) (map[string]string, error) {
-	if err := all.checkOrigins(); err != nil {
+	if err := all.checkOrigins(); err != nil { // all results must come from the same commit and machine
 		return nil, err
 	}
 	parsed, err := template.New("").Funcs(templateFuncs(all)).ParseFS(templates, "templates/*")
@@ -57,13 +57,15 @@ func renderPages(all results, readme string) (map[string]string, error) {
 		return nil, err
 	}
 	files := map[string]string{}
-	for path, name := range map[string]string{pageFile: "page.tmpl", chartFile: "chart.tmpl", readmeFile: "headlines.tmpl"} {
+	templateByPath := map[string]string{pageFile: "page.tmpl", chartFile: "chart.tmpl", readmeFile: "headlines.tmpl"}
+	for path, name := range templateByPath {
 		var text strings.Builder
 		if err := parsed.ExecuteTemplate(&text, name, all); err != nil {
 			return nil, err
 		}
 		files[path] = text.String()
 	}
+	// The README's template produces only the table. Put that table between the marker lines of the existing README.
 	before, rest, _ := strings.Cut(readme, readmeStart)
 	_, after, found := strings.Cut(rest, readmeEnd)
 	if !found {

@@ -53,7 +53,8 @@ Exit codes:
 				return err
 			}
 			if result.Done { // false for a dry run
-				refreshRootCopy(cmd) // root's copy of the configuration, which `vip save-config` has written
+				// The VIP process falls back on a root-owned copy of the configuration if the file is invalid at its start. Update that copy.
+				refreshRootCopy(cmd)
 			}
 			// Print the result. The exit code is 1 if any file of proxy.includeDir was refused.
 			return printWithFaults(cmd, output, result, writeReload, len(result.Refused))

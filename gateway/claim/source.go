@@ -13,12 +13,17 @@ type Source interface {
 	NewReader() Reader
 }
 
-// Reader follows the objects of one Source from snapshot to snapshot. It is not safe for concurrent use.
+// Reader follows the objects of one Source from snapshot to snapshot. A snapshot holds the Kubernetes objects at one point in time.
+// A Reader is not safe for concurrent use.
+//
+// If an edit makes an object invalid, the gateway keeps serving the object's "last good" version. That version no longer exists in
+// the cluster, so the Reader must be able to save it and to restore it after a restart of the daemon.
 type Reader interface {
 	// Read calls change for each object that differs from the previous snapshot. The claim of a deleted object is nil.
 	// ownersChanged is true if Owns may now return a different result even for unchanged objects.
 	Read(s *snapshot.Snapshot, change func(Key, *Claim)) (ownersChanged bool)
-	// Owns reports whether the object is meant for this gateway. lastGood is the version of the object that was last served, or nil.
+	// Owns reports whether the object behind the claim c is meant for this gateway, for example because of its Ingress class.
+	// lastGood is the claim of the version that was last served, or nil.
 	Owns(c, lastGood *Claim) (bool, []problem.Problem)
 	// Keep saves the objects from which this Reader made the given claims, and any other state that must survive a restart.
 	Keep(versions []*Claim, into *snapshot.Kept)
@@ -32,7 +37,9 @@ type Object interface {
 	Plural() string
 	// RulesField names the field that holds all hosts and paths.
 	RulesField() string
+	// PathFields names the fields of the path at a position, which is the index of a rule and the index of the path in that rule.
 	PathFields(Position) PathFields
+	// TLSFields names the fields of the TLS entry with the given index.
 	TLSFields(index int) TLSFields
 	// Setting says how this object names a setting. name is the equivalent Ingress annotation, without its prefix.
 	Setting(name string) Setting
@@ -46,6 +53,7 @@ type PathFields struct {
 
 // TLSFields name the object's fields that define a TLS entry.
 type TLSFields struct {
+	// Whole is the entire entry, such as "spec.tls[0]". Secret is the field with the name of its Secret.
 	Whole, Secret string
 }
 

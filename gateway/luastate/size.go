@@ -6,6 +6,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// The daemon sends the routes of a host to the Lua code in nginx as JSON, and one such value may have at most MaxValueBytes.
+// This file estimates in advance how much of that limit the routes will use.
+
 const (
 	// pathOverheadBytes is the JSON overhead of one path, such as its route number and punctuation.
 	pathOverheadBytes = 16
@@ -16,8 +19,9 @@ const (
 // RouteSizes returns upper bounds for the bytes that each route adds to its host's JSON. pathSizes covers the path, and routeSizes
 // covers everything else. Equal routes are stored once, so routeSizes is 0 for all but the first of them.
 func RouteSizes(h *model.Host, defaultProfile model.Profile) (pathSizes, routeSizes []int64) {
-	// Remember only hashes, because the encoded routes together may be a thousand times larger than a host's limit.
+	// An encoded route names its profile: the set of nginx directives, such as buffer sizes, with which the route is proxied.
 	names := newProfileNames(defaultProfile)
+	// Remember only hashes, because the encoded routes together may be a thousand times larger than a host's limit.
 	seen := map[[sha256.Size]byte]bool{}
 	pathSizes = make([]int64, len(h.Routes))
 	routeSizes = make([]int64, len(h.Routes))
@@ -26,7 +30,10 @@ func RouteSizes(h *model.Host, defaultProfile model.Profile) (pathSizes, routeSi
 		j.buf = j.buf[:0]
 		encodeRoute(&j, r, names)
 		if hash := sha256.Sum256(j.buf); !seen[hash] {
-			routeSizes[i] = int64(len(j.buf) + min(i, len(","))) // every route but the first follows a comma
+			routeSizes[i] = int64(len(j.buf))
+			if i > 0 {
+				routeSizes[i]++ // the comma that separates this route from the previous one
+			}
 			seen[hash] = true
 		}
 		j.buf = j.buf[:0]

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Status is this host's view of its group, as 'headgate gossip status' prints it. It contains no secrets.
+// Status is this host's view of its group, the gateway hosts that gossip with each other. 'headgate gossip status' prints it.
+// The hosts share secret keys (type Secret), and a "rotation" replaces the key in use. Status has only the IDs of the keys.
 type Status struct {
 	Cluster string `json:"cluster"`
 	Host    string `json:"host"`

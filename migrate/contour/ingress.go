@@ -10,8 +10,8 @@ import (
 	"headgate/migrate/ingresses"
 )
 
-// convertIngress converts an Ingress with Contour's annotations into Gateway API routes. r.On lists the listeners of a route. Close
-// reports an annotation to the user, and makes the route fail closed.
+// convertIngress converts an Ingress with Contour's annotations into Gateway API routes. Reading an annotation marks it as
+// converted. AcceptText does the same for an annotation whose value is not needed.
 func (c *converter) convertIngress(ingress *framework.Object) {
 	annotation := func(name string) framework.Field { return ingress.Annotation(annotationPrefix + name) }
 	annotation("websocket-routes").AcceptText() // needs no conversion, because headgate always allows WebSockets
@@ -40,7 +40,9 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 		if allowHTTP.Text() != "false" {
 			return
 		}
-		if len(r.On) == 1 { // HTTP is forbidden, but there is no HTTPS listener
+		// Plain HTTP is forbidden. If the HTTP listener is the only one, report the annotation and make the route fail closed.
+		// Otherwise keep only the HTTPS listener.
+		if len(r.On) == 1 {
 			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
 			return
 		}
@@ -48,10 +50,11 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 	})
 }
 
-// convertPath applies the annotations to the rule for one Ingress path, which is rule.From[0].
+// convertPath applies the annotations to the rule for one Ingress path.
 func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object) {
-	pathType := rule.From[0].Get("pathType").Text()
-	path := rule.From[0].Get("path").Text()
+	ingressPath := rule.From[0] // the entry of the Ingress's paths from which the rule was made
+	pathType := ingressPath.Get("pathType").Text()
+	path := ingressPath.Get("path").Text()
 	// Contour treats an ImplementationSpecific path with these characters as a regular expression.
 	if pathType != "Prefix" && pathType != "Exact" && strings.ContainsAny(path, "^+*[]%") {
 		rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(path)}
@@ -60,11 +63,12 @@ func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object)
 	if retryOn := ingress.Annotation(annotationPrefix + "retry-on"); retryOn.Text() != "" {
 		count := ingress.Annotation(annotationPrefix + "num-retries")
 		perTryTimeout := ingress.Annotation(annotationPrefix + "per-try-timeout")
+		// Translate conditions such as "gateway-error" into status codes. The nil means that there is no explicit list of further codes.
 		codes := retriedCodes(retryOn, splitList(retryOn.Text()), nil)
 		setRetries(rule, count, perTryTimeout, codes)
 	}
 	if c.applyHeadersToIngresses {
-		// Contour's global header policies
+		// Apply Contour's global header policies. Their values may contain variables such as %CONTOUR_NAMESPACE%.
 		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))
 	}
 	c.addGlobalAuth(rule)

@@ -17,6 +17,10 @@ import (
 	"headgate/sync/source/manifests"
 )
 
+// This file splits the input files of a migration (Files) into Kubernetes objects. A document that cannot be read, such as a Helm
+// template or an object of the kind "Ingres", becomes a finding in the migration report. The "origin" of a document is its file
+// and line, such as "apps/shop.yaml:12".
+
 // sopsValue is the beginning of every value that SOPS has encrypted.
 const sopsValue = "ENC[AES256_GCM,"
 
@@ -26,7 +30,8 @@ var (
 	documentSeparator = regexp.MustCompile(`(?m)^---.*\n`)
 )
 
-// notes collects findings about the input files. Each Kustomize build has its own, because a later round may discard that build.
+// notes collects findings about the input files. Each Kustomize build collects its findings separately. A build may be replaced
+// later, for example by one with more Flux variables, and its findings must then be discarded with it.
 type notes struct {
 	findings []report.Finding
 	// unreadable has the texts of policies that could not be read, by their origin.
@@ -42,7 +47,8 @@ func (n *notes) add(level report.Level, subject, format string, args ...any) {
 // text mentions will fail closed.
 func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
 	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic.
-	if _, policy := snapshot.ForeignKind("", kind); policy && kind != "BackendTrafficPolicy" {
+	const unknownAPIVersion = ""
+	if _, isPolicy := snapshot.ForeignKind(unknownAPIVersion, kind); isPolicy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadable: map[string]string{origin: text}})
 	}
 }
@@ -93,7 +99,7 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 		parsed, fault := manifests.Split(name, padded)
 		// "{{" may also occur in a valid manifest, so it takes a second sign to recognize a Helm template.
 		hasBraces := bytes.Contains(text, []byte("{{"))
-		hasSecondSign := fault != nil || suggestsHelmTemplate(parsed, name, fileRole)
+		hasSecondSign := fault != nil || suggestsHelmTemplate(parsed, name, fileRole) // a syntax error counts as such a sign
 		switch {
 		case hasBraces && hasSecondSign:
 			valid = false
@@ -152,7 +158,7 @@ func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fa
 	}
 }
 
-// reportMissingKind reports a manifest in which the key itself is misspelt, as in "Kind: Ingress".
+// reportMissingKind reports a manifest whose field "kind" is missing or has a misspelt name, as in "Kind: Ingress".
 func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 	if !bytes.Contains(text, []byte("apiVersion")) {
 		return
@@ -161,7 +167,8 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 	if err := yaml.Unmarshal(text, &fields); err != nil || fields["kind"] != nil {
 		return
 	}
-	o := framework.NewObject(origin, fields, "")
+	const noDefaultNamespace = ""
+	o := framework.NewObject(origin, fields, noDefaultNamespace)
 	// Report it only if it has a name and an API group that the migration reads.
 	if o.Name != "" && slices.ContainsFunc(f.in.Kinds(), func(k framework.Kind) bool { return k.Group == o.Group }) {
 		found.add(report.NotServed, origin,
@@ -179,10 +186,10 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 	const maxTypos = 2
 	group, _, grouped := strings.Cut(d.APIVersion, "/")
-	if !grouped {
+	if !grouped { // an apiVersion such as "v1" belongs to the core group
 		group = ""
 	}
-	kinds := append(f.in.Kinds(), framework.Kind{Kind: "Secret"})
+	kinds := append(f.in.Kinds(), framework.Kind{Kind: "Secret"}) // all kinds that the migration reads
 	if slices.ContainsFunc(kinds, func(k framework.Kind) bool { return k.Group == group && k.Kind == d.Kind }) {
 		return false
 	}
@@ -190,7 +197,7 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 	fewest := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
-		// UDPIngress is not a typo of TCPIngress.
+		// UDPIngress is not a typo of TCPIngress, although the two names differ in only two letters.
 		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		otherProtocol := onlyOneIsUDP && typos == maxTypos
 		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind)
@@ -213,7 +220,7 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 }
 
 // withoutEncryptedData removes the Secrets and ConfigMaps that SOPS has encrypted, which then count as missing.
-// Other objects with encrypted values become unreliable.
+// Other objects with encrypted values are marked as Unreliable, which means that the object in the cluster may be different.
 func withoutEncryptedData(all []Document) (kept []Document) {
 	for _, d := range all {
 		if isEncryptedBySOPS(d) {

@@ -16,7 +16,10 @@ import (
 )
 
 // ringTable names the nftables table, one for each IP family, that passes misdirected packets around the ring of gateway hosts.
-// Packets get misdirected by a rehash, in which routers redistribute their flows over the hosts.
+//
+// Packets get misdirected by a rehash, in which ECMP routers redistribute their flows over the hosts. For example, after host C has
+// joined, it may receive the packets of a connection to host A. The hosts pass such a packet from one to the next through a VXLAN
+// tunnel until it reaches A. That is a "search". C remembers how many steps ahead A is, and sends later packets straight there.
 const ringTable = "headgate_ring"
 
 // These are the table's sets. The rules themselves fill the last two, which are keyed by flow. They also fill the set "opened"
@@ -25,7 +28,7 @@ const (
 	membersSet      = "members"   // the addresses of the other hosts
 	routedSet       = "routed"    // the addresses that are announced over BGP
 	spreadSet       = "spread"    // the subset that all hosts announce at once
-	recentRehashSet = "unsettled" // has TCP and UDP for a while after a rehash
+	recentRehashSet = "unsettled" // the protocol numbers of TCP and UDP; they are added at a rehash and expire by themselves
 	remoteFlowsSet  = "strangers" // flows that were recently found on another host
 	deliveredSet    = "delivered" // UDP flows of local processes that connection tracking does not know
 )
@@ -55,9 +58,10 @@ const (
 	udpIdleTimeout = 3 * time.Minute
 	// timeWaitTimeout is slightly longer than a socket stays in TIME_WAIT.
 	timeWaitTimeout = 70 * time.Second
-	// stampChain holds one rule with a random comment that changes with each write. It shows whether another program has replaced the table.
-	stampChain = "stamp"
 )
+
+// stampChain holds one rule with a random comment that changes with each write. It shows whether another program has replaced the table.
+const stampChain = "stamp"
 
 // ringTables manages the IPv4 and the IPv6 table together.
 type ringTables struct {
@@ -65,6 +69,7 @@ type ringTables struct {
 	stamp  []byte // the comment that was last written to stampChain
 }
 
+// ringTable returns the table of one IP family: IPv4 or IPv6.
 func (fam family) ringTable() *nftables.Table {
 	return &nftables.Table{Family: fam.table, Name: ringTable}
 }

@@ -11,18 +11,22 @@ import (
 	"headgate/gateway/model"
 )
 
-// readFilters translates the annotations of an Ingress into the filters and proxy settings that all its paths share.
+// readFilters translates the annotations of an Ingress into the filters and proxy settings that all its paths share. A filter is one
+// step in handling a request, such as CORS or authentication.
+//
+// The Ingress is in.src, and in.reader has the gateway's configuration. The results go into in.filters, in.settings and the
+// embedded Claim, which describes the hosts and paths that the Ingress asks the gateway to serve.
 func (in *parser) readFilters() {
-	r := in.reader
-	values := &in.values
-	in.readAnnotations(r.annotations)
+	in.readAnnotations(in.reader.annotations) // parses the annotations into in.values
+	// Snippets are annotations with raw nginx directives. A directive that has an equivalent annotation is merged into in.values.
 	in.translateSnippets()
+	values := &in.values
 	settings := values.Settings // copy it, so that the result does not keep the whole parser in memory
 	in.settings = &settings
 	in.filters = &claim.Filters{
 		KeepTrailingSlash: values.PreserveTrailingSlash, RedirectWithPort: values.RedirectWithPort, Rewrite: values.RewriteTarget,
 	}
-	sslRedirect := r.SSLRedirect // the configured default
+	sslRedirect := in.reader.SSLRedirect // the configured default
 	if values.SSLRedirect != nil {
 		sslRedirect = *values.SSLRedirect
 	}
@@ -36,7 +40,7 @@ func (in *parser) readFilters() {
 	in.Listener.Ciphers = values.Ciphers
 	// Let each kind of filter, such as CORS or authentication, read its own annotations.
 	in.filterInput().Read(all.Kinds())
-	in.addSnippets()
+	in.addSnippets()     // adds a filter for the remaining snippet directives, such as "return 403"
 	in.Rest = in.filters // the filters for requests that match none of the paths
 }
 
@@ -57,7 +61,7 @@ func withoutRewrite(f *claim.Filters) *claim.Filters {
 	out.Rewrite = claim.Rewrite{}
 	out.List = slices.Clone(f.List)
 	for i, entry := range out.List {
-		// Of the request headers that this filter sets, keep only Connection.
+		// headers.Request is the filter that sets X-Forwarded-Prefix. It also sets the Connection header, which must stay.
 		if request, ok := entry.(headers.Request); ok {
 			out.List[i] = headers.Request{Connection: request.Connection}
 		}

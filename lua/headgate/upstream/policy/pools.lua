@@ -4,6 +4,8 @@
 --
 -- An "owner" is one combination of TLS settings and protocol. A "lease" reserves the addresses of one upstream in one pool for an
 -- owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
+--
+-- `runtime` is the state of one upstream: its `id`, and its lists of `ready` and `draining` peers (endpoints).
 local _M = {}
 local mt = { __index = _M }
 
@@ -15,8 +17,8 @@ local SWEEP_SECONDS = 10
 function _M.new(now)
     local pools = {}
     for i = 1, POOLS do
-        -- For each address, `owners` holds its owner, and `holders` the number of leases that reserve it.
-        pools[i] = { name = "headgate_https_" .. i, number = i, owners = {}, holders = {} }
+        -- For each address, `owners` holds its owner, and `lease_counts` the number of leases that reserve it.
+        pools[i] = { name = "headgate_https_" .. i, number = i, owners = {}, lease_counts = {} }
     end
     return setmetatable({
         now = now, pools = pools,
@@ -40,7 +42,7 @@ function _M.claim(lease, address)
         return false
     end
     pool.owners[address] = lease.owner
-    pool.holders[address] = (pool.holders[address] or 0) + 1
+    pool.lease_counts[address] = (pool.lease_counts[address] or 0) + 1
     lease.addresses[address] = true
     return true
 end
@@ -48,9 +50,9 @@ end
 local function drop_lease(self, lease)
     local pool = lease.pool
     for address in pairs(lease.addresses) do
-        pool.holders[address] = pool.holders[address] - 1
-        if pool.holders[address] == 0 then
-            pool.owners[address], pool.holders[address] = nil, nil
+        pool.lease_counts[address] = pool.lease_counts[address] - 1
+        if pool.lease_counts[address] == 0 then
+            pool.owners[address], pool.lease_counts[address] = nil, nil
         end
     end
     self.leases[lease] = nil
@@ -72,6 +74,7 @@ local function sweep(self)
     self.swept_at = self.now()
 end
 
+-- Call predicate with the address of each ready or draining peer, until it returns false. Return whether it was true for all peers.
 local function every_peer(runtime, predicate)
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
@@ -97,7 +100,7 @@ local function new_lease(self, key, owner, runtime)
         first = previous.pool.number
     end
     for i = first, first + POOLS - 1 do
-        local pool = self.pools[(i - 1) % POOLS + 1]
+        local pool = self.pools[(i - 1) % POOLS + 1] -- wraps around from the last pool to pool 1
         local function is_free_or_ours(address)
             return pool.owners[address] == nil or pool.owners[address] == owner
         end
@@ -106,7 +109,8 @@ local function new_lease(self, key, owner, runtime)
             break
         end
     end
-    every_peer(runtime, function(address) return _M.claim(lease, address) end) -- reserves all addresses
+    -- Reserve all addresses. This cannot fail, because the loop above has chosen a pool without conflicts, or no pool.
+    every_peer(runtime, function(address) return _M.claim(lease, address) end)
     self.newest[key] = lease
     self.leases[lease] = true
     return lease

@@ -2,6 +2,20 @@ package catalog
 
 import "time"
 
+// Each function below describes how one OIDC identity provider differs from a generic provider:
+//
+//   - TokenURL and KeysURL recognize the provider. They are patterns for the token and JWKS endpoints in its discovery document.
+//     "*" matches any text, and "{issuer}" stands for the issuer URL.
+//   - OptionalScopes are requested along with Scopes, and dropped if the provider refuses them.
+//   - Refresh says how to get a refresh token. The default is the scope offline_access. RefreshAlways means that the provider issues
+//     one without being asked, and RefreshHarmful that asking would end the user's other sessions.
+//   - RecheckAfter is how often a session without a refresh token is confirmed by redirecting the browser to the provider.
+//     LoginHint names the claim that this redirect sends as login_hint.
+//   - AccessTokenClaims are claims that the provider puts only into its access token.
+//   - Logout describes a non-standard logout endpoint. Its Path is relative to the authorization endpoint. With PreferStandard,
+//     it is used only if the discovery document has no end_session_endpoint.
+//   - Recipe is the Markdown text for the manual, with an example issuer and an example allow rule.
+
 // All returns the providers in the order in which Recognize tries them. To add one, write its entry here, add its name to the enum of
 // oidc.Spec.Provider, and add its discovery document to the cases of oidc/catalog_test.go. Tests fail until all three agree.
 func All() []Entry {

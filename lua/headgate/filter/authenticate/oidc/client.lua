@@ -1,6 +1,10 @@
 --- The OAuth 2.0 client of the OIDC login. It exchanges authorization codes and refresh tokens at the identity provider, builds
 -- sessions from the tokens, and revokes refresh tokens.
 --
+-- The provider must confirm a session regularly. A "refresh" does that with the refresh token. A session without one needs a
+-- "recheck", which redirects the browser to the provider and back. A "proxy" is the nginx of one gateway host. The session is stored
+-- in a cookie, so several proxies may see the same session.
+--
 -- Errors are returned as a "failure" table:
 --   why                a message for the operator
 --   temporary          true if the provider could not respond, so a later attempt may succeed
@@ -16,7 +20,7 @@ local outage = require "headgate.filter.authenticate.oidc.outage"
 local _M = {}
 
 local EMPTY = {}
-local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5
+local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5 -- seconds
 -- How long a successful and a failed health probe of the provider are cached.
 local UP_SECONDS, DOWN_SECONDS = 2, 5
 -- A session is refreshed at least this often, so a user whom the provider blocks soon loses access.
@@ -28,11 +32,12 @@ local RETRY_SECONDS = 10
 -- A session without a refresh token is rechecked by redirecting the browser to the provider. A shorter interval than this could
 -- redirect the browser again before its page has loaded.
 local MIN_RECHECK_SECONDS = 5
-local BASIC, POST = "client_secret_basic", "client_secret_post"
+-- The two ways to send the client's credentials: in the Authorization header, or in the request body.
+local AUTH_IN_HEADER, AUTH_IN_BODY = "client_secret_basic", "client_secret_post"
 
 --- URL-encode a form.
 -- @tparam table fields a list of { name, value }; fields without a value are omitted
-function _M.form(fields)
+function _M.encode_form(fields)
     local parts = {}
     for _, field in ipairs(fields) do
         local name, value = field[1], field[2]
@@ -48,12 +53,12 @@ end
 function _M.url(base, fields, query)
     local separator = base:find("?", 1, true) and "&" or "?"
     local extra_fields = query and "&" .. query or ""
-    return base .. separator .. _M.form(fields) .. extra_fields
+    return base .. separator .. _M.encode_form(fields) .. extra_fields
 end
 
 --- Sanitize an error code from the provider.
 -- @treturn string a code that is safe to display
-function _M.code(text)
+function _M.sanitize_error_code(text)
     if type(text) == "string" and #text <= 64 and text:match("^[%w_.-]+$") then
         return text
     end
@@ -76,36 +81,36 @@ local function non_empty_string(value)
     return nil
 end
 
---- Make a POST that is authenticated as the client (RFC 6749 section 2.3.1).
--- @tparam string method BASIC or POST
-local function client_request(conf, method, fields)
+--- Build a POST request that is authenticated as the client (RFC 6749 section 2.3.1).
+-- @tparam string auth_method AUTH_IN_HEADER or AUTH_IN_BODY
+local function client_request(conf, auth_method, fields)
     local headers = { ["content-type"] = "application/x-www-form-urlencoded" }
-    local body = _M.form(fields)
-    if method == BASIC then
+    local body = _M.encode_form(fields)
+    if auth_method == AUTH_IN_HEADER then
         headers.authorization = "Basic " .. ngx.encode_base64(
             ngx.escape_uri(conf.clientID) .. ":" .. ngx.escape_uri(conf.clientSecret))
     else
         body = body .. "&"
-            .. _M.form({ { "client_id", conf.clientID }, { "client_secret", conf.clientSecret } })
+            .. _M.encode_form({ { "client_id", conf.clientID }, { "client_secret", conf.clientSecret } })
     end
     return { method = "POST", headers = headers, body = body, timeout = CALL_TIMEOUT }
 end
 
---- @treturn string the client authentication method to try first: BASIC or POST
+--- @treturn string the client authentication method to try first: AUTH_IN_HEADER or AUTH_IN_BODY
 -- @treturn string|nil the fallback method, if the provider may accept it as well
 local function auth_methods(conf, provider)
     local supported = provider.authMethods -- nil if discovery does not list the methods
     if not conf.clientSecret then
-        return POST
+        return AUTH_IN_BODY -- a public client sends only its client_id
     end
-    local supports_post = contains(supported, POST)
-    if supports_post and not contains(supported, BASIC) then
-        return POST
+    local supports_body = contains(supported, AUTH_IN_BODY)
+    if supports_body and not contains(supported, AUTH_IN_HEADER) then
+        return AUTH_IN_BODY
     end
-    if supports_post or not supported then
-        return BASIC, POST
+    if supports_body or not supported then
+        return AUTH_IN_HEADER, AUTH_IN_BODY
     end
-    return BASIC, nil
+    return AUTH_IN_HEADER, nil
 end
 
 --- Has the provider refused the client's credentials?
@@ -139,7 +144,7 @@ function _M.new(deps)
     local self = {}
 
     --- Return the provider if it is reachable, or else nil. This function probes the JWKS endpoint, because the daemon would notice an
-    -- outage only minutes later. Errors of other endpoints do not count as an outage, because a client can provoke them.
+    -- outage only minutes later. Errors of other endpoints do not count as an outage, because a visitor can provoke them.
     -- @treturn table|nil
     function self.reach(conf, r)
         local provider = providers.get(conf.provider, r)
@@ -203,7 +208,7 @@ function _M.new(deps)
         if not code and response.status == 401 then
             code = "invalid_client"
         end
-        code = _M.code(code)
+        code = _M.sanitize_error_code(code)
         return nil, {
             code = code, description = tokens.error_description,
             why = ("the token endpoint of the provider answers %d %s"):format(response.status, code),

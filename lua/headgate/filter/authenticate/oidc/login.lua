@@ -223,7 +223,7 @@ function _M.new(deps)
         elseif args.iss and args.iss ~= provider.issuer then -- RFC 9207
             return nil, { why = "the answer comes from another provider", status = 400 }
         elseif type(args.code) ~= "string" then
-            local code = clients.code(args.error)
+            local code = clients.sanitize_error_code(args.error)
             return nil, {
                 why = "the provider answers " .. code, code = code,
                 description = args.error_description,
