@@ -17,7 +17,7 @@ import (
 type pair struct {
 	name, vip string
 	hosts     []*kubelab.Machine
-	result    result
+	result    result // the benchmark's measurements for this pair
 }
 
 // owner returns the host that has the VIP, according to the client's ARP cache.
@@ -39,12 +39,17 @@ func (p *pair) addHost(t testing.TB, lastOctet int, dir, script string, files ma
 		product.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	host := kubelab.NewMachine(t, fmt.Sprint("edge", lastOctet), lastOctet, func(m *kubelab.Machine) {
-		m.Run("init", "unshare", "--pid", "--mount-proc", "--kill-child", "--wd="+dir, "sh", "-c", "rm -rf run; mkdir run; "+script+" & wait")
+		// The shell is the first process of a new PID namespace, so that killing it also kills every program that the script has started.
+		const processName = "init"
+		bootScript := "rm -rf run; mkdir run; " + script + " & wait"
+		m.Run(processName, "unshare", "--pid", "--mount-proc", "--kill-child", "--wd="+dir, "sh", "-c", bootScript)
 	})
-	host.NewHost = labhost.NewEdge
+	host.NewHost = labhost.NewEdge // boot with the sysctl settings that headgate's packages install
 	p.hosts = append(p.hosts, host)
 }
 
+// headgateConfig is a format string. Its arguments are the host's directory (1), the last octet of its address (2), the addresses of
+// both hosts (3 and 4), the VIP (5), and the addresses of the API servers (6).
 const headgateConfig = `kubeconfig: %[1]s/kubeconfig
 stateDir: %[1]s/state
 runtimeDir: %[1]s/run
@@ -65,13 +70,13 @@ func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *p
 	}
 	key := gossip.NewSecret().Reveal()
 	for _, lastOctet := range []int{11, 12} {
-		dir := product.PublicDir(t)
-		p.addHost(t, lastOctet, dir, fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary),
-			map[string]string{
-				"headgate.yaml": fmt.Sprintf(headgateConfig, dir, lastOctet, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
-				"kubeconfig":    cluster.Kubeconfig(),
-				"gossip.key":    key,
-			})
+		dir := product.PublicDir(t) // a temporary directory that nginx's workers can access too
+		script := fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary)
+		p.addHost(t, lastOctet, dir, script, map[string]string{
+			"headgate.yaml": fmt.Sprintf(headgateConfig, dir, lastOctet, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
+			"kubeconfig":    cluster.Kubeconfig(),
+			"gossip.key":    key,
+		})
 	}
 	return p
 }
@@ -100,6 +105,7 @@ listen api
   default-server check check-ssl verify none inter 500ms fall 2 rise 3
 `
 
+// haproxyPair returns the setup that headgate is compared with: keepalived moves the VIP, and HAProxy balances the connections.
 func haproxyPair(t testing.TB, cluster *kubelab.Cluster, vip string) *pair {
 	p := &pair{name: "keepalived+haproxy", vip: vip}
 	files := map[string]string{"keepalived.conf": fmt.Sprintf(keepalivedConfig, vip), "haproxy.cfg": haproxyConfig}

@@ -10,6 +10,10 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
+// While headgate cannot read a cluster, it keeps sending requests to the endpoints that it knew last. That is dangerous if the cluster has
+// been rebuilt. For example, 10.244.1.5 was a pod of the shop, is down for some minutes, and then belongs to an unrelated pod. The tracker
+// in this file notices such downtime from the results of probes, and quarantines the endpoint, so that it gets no more requests.
+
 const (
 	// maxDowntime is how long an endpoint must refuse connections to be quarantined. It is longer than the restart of a container, and
 	// shorter than the rebuild of a cluster.
@@ -28,7 +32,7 @@ type Endpoint struct {
 // objects are missing from its latest LIST responses (the listing) that a safeguard, the loss guard, keeps serving the old objects.
 type clusterState struct {
 	unknownCA bool // the API server's certificate has an unknown issuer, which suggests a rebuild
-	// listing says who owns each address in the latest listing. It is nil while the cluster cannot be read.
+	// listing maps each endpoint address in the latest LIST responses to its owners. It is nil while the cluster cannot be read.
 	listing lossguard.Owners
 	// withheld is set if the listing is not used at all, and the proxy serves its state from before the daemon's start.
 	withheld bool
@@ -38,7 +42,7 @@ type clusterState struct {
 type history struct {
 	lastConnected time.Time
 	failures      int // in a row
-	// vouchedFor exempts the endpoint from quarantine. It is set by `headgate accept`, and lasts until the endpoint accepts a connection.
+	// vouchedFor exempts the endpoint from quarantine until its next successful probe. An administrator sets it with `headgate accept`.
 	vouchedFor bool
 }
 
@@ -46,7 +50,7 @@ type history struct {
 // cluster that may have been rebuilt, because an unrelated pod may then get its address. The tracker has no clock, does no I/O, and is
 // not safe for concurrent use.
 type tracker struct {
-	// maybeRebuilt has the clusters that have presented an unknown CA since their last listing was served.
+	// maybeRebuilt is true for the name of each cluster whose API server has presented an unknown CA since the cluster was last up to date.
 	maybeRebuilt map[string]bool
 	histories    map[Endpoint]history
 	quarantined  map[Endpoint]bool
@@ -90,9 +94,10 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		t.maybeRebuilt[name] = t.maybeRebuilt[name] || state.unknownCA
 	}
 	maps.DeleteFunc(t.maybeRebuilt, func(name string, _ bool) bool {
-		_, stays := unconfirmed[name]
-		return !stays
+		_, stillUnconfirmed := unconfirmed[name]
+		return !stillUnconfirmed
 	})
+	// An endpoint is confirmed if headgate knows who has its address now. It then needs neither a history nor a quarantine.
 	confirmed := func(e Endpoint) bool {
 		state, isUnconfirmed := unconfirmed[e.Cluster]
 		if !isUnconfirmed {

@@ -15,7 +15,8 @@ import (
 
 const (
 	scanInterval = 20 * time.Second
-	// A host may have a million sockets. The pause grows with the time that a scan takes, so that scans use at most 1 % of a core.
+	// pausePerScanTime limits scans to 1 % of a core, even on a host with a million sockets. For example, if a scan takes 2 seconds, the
+	// next scan starts 200 seconds later at the earliest.
 	pausePerScanTime = 100
 	portRangeSysctl  = "net/ipv4/ip_local_port_range" // it also applies to IPv6
 	stateTimeWait    = "06"                           // TIME_WAIT in /proc/net/tcp
@@ -25,10 +26,11 @@ const (
 // destinations, so source ports run out first for this endpoint.
 type busiestEndpoint struct {
 	upstream model.UpstreamID
-	ports    int64
+	ports    int64 // the number of source ports in use
 }
 
 // sourcePorts reports how many of the ephemeral ports are used for the busiest endpoint, or nil if the port range is unknown.
+// The sample has the result of the last scan (s.busiest), and nginx's report of its own resources (s.proxy).
 func (s *sample) sourcePorts() map[string]luapush.Usage {
 	portRange := readSysctl(s.proc, portRangeSysctl)
 	firstPort, lastPort := portRange[0], portRange[1]
@@ -81,10 +83,11 @@ func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[st
 	return findConntrackUsers(ctx, procDir, served, forwarded)
 }
 
+// findBusiestEndpoint returns the endpoint of the upstreams that ties up the most source ports. proc is where procfs is mounted.
 func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Upstream) (busiest busiestEndpoint) {
 	portRange := readSysctl(proc, portRangeSysctl)
 	firstPort, lastPort := portRange[0], portRange[1]
-	const reuseAlways, reuseOnLoopback = 1, 2 // when ports in TIME_WAIT can be used again
+	const reuseAlways, reuseOnLoopback = 1, 2 // values of tcp_tw_reuse, which lets the kernel reuse ports in TIME_WAIT
 	reuse := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0]
 	ports := map[netip.AddrPort]int64{}
 	// Count the ephemeral ports that are tied up for each remote address.

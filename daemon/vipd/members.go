@@ -31,14 +31,16 @@ type members struct {
 	log               *slog.Logger
 	interfacesChanged <-chan struct{} // signals that ownAddresses may have changed
 	direct            *dsr.Manager    // direct server return; must be set before run
-	metadataChanged   chan struct{}   // signals that the metadata of direct has changed; capacity 1
+	metadataChanged   chan struct{}   // signals that the metadata for direct server return has changed; capacity 1
 	published         string          // the metadata that was last published
 
-	floating *floatingIPs // nil without vip.hook
-	history  *memberHistory
+	// floating runs the command in the setting vip.hook, which assigns a hosting provider's floating IPs to this host. It is nil if
+	// the setting is empty.
+	floating *floatingIPs
+	history  *memberHistory // records every host that has ever joined, for `headgate doctor`
 
-	mu    sync.Mutex // guards known
-	known map[string]member
+	mu    sync.Mutex        // guards known
+	known map[string]member // by host name
 }
 
 // member is a host that gossip has reported at some time. It stays monitored after gossip has lost it, because gossip may be blocked
@@ -64,12 +66,12 @@ const metadataInterval = 10 * time.Second
 
 // publishMetadata publishes this host's metadata if it has changed.
 func (m *members) publishMetadata() {
-	text := metadataPrefix + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
+	text := metadataPrefix + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies // the flag "policies": this release enforces EdgePolicies
 	if m.direct != nil {
 		text = strings.TrimSpace(text + " " + m.direct.Metadata())
 	}
 	if m.floating != nil {
-		text += " " + hookWord
+		text += " " + hookWord // the flag "hook"
 	}
 	for _, a := range m.ownAddresses() {
 		// Gossip limits the size of the metadata, so leave out the addresses that do not fit.
@@ -202,15 +204,17 @@ func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
 	}
 	out := speaker.MemberEvent{Host: election.Host(e.Host), State: e.State, Reason: e.Reason}
 	switch e.Kind {
-	case heartbeat.Up, heartbeat.State:
+	case heartbeat.Up, heartbeat.State: // State means that the host has published a new state.
 		out.Kind = speaker.MemberHeard
 	case heartbeat.Crashed, heartbeat.Left:
 		out.Kind = speaker.MemberCrashed // Like a crash, a goodbye message proves that the process has exited.
 	case heartbeat.Quiet: // an early warning that the heartbeats are about to time out
 		out.Kind = speaker.MemberQuiet
-	case heartbeat.Silent: // They have timed out.
+	case heartbeat.Silent: // The heartbeats have timed out.
 		out.Kind = speaker.MemberSilent
-	case heartbeat.Lost, heartbeat.Regained, heartbeat.Clash: // These only appear in the log and the status.
+	case heartbeat.Lost, heartbeat.Regained, heartbeat.Clash:
+		// One of several heartbeat paths has failed or recovered, or two processes use the same host name. These events only appear in
+		// the log and the status.
 		return
 	default:
 		return

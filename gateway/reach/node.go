@@ -10,6 +10,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The gateway host is outside Kubernetes, so it may have no route to the pods. The Planner finds out, node by node, what works: it probes
+// pods over TCP, adds IP routes where they are missing, and falls back to NodePorts. This file has three of its steps:
+//   - assignDestinations decides which prefixes of a node need a route.
+//   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePorts can get traffic.
+//   - updateSpares picks a few "spare" nodes, whose NodePorts lead to the pods of nodes that this host cannot reach.
+//
+// The Planner may serve several clusters. The "home" cluster is the main one, and the others may use the same pod addresses as it does.
+
 // node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works.
 // For example, a node has the pod CIDR 10.244.1.0/24, and the pods 10.244.1.2 and 10.244.9.7:
 //   - Its only "block" is the pod CIDR.
@@ -20,7 +28,7 @@ import (
 type node struct {
 	object       *snapshot.Node // outside the home cluster, its name has a cluster prefix, as in "green/n1"
 	addresses    []netip.Addr   // all addresses in the Node object
-	sites        [families]site // its address and next hop
+	sites        [families]site // how this host reaches the node itself: its address and next hop
 	ignoreReason string         // why it gets neither routes nor probes
 	blocks       []netip.Prefix
 	blocksFrom   string    // the source from which the blocks were read
@@ -45,8 +53,10 @@ type node struct {
 	dead       bool           // silent in all families
 	linkDown   bool           // this host's link to it is down
 	lostSince  time.Time      // since when it has been unreachable; zero if it is not
-	// state is the current state. lastGood is the last state in which a pod or NodePort was up. published is the state in the Table.
-	state, lastGood, published *NodeState
+
+	state     *NodeState // the current state
+	lastGood  *NodeState // the last state in which a pod or NodePort was up
+	published *NodeState // the state in the Table, which is the planner's output
 }
 
 func newNode(probeName string) *node {
@@ -59,10 +69,11 @@ func newNode(probeName string) *node {
 }
 
 // hostRoutedPath holds the destinations for which the host already has an exact route. managedPath holds all other destinations, for
-// which headgate may add routes.
+// which headgate may add routes. n.paths has these two paths for IPv4, followed by the two for IPv6.
 func (n *node) hostRoutedPath(f family) *podPath { return &n.paths[2*f] }
 func (n *node) managedPath(f family) *podPath    { return &n.paths[2*f+1] }
 
+// addRefusal records that headgate refuses to use the value in a field of the Node object.
 func (n *node) addRefusal(field, message string) {
 	n.problems = append(n.problems, Problem{Node: n.object, Field: field, Refused: true, Message: message})
 }
@@ -74,7 +85,7 @@ const maxPerNode = 1024
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
 	to            netip.Prefix
-	hop           hop    // the next hop that the host uses if headgate adds no route
+	hop           hop    // the entry of the host's routing table that applies if headgate adds no route; its To is its prefix
 	refusalReason string // why headgate must not add a route, or ""
 	outsideBlocks bool   // the address is in none of its node's blocks
 	blockOwner    *node  // the other node whose block contains the address, if any
@@ -103,7 +114,7 @@ func (p *Planner) assignDestinations(n *node) {
 		// Detect that somebody has removed the host's route to these pods. If the node is on a connected network, add headgate's
 		// route at once, instead of first probing the default route.
 		exactRouteGone := hadRoute[d.to] && newlyManaged
-		onlyDefaultRouteLeft := hadRoute[d.to] && d.hop.To.Bits() <= 0
+		onlyDefaultRouteLeft := hadRoute[d.to] && d.hop.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
 		hostRouteRemoved := exactRouteGone || onlyDefaultRouteLeft
 		if hostRouteRemoved && n.sites[f].route.isOnLink() {
 			n.managedPath(f).useOwnRoutes = true
@@ -145,7 +156,7 @@ func (p *Planner) buildDestinations(n *node) []destination {
 			return &all[at]
 		}
 		d := destination{to: to}
-		_, d.hop = p.hops.find(to)
+		_, d.hop = p.hops.find(to) // find returns the longest matching prefix and its value
 		// The node's own blocks were validated earlier. Any other address comes from an EndpointSlice, so check that a route to it is safe.
 		if _, owner := p.blocks.find(to); owner != n {
 			d.outsideBlocks = true
@@ -232,7 +243,7 @@ func (n *node) hasReadyPod(a netip.Addr) bool {
 	return false
 }
 
-// updateNode recomputes a node's state from its neighbour state and probes.
+// updateNode recomputes a node's state from the kernel's neighbour table (ARP and NDP) and the probe results.
 func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
 	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state.
@@ -244,19 +255,21 @@ func (p *Planner) updateNode(n *node) {
 		if podPath.state == Up {
 			n.unproven = false
 		}
-		if podPath.rejects() {
+		if podPath.rejects() { // the node rejects connections to its pods, as some CNIs do for a NetworkPolicy
 			next.Rejects = true
 		}
 		for k := range podPath.destinations {
 			d := &podPath.destinations[k]
-			next.Pods = append(next.Pods, PrefixState{d.to, podPath.way, podPath.stateOf(d)})
+			// A Way is the method by which packets reach the pods, such as the default route or VXLAN.
+			next.Pods = append(next.Pods, PrefixState{To: d.to, Way: podPath.way, State: podPath.stateOf(d)})
 		}
 	}
+	// These two flags warn that another cluster may have the same pod addresses.
 	next.JoinedLater = n.cluster.joinedLater && n.ignoreReason == ""
 	next.Unproven = n.unproven && n.ignoreReason == ""
 	for f, silent := range n.silent {
 		if silent { // mark the node's own address as down too, for hostNetwork pods
-			next.Pods = append(next.Pods, PrefixState{singleIPPrefix(n.sites[f].neighbour), WayNone, Down})
+			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.sites[f].neighbour), Way: WayNone, State: Down})
 		}
 	}
 	// Sort the longest prefixes first, so that the first match is the most specific.
@@ -294,7 +307,7 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 			endpoints[i].address = netip.AddrPortFrom(nodeSite.address, endpoint.settings.NodePort)
 		}
 		method := string(WayNodePort) + " " + nodeSite.address.String() // such as "nodeport 192.0.2.11"
-		p.setCandidates(check, ProbeKey{n.probeName, f == ipv6, method}, endpoints)
+		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: method}, endpoints)
 		check.stale = isSpare // so that its candidates are updated when it is no longer a spare
 	}
 	state := p.evaluateCheck(check)
@@ -313,7 +326,8 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, nodeState *NodeSta
 			continue
 		}
 		way, state := nodeState.find(endpoint.address.Addr())
-		// If another cluster may have the same pod IPs, an IP is unsafe until a probe has succeeded. WayDirect is never probed.
+		// If another cluster may have the same pod IPs, an IP is unsafe until a probe has succeeded. WayDirect, which leaves an
+		// address to the kernel's routing, counts as Up without a probe.
 		mayOverlap := nodeState.JoinedLater || nodeState.Unproven
 		probeSucceeded := way != WayDirect && state == Up
 		unsafe := mayOverlap && !probeSucceeded

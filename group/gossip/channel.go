@@ -19,8 +19,8 @@ import (
 // which host has the wrong key.
 const (
 	channelLabel = "gossip channel" // the label for deriving the TLS key from the shared secret
-	controlPath  = "/v1/control"    // takes a request as JSON
-	topicPath    = "/v1/topics/"    // followed by a topic; takes any bytes
+	controlPath  = "/v1/control"    // the URL path for control requests, which have a JSON body
+	topicPath    = "/v1/topics/"    // a URL path prefix, followed by a topic name; the body may have any format
 	// tlsHandshakeByte is the first byte of every TLS connection (RFC 8446 section 5.1).
 	tlsHandshakeByte = 22
 )
@@ -32,8 +32,9 @@ func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.gre
 
 // channelConfig returns the TLS configuration of one side. The caller must check the peer with provesSecret.
 func channelConfig(secret Secret, us greeting) (*tls.Config, error) {
+	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
 	subject := pkix.Name{CommonName: us.Host, Organization: []string{us.Cluster}, SerialNumber: us.KeyID}
-	// Cluster is the name of the group. A server sets Retired if the client asks for a key that a rotation has replaced.
+	// If the client asks for a key that a rotation has replaced, the server sets Retired to the time at which that key was retired.
 	if us.Retired != "" {
 		subject.OrganizationalUnit = []string{us.Retired}
 	}
@@ -74,7 +75,8 @@ func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	config.ServerName = c.Secret.ID() // during a rotation the server has two keys, and must present the one that we know
+	// Send the key ID as the SNI name. During a rotation the server has two keys, and must present the key that this client knows.
+	config.ServerName = c.Secret.ID()
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	tcp, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -112,7 +114,7 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 // serverConfig presents the key that the client asks for. If this host does not accept that key, it presents its own, so that the client
 // can report both key IDs.
 func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	g.cfg.Yield()
+	g.cfg.Yield()         // lets a process with real-time priority limit the CPU time that it spends on handshakes
 	ring := g.ring.Load() // the keys that this host accepts; the first is its current key
 	secret, accepted := ring.byID(hello.ServerName)
 	if !accepted {

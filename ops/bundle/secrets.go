@@ -27,10 +27,11 @@ import (
 // Their secrets could only appear in the output of headgate's processes, which redact them already.
 func learnSecrets(s *scrubber, c config.Config) {
 	learnGossipKeys(s, c.Gossip.KeyFile)
-	// The daemon's user can write to these folders, so read them with that user's permissions.
+	// The daemon's user owns RuntimeDir and StateDir, and could plant a symlink there to a file that only root may read. So AsOwner
+	// runs the function with that user's file permissions.
 	_ = account.AsOwner(func() error {
 		learnGossipKeys(s, vipclient.PathsOf(c).Keyring)
-		learnFile(s, filepath.Join(c.StateDir, "default.key"))
+		learnFile(s, filepath.Join(c.StateDir, "default.key")) // the private key of the default certificate
 		return filepath.WalkDir(assemble.PathsOf(c).TLS, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Type().IsRegular() {
 				learnPrivateKeys(s, path)

@@ -46,6 +46,7 @@ func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 // fillUsedBy adds the Gateways and Services that hold each VIP's addresses. It is needed because a VIP from an address pool has a
 // generated name, such as services-ipv4-4, that does not say what the VIP is for.
 func fillUsedBy(vips []VIP, leases []ipam.Lease) {
+	// A lease assigns addresses (Served) to a Gateway or Service (Owner).
 	users := map[string][]string{}
 	for _, lease := range leases {
 		for _, served := range lease.Served {
@@ -70,12 +71,13 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 	var ineligible []Candidate
 	for _, view := range v.Views {
 		host := hosts[view.Host]
-		_, reason := memberHealth(host)
+		_, reason := memberHealth(host) // why the host is not fully healthy, or ""
 		isHealthy := host.Alive && host.Ready && !host.Leaving
 		// A host is able if its link is up, its kernel accepts the address, and no administrator has released the VIP.
 		if isHealthy && view.Able {
 			eligible = append(eligible, election.Candidate{
-				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining, Level: host.Grade.Grade.Level(),
+				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining,
+				Level: host.Grade.Grade.Level(), // the host's health grade as a number: 0 is healthy, and higher is worse
 			})
 			continue
 		}
@@ -89,13 +91,14 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 	}
 	list := make([]Candidate, 0, len(v.Views))
 	for _, c := range election.Rank(v.Name, eligible) {
-		_, reason := memberHealth(hosts[c.Host])
+		_, reason := memberHealth(hosts[c.Host]) // an eligible host may still be drained or degraded
 		list = append(list, Candidate{Host: string(c.Host), Priority: int(c.Priority), Eligible: true, Reason: reason})
 	}
 	return append(list, ineligible...)
 }
 
 // summarizeMoves turns owner changes, oldest first, into moves, newest first. It merges the two changes of a failover into one move.
+// For example, the changes from edge1 to "" (no owner) and from "" to edge2 become a move from edge1 to edge2.
 func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
 	list := make([]VIPMove, 0, len(changes))
 	lastMoveIndex := map[string]int{}

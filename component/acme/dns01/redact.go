@@ -21,7 +21,9 @@ var (
 	tokenLike     = regexp.MustCompile(`[A-Za-z0-9+/_-]{8,}`)
 )
 
-// redact removes secrets from the output of a script. Scripts print the API's response when they fail, and an API may repeat the request.
+// redact removes secrets from the output of a script that calls a DNS provider's API. Scripts print the API's response when they fail,
+// and an API may repeat the request. credentials are the script's environment variables. For example, with CF_Token=s3cret, the output
+// "invalid token s3cret" becomes "invalid token [CF_Token]".
 //
 // The value of each variable is replaced by the variable's name in brackets, also where it is encoded for a URL or for JSON. Words that
 // encode a value in base64, as basic authentication does, are hidden too. So are long words with digits, which may be session tokens.
@@ -43,14 +45,16 @@ func redact(output string, credentials []Variable) string {
 			labels[i] = cmp.Or(labels[i], label) // the first label wins
 		}
 	}
-	for _, form := range secrets {
-		for from := 0; strings.Contains(output[from:], form.Value); {
-			start := from + strings.Index(output[from:], form.Value)
-			from = start + len(form.Value)
-			touchesLetter := isLetter(output, start-1) || isLetter(output, from)
-			if len(form.Value) >= minLengthInWord || !touchesLetter {
-				mark(start, from, form.Name)
+	for _, secret := range secrets {
+		searchFrom := 0
+		for strings.Contains(output[searchFrom:], secret.Value) {
+			start := searchFrom + strings.Index(output[searchFrom:], secret.Value)
+			end := start + len(secret.Value)
+			touchesLetter := isLetter(output, start-1) || isLetter(output, end)
+			if len(secret.Value) >= minLengthInWord || !touchesLetter {
+				mark(start, end, secret.Name)
 			}
+			searchFrom = end
 		}
 	}
 	for _, at := range tokenLike.FindAllStringIndex(output, -1) {
@@ -80,8 +84,8 @@ func spellings(value string) []string {
 	if value == "" {
 		return nil
 	}
-	quoted, _ := json.Marshal(value) // a string cannot fail
-	goJSON := string(quoted[1 : len(quoted)-1])
+	quoted, _ := json.Marshal(value)            // encoding a string cannot fail
+	goJSON := string(quoted[1 : len(quoted)-1]) // without the surrounding quotes
 	jsonWithEscapedSlashes := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "/", `\/`).Replace(value)
 	all := []string{value, goJSON, jsonWithEscapedSlashes}
 	// URL escaping has "+" or "%20" for a space, and upper or lower case hex digits.
@@ -98,8 +102,9 @@ func mayBeSecret(word string, secrets []Variable) bool {
 	if len(word) >= shortestToken && strings.ContainsAny(word, "0123456789") {
 		return true
 	}
+	standardBase64 := strings.NewReplacer("-", "+", "_", "/").Replace(word) // the word may use the URL-safe alphabet
 	// After an error, decoded holds the part that was valid.
-	decoded, _ := base64.RawStdEncoding.DecodeString(strings.NewReplacer("-", "+", "_", "/").Replace(word))
+	decoded, _ := base64.RawStdEncoding.DecodeString(standardBase64)
 	return slices.ContainsFunc(secrets, func(form Variable) bool {
 		return len(form.Value) >= minLengthInWord && strings.Contains(string(decoded), form.Value)
 	})

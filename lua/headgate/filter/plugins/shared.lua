@@ -3,7 +3,8 @@
 --
 -- Each network is one entry, keyed by its prefix. To match an address, a worker tries each prefix length that the set uses, longest
 -- first. A "marker" entry records each length in use. A new marker increments the set's version, which tells the workers to reread the
--- markers.
+-- markers. For example, a set with 192.0.2.7/32 and 10.0.0.0/8 has markers for /32 and /8. For the client 10.1.2.3, a worker looks up
+-- 10.1.2.3/32, and then 10.0.0.0/8.
 local networks = require "headgate.filter.plugins.networks"
 
 local char = string.char
@@ -11,7 +12,7 @@ local char = string.char
 local _M = {}
 local mt = { __index = _M }
 
---- The longest TTL of an entry.
+--- The longest TTL of an entry, in seconds.
 _M.MAX_TTL = 31 * 24 * 3600
 --- The longest string value. Together with its key, it fits in one page of shared memory.
 _M.MAX_STRING_BYTES = 3900
@@ -21,7 +22,7 @@ local MAX_SMALL_STRING_BYTES = 20
 local MARKER_SECONDS = _M.MAX_TTL + 60
 local HASH_BYTES = 12
 local MAX_CACHED_SETS = 100
-local ADDRESS_SIZES = { 4, 16 }
+local ADDRESS_SIZES = { 4, 16 } -- the bytes of an IPv4 and of an IPv6 address
 
 --- Return a short key prefix that is unique to this plugin and policy.
 local function key_prefix(self, name)
@@ -35,6 +36,8 @@ function _M.new(pdk, entry)
         sign = pdk.sign, -- a keyed hash
         title = entry.title,
         sets = {}, set_count = 0, -- the cache of network_set, and its size
+        -- Both stores keep their entries in the same shared dict. So a value is written through the store for its size, but
+        -- `small` can read and delete every key.
         small = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings
         texts = pdk.store("texts", entry.policy), -- longer strings, markers and versions
     }, mt)
@@ -49,8 +52,8 @@ local function store_for(self, value)
     return self.small
 end
 
---- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first. Both stores use the
--- same dict, so self.small can read and delete any key.
+--- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first.
+-- @return true, or nil and an error
 local function put(self, key, value, seconds)
     local old = self.small:get(key)
     if old ~= nil then
@@ -90,10 +93,12 @@ local function network_set(self, name)
     return self.sets[name]
 end
 
+--- Return the key of a marker: the set's key, one byte for the address size, and one byte for the prefix length `bits`.
 local function marker_key(set, size, bits)
     return set.key .. char(size, bits)
 end
 
+--- Return the key of a network: the key of its marker, a slash, and the first `bits` bits of the binary address.
 local function network_key(set, address, bits)
     return set.key .. char(#address, bits) .. "/" .. networks.prefix(address, bits)
 end
@@ -104,7 +109,8 @@ local function mark_length(self, set, size, bits)
     local texts, marker = self.texts, marker_key(set, size, bits)
     -- Adding 0 creates the version if it is missing. It starts at a random number, so that a set that has expired and is recreated
     -- does not repeat an old version.
-    local version, err = texts:incr(set.key, 0, math.random(2 ^ 30), MARKER_SECONDS)
+    local initial_version = math.random(2 ^ 30)
+    local version, err = texts:incr(set.key, 0, initial_version, MARKER_SECONDS)
     if not version then
         return nil, err
     end
