@@ -8,6 +8,9 @@ import (
 
 // Webhook is the "webhook" section of headgate.yaml. It configures the Kubernetes admission webhook, which validates objects when they
 // are applied. An empty Listen turns it off. A VIP is a virtual IP address that the edge hosts share.
+//
+// The command "headgate webhook install" registers the webhook with the Kubernetes API server. The "secret path" below is the path of
+// the webhook's URL, and the "registration" is its ValidatingWebhookConfiguration.
 type Webhook struct {
 	// Where the daemon serves the [admission webhook](../howto/admission-webhook.md); "" turns it off. It needs kubeconfig. Write the
 	// same VIP on all hosts: a host need not hold it to listen on it. Gateways and tcp-services cannot have its port on the hosts'
@@ -41,6 +44,7 @@ func (w Webhook) WatchedSecret() string {
 	return w.Secret
 }
 
+// validateWebhook records an error for each invalid key of the "webhook" section.
 func (checker *checker) validateWebhook(c *Config) {
 	w := c.Webhook
 	if _, ok := ParseKey(w.Secret); !ok {

@@ -71,6 +71,9 @@ type testbed struct {
 	maxLag  time.Duration
 }
 
+// measure finds out how frequent endpoint changes ("churn") affect request latency. It sends requests at a constant rate, first to
+// headgate and then to a plain nginx, and changes a Service every 50 ms during the churn phases.
+// The stage s owns the benchmark's temporary directory and child processes.
 func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -103,6 +106,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	return results, nil
 }
 
+// setUp starts the API server, creates the main Service and opts.upstreams other Services with an Ingress each, and starts both proxies.
 func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster, Priority: stage.IdlePriority})
 	if err != nil {
@@ -127,6 +131,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	if err := c.CreateIngress(ctx, cluster.Ingress(mainService, mainService, "/")); err != nil {
 		return nil, err
 	}
+	// The busy phases write to this ConfigMap, which headgate does not watch.
 	if err := c.CreateUnwatched(ctx); err != nil {
 		return nil, err
 	}
@@ -160,7 +165,9 @@ func mainEndpoints(n int) []string {
 
 // endpointsOf returns the current endpoints of the i-th other Service.
 func (t *testbed) endpointsOf(i int) []string {
-	from := 2500 + 2*endpointsPerService*i // The offset keeps them apart from the main Service's endpoints.
+	const firstIndex = 2500 // far above the indexes of the main Service's endpoints
+	const setsPerService = 2
+	from := firstIndex + setsPerService*endpointsPerService*i
 	if t.swapped[i] {
 		from += endpointsPerService
 	}
@@ -212,6 +219,8 @@ func (t *testbed) churnCluster(ctx context.Context, results *measurements) error
 	return err
 }
 
+// runBusyPhase measures headgate while the API server handles writes that change no endpoint.
+// generator.Cut returns the statistics of the requests since its previous call.
 func (t *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err

@@ -36,11 +36,13 @@ type lab struct {
 
 // runEvents builds the lab, and measures a rolling restart, the deaths of load balancers and API servers, and a total power cut.
 func runEvents(t testing.TB, opts options) []*pair {
+	// A Linux bridge connects all machines. kubelab.Address(n) is 10.77.0.n, and this process is the client at 10.77.0.1.
 	kubelab.Shell(t, fmt.Sprintf("ip link add %[1]s up address 02:00:00:00:77:01 type bridge; ip address add %s/24 dev %[1]s",
 		kubelab.Bridge, kubelab.Address(1)))
-	vips := []string{kubelab.Address(9), kubelab.Address(8)}
-	cluster := kubelab.New(t, kubelab.Config{Release: kubelab.Newest, Servers: opts.servers, Endpoints: vips})
-	l := lab{t, cluster, []*pair{headgatePair(t, cluster, vips[0], opts.headgate), haproxyPair(t, cluster, vips[1])}}
+	headgateVIP, haproxyVIP := kubelab.Address(9), kubelab.Address(8)
+	cluster := kubelab.New(t, kubelab.Config{Release: kubelab.Newest, Servers: opts.servers, Endpoints: []string{headgateVIP, haproxyVIP}})
+	pairs := []*pair{headgatePair(t, cluster, headgateVIP, opts.headgate), haproxyPair(t, cluster, haproxyVIP)}
+	l := lab{t: t, cluster: cluster, pairs: pairs}
 	l.powerOn()
 	l.settle()
 	for i, requests := range l.sendRequestsDuring(func() { cluster.RestartServers(t) }) {
@@ -53,8 +55,8 @@ func runEvents(t testing.TB, opts options) []*pair {
 	}
 	cluster.PowerOff()
 	l.eachHost((*kubelab.Machine).PowerOff)
-	for pair, took := range l.powerOn() {
-		pair.result.PowerCutSeconds = figure.Round(took.Seconds(), 1)
+	for p, took := range l.powerOn() {
+		p.result.PowerCutSeconds = figure.Round(took.Seconds(), 1)
 	}
 	return l.pairs
 }
@@ -133,7 +135,9 @@ func (l lab) killServer(server *kubelab.Machine) {
 	died := time.Now()
 	for i, requests := range l.sendRequestsDuring(server.PowerOff) {
 		r := &l.pairs[i].result
-		r.DeadServerSeconds = append(r.DeadServerSeconds, figure.Round(max(0, requests.LastDisturbed.Sub(died).Seconds()), 2))
+		// LastDisturbed is the send time of the last slow or failed request. Without such a request, the difference is negative.
+		disturbedSeconds := max(0, requests.LastDisturbed.Sub(died).Seconds())
+		r.DeadServerSeconds = append(r.DeadServerSeconds, figure.Round(disturbedSeconds, 2))
 		r.DeadServerFailed += len(requests.Failures)
 	}
 	server.PowerOn()

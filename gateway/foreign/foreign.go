@@ -29,7 +29,8 @@ const (
 
 // Finding is one annotation or policy that is not enforced.
 type Finding struct {
-	// On is the object that has the annotation, or that the policy targets. Field is the annotation's field path in that object.
+	// On is the kind, namespace and name of the object that has the annotation, or that the policy targets.
+	// Field is the annotation's field path in that object.
 	On    claim.Key
 	Field string
 	// Section names the listener or rule that the finding is limited to. It is "" for the whole object.
@@ -39,9 +40,10 @@ type Finding struct {
 	// Policy is Kind/name of the policy, or "" for an annotation.
 	Policy string
 	Effect Effect
-	// Annotation and Value are set for an annotation, and Object for a policy or a filter.
+	// Annotation and Value are the name and the value of the annotation, if the finding is an annotation.
 	Annotation, Value string
-	Object            claim.Key
+	// Object identifies the other product's policy or filter itself, if the finding is not an annotation.
+	Object claim.Key
 	// Advice tells the user how to replace the finding with an EdgePolicy in headgate.yaml. It may be empty.
 	Advice string
 }
@@ -51,8 +53,9 @@ func OfPolicy(policy *snapshot.ForeignPolicy, on claim.Key, section string) Find
 	f := Finding{
 		On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product),
 		Policy: policy.Kind + "/" + policy.Name,
+		Object: claim.Key{Kind: policy.Kind, Key: policy.Key},
+		Effect: FailsClosed,
 	}
-	f.Object = claim.Key{Kind: policy.Kind, Key: policy.Key}
 	if !policy.Restricts {
 		f.Effect = Harmless
 	} else if policy.Ignored { // The policy has the annotation that accepts the risk.
@@ -72,7 +75,7 @@ func AcceptRisk(findings []Finding) {
 
 // CloseEntryPoints makes an Ingress fail closed if it selects a Traefik entry point with an unusual name, such as "internal".
 // It is used for ingress classes that headgate has taken over from Traefik. The author still expects such an Ingress to be private,
-// and a warning alone would leave it exposed.
+// and a warning alone would leave it exposed. The finding for such an entry point is a Traefik annotation with the effect MayExpose.
 func CloseEntryPoints(findings []Finding) {
 	for i := range findings {
 		if f := &findings[i]; f.Effect == MayExpose && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/") {
@@ -108,7 +111,8 @@ func FirstFailClosed(findings []Finding, section string) *Finding {
 // Why returns a short explanation of why the finding makes requests fail.
 func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", f.Description, f.On) }
 
-// Problem converts the finding to an error or warning on a field of the affected object.
+// Problem converts the finding to an error or warning on a field of the affected object. The object is passed as its claim, which is
+// the parsed form of an Ingress, a route or a Gateway.
 func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	subject := f.Description
 	whereToAnnotate := ""

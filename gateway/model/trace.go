@@ -2,7 +2,8 @@ package model
 
 import "time"
 
-// Tracing says which requests the proxy records for export as spans.
+// Tracing says which requests the proxy records for export as OpenTelemetry spans. The W3C header traceparent carries a request's
+// trace ID, and a flag that says whether the sender has sampled (recorded) the request.
 type Tracing struct {
 	Enabled bool `json:"Enabled"`
 	// AllRoutes traces every route, and TrustIncoming trusts the client's traceparent header. A RouteTrace can override both.
@@ -12,21 +13,24 @@ type Tracing struct {
 	ParentBased bool `json:"ParentBased"`
 	// PropagateUnsampled also gives a traceparent to requests that have none and are not sampled.
 	PropagateUnsampled bool `json:"PropagateUnsampled"`
-	// PerMillion is the sampling rate for requests that ParentBased does not decide.
+	// PerMillion is the sampling rate for requests that ParentBased does not decide. For example, 10000 means 1%.
 	PerMillion int `json:"PerMillion"`
-	// Errors also records failed requests, and Slow also records requests that take that long. A Slow of 0 disables the latter.
-	Errors bool          `json:"Errors"`
-	Slow   time.Duration `json:"Slow"`
-	// MaxPerSecond limits the requests that are recorded beyond the sampling rate, per worker, namespace and reason.
+	// Errors records failed requests even if they were not sampled.
+	Errors bool `json:"Errors"`
+	// Slow is the duration from which a request is recorded even if it was not sampled. 0 turns this off.
+	Slow time.Duration `json:"Slow"`
+	// MaxPerSecond limits the requests that are recorded beyond the sampling rate. Each nginx worker counts separately for each
+	// Kubernetes namespace and each of the three reasons: the client's sampled flag, an error, or slowness.
 	MaxPerSecond int `json:"MaxPerSecond"`
 }
 
-// RouteTrace overrides the Tracing settings for one route. It can turn on trust in the incoming traceparent, but not turn it off.
-// The newtrace filter does that, because it must also work while tracing is disabled.
+// RouteTrace overrides the Tracing settings for one route.
 type RouteTrace struct {
-	// At most one of On and Off is set.
+	// On and Off turn tracing on or off for the route. At most one is set. If neither is, Tracing.AllRoutes decides.
 	On, Off bool
-	Trust   bool
+	// Trust makes the route trust the client's traceparent even without Tracing.TrustIncoming. There is no field for the opposite,
+	// because distrust must also work while tracing is disabled. A route gets the request filter "newtrace" for that purpose.
+	Trust bool
 	// Name is the name of the request's span, and may contain variables. "" means the default.
 	Name string
 }

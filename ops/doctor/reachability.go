@@ -35,7 +35,8 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 // reportReachability turns the daemon's report into findings. The first argument of r.warn and r.fail is the suggested fix.
 func (r *checker) reportReachability(report reach.Report) {
 	const detailsCommand = "headgate reach"
-	// Frozen is set if most nodes became unreachable at once, which points to a fault of this host.
+	// Frozen holds a message if most nodes became unreachable at once, which points to a fault of this host. "Graded down" means that
+	// the host reports worse health to its peers, so that a healthier host takes over the virtual IPs.
 	if report.Frozen != "" {
 		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.Frozen)
 	}
@@ -45,7 +46,7 @@ func (r *checker) reportReachability(report reach.Report) {
 	reachableNodes := map[reach.Way][]string{}
 	var unreachableNodes, unreachableServices []string
 	for _, node := range report.Nodes {
-		name := strings.TrimSpace(node.Node + " " + node.Family)
+		name := strings.TrimSpace(node.Node + " " + node.Family) // Family is the IP family, and may be empty
 		if node.State == reach.Up {
 			reachableNodes[node.Way] = append(reachableNodes[node.Way], name)
 		}
@@ -80,6 +81,7 @@ func (r *checker) reportBlockedServices(services []reach.ServiceReport) {
 	const maxListed = 5
 	failing := 0
 	for _, service := range services {
+		// A verdict is the result of probing the Service from one of this host's source addresses.
 		for _, verdict := range service.Verdicts {
 			if !verdict.Failing() {
 				continue
@@ -113,7 +115,7 @@ func joinFirstFew(list []string) string {
 func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Interface, pods []pod) (toTest []pod) {
 	listCtx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
-	nodeList, err := client.CoreV1().Nodes().List(listCtx, metav1.ListOptions{ResourceVersion: "0"})
+	nodeList, err := client.CoreV1().Nodes().List(listCtx, metav1.ListOptions{ResourceVersion: "0"}) // "0": from the API server's cache
 	if err != nil {
 		return pods // checkPermissions reports a missing permission to list nodes
 	}

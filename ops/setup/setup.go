@@ -71,7 +71,8 @@ func (a Answers) BuildConfig() (config.Config, error) {
 // CheckHosts validates only the VIPs and the addresses or names of the other hosts. It uses placeholders for all other answers.
 func CheckHosts(vips, peers []string) error {
 	defaults := config.Default()
-	_, err := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: defaults.Gossip.KeyFile, VIPs: vips, Peers: peers}.BuildConfig()
+	answers := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: defaults.Gossip.KeyFile, VIPs: vips, Peers: peers}
+	_, err := answers.BuildConfig()
 	return err
 }
 
@@ -91,9 +92,11 @@ func (a Answers) BuildJoinConfig(join Join) (config.Config, error) {
 	return a.completeAndValidate(cfg)
 }
 
+// completeAndValidate adds the settings that init and join derive in the same way, and validates the result.
+// A "source" is where the Kubernetes objects come from: a kubeconfig, manifests, or `headgate apply` (standalone).
 func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 	if !cfg.HasSource() && cfg.VIP.ControlPlane.Enabled() {
-		cfg.Standalone = true // the cluster does not exist yet
+		cfg.Standalone = true // The load balancer of a control plane is set up before its cluster exists.
 	}
 	if !cfg.HasSource() {
 		return cfg, errors.New(

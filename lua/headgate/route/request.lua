@@ -20,6 +20,9 @@
 --   headers    has the functions remove_forged, find, set_request_id and write, which work on request headers
 --   metrics    counts requests (telemetry/metrics.lua); nil to count nothing
 --   explain    records the decisions for `headgate explain` (explain.lua); nil for real clients
+--
+-- A "stamp" is the version of the pushed configuration, and is 0 before the first push. Lookups take it to validate their caches.
+-- A "check" is any access control of a route, such as a login or an IP allow-list.
 local forwarded_host = require "headgate.http.forwarded_host"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local health = require "headgate.route.health"
@@ -104,12 +107,13 @@ function _M.new(context, deps)
         end
     end
 
-    --- Respond to a request for which router:host() has found no host. The last three arguments are its further results:
-    -- whether the host exists but failed to load, the status with which a Gateway rejects the request, and, only on a Gateway's
-    -- port, the listener.
+    --- Respond to a request for which router:host() has found no host.
+    -- @param broken true if the host exists but failed to load
+    -- @param reject_status the status with which a Gateway rejects the request, or nil
+    -- @param listener the Gateway's listener; nil unless the request arrived on a Gateway's port
     local function serve_unknown_host(stamp, broken, reject_status, listener)
         if trace then
-            trace(nil)
+            trace(nil) -- there is no route
         end
         if reject_status == NO_RESPONSE then
             reasons.set(ngx, "no-listener")
@@ -131,7 +135,8 @@ function _M.new(context, deps)
     -- @return the route and its captures; or nil, nil and the status to respond with
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- host.before is set only in an old worker after a reload, which may lack the nginx location of the new route.
+        -- route.profile selects an nginx location with special proxy settings. After a reload, an old worker may lack that location.
+        -- It then takes the route from host.before, the previous version of the host, which only old workers have.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -148,19 +153,22 @@ function _M.new(context, deps)
             return nil, nil, 503
         end
         -- No rule matches. Use the host's fallback route if it has one, and otherwise the status.
-        return router:rest(host), nil, 404
+        local fallback_route = router:rest(host)
+        return fallback_route, nil, 404
     end
 
-    --- Ignore a trusted proxy's X-Forwarded-Host if it names a host with other checks.
+    --- Ignore a trusted proxy's X-Forwarded-Host if it names a host with other checks. Otherwise a request for a public host
+    -- could make a shared backend serve the pages of a protected host.
     local function check_forwarded_host(host, route, stamp)
-        local claimed = forwarded_host.claimed(get)
-        if claimed and ambiguity.guards_name(claimed, host, route, stamp) then
-            forwarded_host.restore(get, var)
+        local forwarded_name = forwarded_host.claimed(get) -- set only if it differs from the routed hostname
+        if forwarded_name and ambiguity.guards_name(forwarded_name, host, route, stamp) then
+            forwarded_host.restore(get, var) -- the backend gets the routed hostname instead
         end
     end
 
-    --- Record whether browsers send a login's session cookie to this host. The result is valid until the next push.
-    local function look_for_login(host, stamp)
+    --- Record whether browsers send a login's session cookie to this host, because guarded.lua must hide it from backends.
+    -- The result is valid until the next push.
+    local function update_has_login(host, stamp)
         host.has_login = login_hosts.includes(deps.settings:get("global", stamp), host.name) or nil
         host.login_stamp = stamp
     end
@@ -168,7 +176,7 @@ function _M.new(context, deps)
     local function serve(scheme)
         local stamp = state:stamp()
 
-        -- Find the host.
+        -- Find the host. $host is the hostname as nginx has normalized it, and $headgate_host is the Host header for the backend.
         local name = get("host") or ""
         local header = get("headgate_host")
         if header ~= name or name == "" then
@@ -187,7 +195,7 @@ function _M.new(context, deps)
             set("headgate_secure", "1") -- makes nginx.conf add Strict-Transport-Security
         end
         if host.login_stamp ~= stamp then
-            look_for_login(host, stamp)
+            update_has_login(host, stamp)
         end
 
         -- Find the route. is_plain_path is true if nginx did not need to decode or normalize the path, and it has no ";" or "\".
@@ -203,6 +211,7 @@ function _M.new(context, deps)
         -- Make sure that the backend interprets the URL as the router did. For example, a backend that does not resolve dot segments
         -- would serve "/admin/../open" from /admin, although the request skipped the checks of /admin. So we send the resolved path.
         -- This applies to Gateway API hosts (host.listener), unless all their requests take the same route anyway (host.single_route).
+        -- The module `span` is unrelated to tracing: it handles a long URL as a pointer and a length instead of as a Lua string.
         local may_need_resolving = not is_plain_path and host.listener and not host.single_route
         if may_need_resolving and has_dot_segments(get("request_uri", span.of), path) then
             span.store(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
@@ -229,13 +238,15 @@ function _M.new(context, deps)
                 return
             end
         end
-        -- Pass the request on. route.unavailable is set not only for closed routes, but for every route with a check or a filter.
+        -- Pass the request on. route.unavailable means "do not forward directly": the route has a check or a filter,
+        -- or it rejects all requests.
         if route.unavailable or maybe_ambiguous or host.has_login then
             return guarded(host, route, captures, path, scheme, stamp, maybe_ambiguous)
         end
         return forward(host, route, captures, path, scheme, stamp)
     end
 
+    -- backend.lua restarts routing if a push has deleted the route's upstream since the route was matched.
     deps.backend.route_again = serve
     return serve
 end

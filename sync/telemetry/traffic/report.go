@@ -10,10 +10,23 @@ import (
 // queue is nearly full.
 const overflowLabel = "\x01"
 
-// recordBytes is the size of the struct headgate_traffic in traffic.lua. It consists of 32-bit words: the Unix time, the length of the
-// route's label, the numbers of requests, client errors and server errors, the bytes received and sent (as floats), and the buckets of
-// the duration histogram. In a report, the label follows the struct.
-const recordBytes = 4 * (7 + Buckets)
+// A report is a sequence of records, each with the traffic of one route in one second. A record consists of the struct headgate_traffic
+// of traffic.lua, followed by the label that identifies the route. These are the indexes of the struct's 32-bit words.
+const (
+	wordUnixTime = iota
+	wordLabelLength
+	wordRequests
+	wordClientErrors
+	wordServerErrors
+	wordBytesReceived // a float32
+	wordBytesSent     // a float32
+	wordFirstBucket   // the start of the histogram of request durations, which has Buckets words
+)
+
+const bytesPerWord = 4
+
+// recordBytes is the size of a record without its label.
+const recordBytes = bytesPerWord * (wordFirstBucket + Buckets)
 
 var errTruncatedReport = errors.New("the proxy's report of its traffic ends within a record")
 
@@ -21,18 +34,22 @@ var errTruncatedReport = errors.New("the proxy's report of its traffic ends with
 // that call.
 func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts)) error {
 	var c counts
-	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[4*i:]) }
+	// word reads from the current record, because the loop cuts each finished record off the front of report.
+	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[bytesPerWord*i:]) }
 	for len(report) > 0 {
-		if len(report) < recordBytes || len(report)-recordBytes < int(word(1)) { // word 1 is the length of the label
+		if len(report) < recordBytes || len(report)-recordBytes < int(word(wordLabelLength)) {
 			return errTruncatedReport
 		}
-		c.Requests, c.ClientErrors, c.Errors = word(2), word(3), word(4)
-		c.Received, c.Sent = math.Float32frombits(word(5)), math.Float32frombits(word(6))
+		c.Requests = word(wordRequests)
+		c.ClientErrors = word(wordClientErrors)
+		c.Errors = word(wordServerErrors)
+		c.Received = math.Float32frombits(word(wordBytesReceived))
+		c.Sent = math.Float32frombits(word(wordBytesSent))
 		for i := range c.Durations {
-			c.Durations[i] = word(7 + i)
+			c.Durations[i] = word(wordFirstBucket + i)
 		}
-		end := recordBytes + int(word(1))
-		visit(word(0), report[recordBytes:end], &c)
+		end := recordBytes + int(word(wordLabelLength))
+		visit(word(wordUnixTime), report[recordBytes:end], &c)
 		report = report[end:]
 	}
 	return nil

@@ -21,6 +21,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// An EdgePolicy is headgate's custom resource for access control and other request processing. Ingresses and routes reference it by name.
+//
+// The proxy's configuration is built incrementally from snapshots of the Kubernetes objects, and Stage is the build step for policies.
+// The Mark methods add changed policies to st.Inputs.DirtyPolicies. Resolve processes those policies, and adds the affected Ingresses
+// and routes (one core.Entry each) to st.Inputs.DirtyEntries for the later steps. st.Inputs.Last is still the previous snapshot while
+// the Mark methods run, and is the new snapshot when Resolve runs.
+//
+// Most maps here start as nil. collection.Store(&m, key, value) creates the map m if necessary, and then sets the key.
+
 // edgePolicies holds the resolved EdgePolicies of the snapshot, and the objects that reference them ("users").
 //
 // To resolve a policy means to look up the Secrets, ConfigMaps and URLs that it names. For example, when the Secret with a policy's
@@ -29,12 +38,13 @@ type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// users maps a policy to the objects that reference it. It includes references to policies that do not exist.
 	users map[snapshot.Key]map[*core.Entry]struct{}
-	// targets holds the objects that invalid policies select with targetRefs, by the policy's namespace and name. It is usually empty.
+	// targets holds the objects that policies select with targetRefs, by the policy's namespace and name. It is usually empty:
+	// headgate does not support targetRefs, so such a policy is invalid and its targets fail closed.
 	targets map[string]map[string][]snapshot.PolicyTarget
 	// sizes caches the size in bytes of each key set, page and IP list that policies use, by namespace and name of the value.
 	sizes map[string]map[string]int64
-	// mismatches caches why the access rules of another gateway product differ from the fingerprints that the administrator confirmed for
-	// a migration. The value is "" if they match.
+	// mismatches is a cache for migrations, in which a policy replaces the access rules of another gateway product. The key holds
+	// the hashes of the rules that the administrator confirmed. The value says how the current rules differ, or is "" if they match.
 	mismatches map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError string
@@ -51,8 +61,9 @@ type resolvedPolicy struct {
 	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
 	blocks []edgepolicy.Block
 	// sharedValues (keys, pages) and ipLists are sent to the proxy only if a route uses the policy.
-	sharedValues      map[string]*model.Shared
-	ipLists           map[model.IPAllowListID]*model.IPAllowList
+	sharedValues map[string]*model.Shared
+	ipLists      map[model.IPAllowListID]*model.IPAllowList
+	// otherDependencies records the remaining objects that the policy needs, such as Secrets and Services.
 	otherDependencies *routing.Output
 	// providers are the identity providers among sharedValues. They are fetched even if no route uses the policy, so that its status
 	// shows whether it will work.
@@ -131,7 +142,7 @@ func (st *Stage) Resolve() {
 		unit := core.PolicyUnit(key)
 		next, problems := st.resolvePolicy(key, previous)
 		st.setTargets(key, next)
-		st.setLoginDomains(key, next)
+		st.setLoginDomains(key, next) // the domains of the policy's OIDC session cookies
 		// Register the new dependencies before releasing the old ones, so that the reference counts of unchanged ones never drop to zero.
 		var dependencies *routing.Output
 		delete(st.policies.byKey, key)
@@ -186,7 +197,8 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	policy.status.Invalid = firstError(problems)
 
 	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
-	builder := new(st.routing.NewBuilder(policyDialect{}, "", routing.BackendCache{}))
+	const noHostName = ""
+	builder := new(st.routing.NewBuilder(policyDialect{}, noHostName, routing.BackendCache{}))
 	if policy.status.Served != nil {
 		resolveBlocks(builder, policy)
 	}
@@ -194,7 +206,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	policy.sharedValues, policy.ipLists = builder.TakeValues()
 	policy.recordProviders(builder.Problems)
 	policy.recordSessionCheck()
-	policy.otherDependencies = new(builder.Done(&model.Host{}))
+	policy.otherDependencies = new(builder.Done(&model.Host{})) // Done expects the built host, but a policy has none.
 	return policy, append(problems, builder.Problems...)
 }
 
@@ -217,8 +229,8 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyDialect{}}}
 	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
 	placeholder := &routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}
-	env := builder.Env(placeholder, nil)
-	env.Path = nil // Do not expose the placeholder to the filters.
+	env := builder.Env(placeholder, nil) // nil: there is no route either
+	env.Path = nil                       // Do not expose the placeholder to the filters.
 	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
 	for _, networks := range policy.status.Served.ExemptNetworks {
 		env.ShareClients(networks)
@@ -249,7 +261,8 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	}
 }
 
-// resolveFilters resolves every filter, even after an error, and returns the first error.
+// resolveFilters resolves every filter, even after an error, and returns the first error. A large filter is stored separately, so
+// that the routes of the policy need not each carry a copy.
 func resolveFilters(env *filter.Env, filters []filter.Filter) (resolved []filter.Filter, firstErr error) {
 	for _, f := range filters {
 		if resolver, ok := f.(filter.Resolver); ok {
@@ -273,7 +286,7 @@ func updateErrors(problems []problem.Problem, update func(problem.Problem) probl
 	}
 }
 
-// firstError returns the zero value if there are only warnings.
+// firstError returns the first problem that is not a warning. If there is none, it returns the zero value, whose Reason is "".
 func firstError(problems []problem.Problem) problem.Problem {
 	if at := slices.IndexFunc(problems, func(p problem.Problem) bool { return !p.Warning }); at >= 0 {
 		return problems[at]
@@ -304,7 +317,7 @@ func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 // Statuses returns the status of every policy, sorted by key. An unchanged status keeps its pointer.
 func (st *Stage) Statuses() []*edgepolicy.Status {
 	policies := &st.policies
-	changes := map[snapshot.Key]*edgepolicy.Status{}
+	changes := map[snapshot.Key]*edgepolicy.Status{} // a nil value removes the status
 	for key := range policies.stale {
 		var last, next *edgepolicy.Status
 		compareKey := func(s *edgepolicy.Status, key snapshot.Key) int { return s.Object.Compare(key) }

@@ -5,7 +5,11 @@ local library = require "headgate.filter.plugins.library"
 local _M = {}
 
 --- Compile a plugin, and run its top-level code, which must return a table of hook functions.
--- @tparam table definition name; source; hooks, the list of hook names; and finite, which is true if the code cannot loop
+-- @tparam table definition
+--   name    the plugin's name
+--   source  its Lua source code
+--   hooks   the names of the hook functions that it must return
+--   finite  true if the code cannot loop, so that its hooks need no CPU budget
 -- @treturn[1] table the hook functions by name, and the flag finite
 -- @treturn[2] nil
 -- @treturn[2] string the error, which begins with the file and line if they are known
@@ -18,7 +22,7 @@ function _M.load(definition)
     end
     -- The budget relies on a debug hook, which JIT-compiled loops never call.
     if not definition.finite then
-        jit.off(chunk, true)
+        jit.off(chunk, true) -- true: also for the functions that the chunk defines
     end
     local ok, plugin = budget.run(false, chunk) -- false: always enforce the budget
     if not ok then
