@@ -26,7 +26,8 @@ func (c Config) Changes(next Config) []Key {
 
 // keyPresenceChanged reports whether a key is written in only one of two files, and that has an effect even with the default value.
 func keyPresenceChanged(k Key, old, next *Config) bool {
-	// A few keys have a default with exceptions. Writing the key removes the exceptions.
+	// A few keys have a default with exceptions. Writing the key removes the exceptions. For example, watch requests may exceed the
+	// default upstreams.readTimeout of 60s, but not if the file says "readTimeout: 60s".
 	if old.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name) {
 		return true
 	}
@@ -48,6 +49,7 @@ func (c Config) Reloaded(next Config) Config {
 			fieldByKey(&c, k.Name).Set(fieldByKey(&next, k.Name))
 		}
 	}
+	// These two lists record which keys the file sets. They are not keys themselves, so the loop has not copied them.
 	c.ExplicitDefaults = next.ExplicitDefaults
 	if next.Written != nil {
 		c.Written = next.Written

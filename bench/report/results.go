@@ -16,7 +16,7 @@ import (
 type result struct {
 	Name    string `json:"name"`
 	Command string `json:"command"`
-	Origin  origin `json:"origin"`
+	Origin  origin `json:"origin"` // the commit and the machine on which the benchmark ran
 	// Kept is set if the result was copied from an earlier run. The generated page says so.
 	Kept bool `json:"kept,omitempty"`
 	// Skipped is set if the benchmark did not run. The fields below are then empty.
@@ -61,6 +61,7 @@ func (all results) Measured() results {
 }
 
 // keep returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
+// The user lists the names in the variable KEEP, so that these benchmarks need not run again.
 func (all results) keep(names []string, here origin) (kept results, err error) {
 	for _, name := range names {
 		r, err := all.byName(name)

@@ -21,7 +21,8 @@ func CheckFiles(r config.RemoteMetrics) (err error) {
 	return err
 }
 
-// readPEM reads a PEM file. setting is the name of its option below metrics.remote, for error messages.
+// readPEM reads a PEM file, and removes comments, indentation and byte order marks.
+// setting is the name of the file's option below metrics.remote, such as "keyFile", for error messages.
 func readPEM(setting, file string) ([]byte, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -14,8 +14,10 @@ const (
 	defaultCacheSpace = 4 << 30
 	// Zone names are padded to this many different lengths. That speeds up nginx's lookup, which compares only names of equal length.
 	zoneLengths = 32
-	// A cache key takes 128 bytes of shared memory. We reserve one key per 8 KiB of disk space, within these limits per zone.
-	diskPerKeyByte         = (8 << 10) / 128
+	// A cache key takes 128 bytes of shared memory. We reserve one key per 8 KiB of disk space, which is one byte of memory per
+	// 64 bytes of disk. For example, a zone of 64 MiB gets 1 MiB for its keys.
+	diskPerKeyByte = (8 << 10) / 128
+	// The shared memory for the keys of one zone stays within these limits.
 	minKeysKiB, maxKeysKiB = 256, 16 << 10
 )
 
@@ -30,6 +32,7 @@ func CacheFolders() []string {
 }
 
 // usesCache reports whether any route caches responses. A private nginx, which only simulates requests, has no cache.
+// A profile is a set of proxy settings. It becomes one nginx location, which all routes with those settings share.
 func (c conf) usesCache() bool {
 	return !c.private && slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Cache })
 }
@@ -55,14 +58,16 @@ func (c conf) writeCacheZones(w *writer) {
 		return
 	}
 	zoneBytes := c.cacheSpace() / cacheZones
-	keysKiB := min(max(zoneBytes/diskPerKeyByte>>10, minKeysKiB), maxKeysKiB)
+	keysBytes := zoneBytes / diskPerKeyByte
+	keysKiB := min(max(keysBytes/1024, minKeysKiB), maxKeysKiB)
 	for i, folder := range CacheFolders() {
 		zone := folder + strings.Repeat("_", i%zoneLengths)
+		// For example: proxy_cache_path <tempDir>/cache02 keys_zone=cache02__:1024k max_size=67108864 min_free=256m ...
 		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder},
 			join{literal("keys_zone="), name(zone), literal(":"), keysKiB, literal("k")},
 			join{literal("max_size="), zoneBytes}, literal("min_free=256m inactive=7d use_temp_path=off"))
 	}
-	// Lua sets the zone ($hg_cache) and the key for each request. Caching is off until it does.
+	// Lua sets the zone ($hg_cache) and the key for each request. Caching is off until it does. The maps only declare the variables.
 	w.lines(
 		"lua_shared_dict headgate_cache 8m;",
 		`map "" $hg_cache { default off; }`,

@@ -13,14 +13,16 @@ import (
 	"headgate/migrate/report"
 )
 
-// replaceHelmCharts replaces the helmCharts of a kustomization by HelmReleases with the same values, because Helm is never run.
+// replaceHelmCharts replaces the helmCharts of a kustomization by Flux HelmReleases with the same values. The migration never runs Helm,
+// but it can still read a product's settings from the values. The stage is the in-memory copy of the input on which Kustomize runs.
 func (s *stage) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
 	for _, c := range k.HelmCharts {
 		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
+		// ValuesFile is optional, so its name may be empty.
 		r.files = append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
 		r.files = slices.DeleteFunc(r.files, func(name string) bool { return name == "" })
 		manifest := r.manifest(func(name string) []byte {
-			content, _ := s.readFile(resolve(folder.folder, name)) // a missing file stays in valuesFrom
+			content, _ := s.readFile(resolve(folder.folder, name)) // the HelmRelease keeps the name of an unreadable file
 			return content
 		})
 		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
@@ -55,8 +57,9 @@ func (r release) manifest(read func(file string) []byte) framework.Map {
 }
 
 // AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass them to Helm by hand, or
-// they belong to a wrapper chart. They matter because they may restrict all routes. A product is skipped if the input already has a
-// workload or a release of it.
+// they belong to a wrapper chart. They matter because they may configure access control for all routes.
+// For each product (a gateway such as Traefik or Kong), it finds the files by their names, and adds one HelmRelease with their values
+// to the input. A product is skipped if the input already has a workload or a release of it.
 func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
 		if len(p.Charts) == 0 || in.Installs(p) {
@@ -82,26 +85,29 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 		if len(files) == 0 {
 			continue
 		}
-		slices.SortStableFunc(files, func(a, b string) int { return len(a) - len(b) }) // values-prod.yaml wins over values.yaml
-		// One file gets a mere note in the report. With several files, the user must review the guess.
+		// Later files override earlier ones. Put longer names last, so that values-prod.yaml overrides values.yaml.
+		slices.SortStableFunc(files, func(a, b string) int { return len(a) - len(b) })
+		// One file gets a mere note in the report (level Alike). With several files, the user must review the guess (level Different).
 		level := report.Alike
 		if len(files) > 1 {
 			level = report.Different
 		}
 		f.addFinding(level, strings.Join(files, ", "),
 			"nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
-		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
+		readValues := func(file string) []byte {
 			var values framework.Map
-			text := f.substitute(content[file], nil) // replaces template variables
+			text := f.substitute(content[file], nil) // replaces variables such as ${DOMAIN}; nil: no deployment supplies values
 			if err := yaml.Unmarshal(text, &values); err != nil {
 				return text
 			}
-			// A wrapper chart nests the values under the name of the product's chart. An empty file takes the same branch.
+			// A wrapper chart nests the values under the name of the product's chart. Return only that part, as JSON.
+			// An empty file (values is nil) is re-encoded in the same way.
 			if values[name] != nil || values == nil {
 				return []byte(report.Compact(framework.ToMap(values[name])))
 			}
 			return text
-		})
-		in.Add(framework.NewObject(files[0], manifest, name))
+		}
+		assumed := release{chart: name, name: name, namespace: name, files: files}
+		in.Add(framework.NewObject(files[0], assumed.manifest(readValues), assumed.namespace))
 	}
 }

@@ -18,6 +18,12 @@ func RouteKinds() []string {
 
 // route is the common form of all route kinds, together with the result of attaching it to its parents.
 // Translating it gives a claim: the hosts, paths and streams that the route asks headgate to serve.
+//
+// A broken edit must neither take a route down nor leave a path unprotected. So up to three versions of a route are involved:
+//   - The version in the snapshot, which is normally served.
+//   - The last valid version, whose rules may be served if the current rules are invalid.
+//   - The draft, which is the readable part of a newer manifest that has a mistake. It is never served. But if it adds a login to
+//     /admin, for example, then /admin fails closed.
 type route struct {
 	kind      string
 	object    snapshot.Object
@@ -116,7 +122,8 @@ func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.U
 	return backends
 }
 
-// readRoutes attaches and translates the routes that have changed, or whose dependencies have changed.
+// readRoutes attaches and translates the routes that have changed, or whose dependencies have changed. The reader collects their
+// keys in r.stale, and r.last is the latest snapshot of all objects.
 func (r *reader) readRoutes() {
 	for _, kind := range RouteKinds() {
 		for key := range r.stale.take(kind) {
@@ -129,7 +136,7 @@ func (r *reader) readRoutes() {
 
 // reattach binds a route to its parents again. It returns nil if the route was deleted or headgate serves none of its parents.
 func (r *reader) reattach(key claim.Key) *route {
-	r.statuses.staleRoutes[key] = struct{}{}
+	r.statuses.staleRoutes[key] = struct{}{} // The route's status must be computed again.
 	if old := r.routes[key]; old != nil {
 		r.updateServiceUses(old.uses, -1) // Undo the old version's reference counts.
 		delete(r.routes, key)
@@ -161,10 +168,11 @@ func (r *reader) reattach(key claim.Key) *route {
 
 // translateRoute builds and publishes the claim of a route.
 func (r *reader) translateRoute(rt *route) {
-	c, paths := rt.buildClaim(rt)
+	currentVersion := rt
+	c, paths := rt.buildClaim(currentVersion)
 	c = r.chooseRules(rt, c, paths)       // If this version is invalid, the last valid rules may be served instead.
 	c.Newest = cmp.Or(rt.draft, c.Newest) // The newest version decides which paths must be protected.
-	r.updateServiceUses(rt.uses, 1)
+	r.updateServiceUses(rt.uses, 1)       // Add one to the reference count of each Service.
 	r.publish(rt.key(), c)
 }
 
@@ -178,12 +186,14 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	if r.isStreamRoute() {
 		c.Policies = withDraftPolicies(r.key(), version.object)
 	}
-	// Add the policies that headgate.yaml attaches, directly or in place of another gateway product's access control.
-	if len(r.lookup.index.foreign.mappings.Entries) > 0 {
+	// Add the policies that headgate.yaml attaches, directly or in place of another gateway product's ("foreign") access control.
+	hasConfiguredPolicies := len(r.lookup.index.foreign.mappings.Entries) > 0
+	if hasConfiguredPolicies {
 		_, replacements := r.foreignOnRules(version)
 		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleSections()), replacements, c.Policies)
 	}
-	c.Shadow = r.onlyShadowed() // Another controller still writes the status of all its Gateways.
+	// A Gateway is shadowed if headgate serves it while another controller still writes its status.
+	c.Shadow = r.onlyShadowed()
 	if warning := orphanWarning(r.kind, r.meta, r.missing); warning != nil {
 		c.Problems = warning.Problems
 	}
@@ -233,12 +243,14 @@ func (r *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 	if r.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}
-	return &translation{ctx, version.paths(ctx)}
+	return &translation{routeContext: ctx, paths: version.paths(ctx)}
 }
 
 // translateForGateway adds the route's hosts or streams on one Gateway to the claim.
-// rules is the translation for the previous Gateway, or nil. The rules are translated again only if the result can differ and a
-// listener attaches. So a route that exceeds maxRoutePaths causes no further work.
+// rules is the translation for the previous Gateway, or nil. The result is the translation to pass in for the next Gateway.
+//
+// All hosts of a route together may have maxRoutePaths paths. Any Gateway's translation is good enough for counting them. So HTTP and
+// gRPC rules are translated again only after that check, if a listener has attached and the result can differ for this Gateway.
 func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
 	if rules == nil || r.isStreamRoute() {
@@ -255,6 +267,7 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
 	}
 	for _, b := range bindings {
+		// Start with all listeners that accept the route, or with the error that says why none does.
 		b.attached = b.matched
 		b.attachFault = b.matchFault
 		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)
@@ -285,10 +298,10 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 	// Record the results for the route's status, and the Services for the status of their BackendTLSPolicies.
 	for _, b := range bindings {
 		b.ruleFaults = rules.faults
-		b.reportClosedListeners(c)
+		b.reportClosedListeners(c) // the listeners that fail closed because of foreign access control
 	}
 	if len(attachments) > 0 {
-		reportForeign(c, rules.foreign, "")
+		reportForeign(c, rules.foreign, "") // With "", each problem names the field in which the setting was found.
 		for _, service := range rules.services {
 			r.uses = append(r.uses, serviceUse{service: service, gateway: gateway.Key})
 		}

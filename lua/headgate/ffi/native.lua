@@ -5,13 +5,16 @@
 local ffi = require "ffi"
 local hooks = require "headgate.ffi.hooks"
 require "headgate.ffi.layout" -- declares the structures that INTERFACE uses
-local structures = require "headgate.ffi.structures"
+local structures = require "headgate.ffi.structures" -- a string with the C declarations of nginx's structures
 
 local C = ffi.C
 
 local _M = {}
 
--- Each struct holds the function pointers that one separate state exports to the main state.
+-- Each struct holds the function pointers that one separate state exports to the main state. This module only passes them on:
+--   headgate_hooks    deadlines, status checks and TLS verification for requests to backends (hooks.lua)
+--   headgate_tickets  sets and chooses the keys of TLS session tickets (ticket_keys.lua)
+--   headgate_reclaim  closes idle and slow connections when a worker is nearly full, and counts them (reclaim.lua)
 local INTERFACE = [[
 typedef struct {
     bool (*begin_try)(void *request, double ms, const char *codes, void *context,
@@ -29,6 +32,7 @@ typedef struct {
 } headgate_reclaim;
 ]]
 
+-- Declare those structs and the part of Lua's C API that we need. pcall ignores the error if they are already declared.
 pcall(ffi.cdef, INTERFACE .. [[
 void *luaL_newstate(void);
 void luaL_openlibs(void *state);
@@ -63,7 +67,10 @@ function _M.loader(define, structure, ...)
             code = string.dump(helper)
             assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         end
-        if C.lua_pcall(state, 2 + #helpers, 0, 0) ~= 0 then
+        local argument_count = 2 + #helpers
+        local result_count, no_error_handler = 0, 0
+        if C.lua_pcall(state, argument_count, result_count, no_error_handler) ~= 0 then
+            -- The error message is on top of the stack, at index -1.
             failure = ffi.string(C.lua_tolstring(state, -1, nil))
             return nil
         end

@@ -54,10 +54,10 @@ function _M.new(context, deps)
     local state = context.state
     local handover = context.handover
     local metrics = context.metrics
-    local respond = context.responses.answer
+    local respond = context.responses.send_error
     -- reject_unavailable responds with 503 and returns true. On a route with a cache, it sets r.cache_only and returns false
     -- instead, so that a cached response can still be served.
-    local reject_unavailable = context.responses.lack_backend
+    local reject_unavailable = context.responses.reject_unavailable
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local write_head = context.headers.write

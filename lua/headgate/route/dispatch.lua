@@ -25,7 +25,7 @@ function _M.new(context)
     local profiles = context.config.profiles
     local has_access_log = context.config.access_log
     local handover = context.handover
-    local respond = context.responses.answer
+    local respond = context.responses.send_error
 
     --- Replace "$host" in the Host header that is configured for the backend.
     local function expand_host(text)

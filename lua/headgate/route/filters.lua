@@ -47,7 +47,7 @@ local function respond_before_checks(r, plan)
     end
     local listener_scheme = r.listener
     if route.to_https and listener_scheme ~= "https" then
-        local redirected = r.phase.redirected(route.to_https, r.get("host"), r.path, listener_scheme, r.stamp)
+        local redirected = r.phase.redirect_to_https(route.to_https, r.get("host"), r.path, listener_scheme, r.stamp)
         if redirected then
             return true
         end
@@ -234,7 +234,7 @@ function _M.new(deps)
         end
         -- A route with an origin redirects to that origin instead of using a backend.
         if route.origin then
-            return phase.elsewhere(route, r.captures, r.path)
+            return phase.redirect_to_origin(route, r.captures, r.path)
         end
         -- r.intercepts is the set of statuses that have custom error pages.
         local has_error_pages = r.intercepts and next(r.intercepts)

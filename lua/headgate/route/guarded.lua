@@ -40,7 +40,7 @@ function _M.new(context, deps)
     local uploads = context.uploads
     local router = context.router
     local responses = context.responses
-    local respond = responses.answer
+    local respond = responses.send_error
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
@@ -66,8 +66,8 @@ function _M.new(context, deps)
     -- filters.lua and the plugin API (pdk) reach these functions as r.phase.
     local phase = {
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
-        answer = respond, lack_backend = responses.lack_backend, ambiguous = reject_if_ambiguous,
-        redirected = responses.redirected, elsewhere = responses.elsewhere,
+        answer = respond, lack_backend = responses.reject_unavailable, ambiguous = reject_if_ambiguous,
+        redirect_to_https = responses.redirect_to_https, redirect_to_origin = responses.redirect_to_origin,
         forward = forward, divert = deps.backend.divert, write_head = context.headers.write,
         note = explain and explain.note,
     }
@@ -160,7 +160,7 @@ function _M.new(context, deps)
             end
         end
         if route.origin then
-            responses.elsewhere(route, captures, path)
+            responses.redirect_to_origin(route, captures, path)
             return true
         end
         return false

@@ -78,8 +78,8 @@ function _M.new(context, deps)
     local state = context.state
     local router = context.router
     local set_label = context.metrics and context.handover.set_label
-    local respond = context.responses.answer
-    local redirect_to_https = context.responses.redirected
+    local respond = context.responses.send_error
+    local redirect_to_https = context.responses.redirect_to_https
     local forward = deps.backend.forward
     local guarded = deps.guarded
     local ambiguity = deps.ambiguity

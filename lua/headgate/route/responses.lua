@@ -1,5 +1,7 @@
 --- Sends the responses that the gateway makes itself: errors and redirects. Each of them ends the
 -- request, so in nginx these functions do not return once they have responded.
+
+-- get(name, as_span) returns a long variable as a span (a pointer and a length), which avoids creating a Lua string.
 local as_span = require("headgate.ffi.span").of
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
@@ -30,7 +32,8 @@ function _M.new(deps)
     local get = deps.get
     local send_redirect = redirect.sender(deps)
 
-    --- Otherwise nginx would respond to "Expect: 100-continue", and the client would send a body that nobody reads.
+    --- Remove the Expect header of a rejected request. Otherwise nginx would respond to "Expect: 100-continue", and the client would
+    -- send a body that nobody reads.
     local function clear_expect_header()
         if get("http_expect", as_span) then
             ngx.req.clear_header("Expect")
@@ -38,7 +41,8 @@ function _M.new(deps)
     end
 
     --- Respond with an error.
-    -- @tparam string reason why the request fails; see telemetry/reason.lua
+    -- @tparam string reason why the request fails, such as "bad-request"; see telemetry/reason.lua
+    -- @param retry_after the value of the Retry-After header, or nil
     -- @tparam table|nil r the request object of the route's filters, which may provide a custom error page
     -- @tparam string|nil text replaces the usual body
     local function send_error(status, reason, retry_after, r, text)
@@ -56,7 +60,8 @@ function _M.new(deps)
         return respond(ngx, status, body, "text/plain; charset=utf-8")
     end
 
-    --- Respond with 503 because the backend cannot take the request. If the route has a cache, try only the cache instead.
+    --- Respond with 503 because the backend cannot take the request. If the route has a response cache, send nothing yet: mark
+    -- the request r as cache-only, and save the reason and retry_after for the case of a cache miss.
     -- @treturn boolean true if a response was sent
     local function reject_unavailable(r, reason, retry_after)
         if r and r.cache and not r.explaining then -- a dry run by `headgate explain` does not use the cache
@@ -70,6 +75,9 @@ function _M.new(deps)
     end
 
     --- Redirect a request that came over http to https, unless its path is exempt.
+    -- @tparam table rule the route's redirect settings, such as the status code
+    -- @tparam string name the request's hostname; used if $headgate_host has no usable hostname
+    -- @tparam number stamp the version of the configuration from which the settings are read
     -- @treturn boolean true if a response was sent
     local function redirect_to_https(rule, name, path, scheme, stamp)
         -- The scheme "forwarded" means that a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
@@ -95,7 +103,9 @@ function _M.new(deps)
         return true
     end
 
-    --- Redirect the client to the URL of a rewrite-target that names another host.
+    --- Redirect the client to the URL of a rewrite-target that names another host, such as "https://new.example/$1". In that
+    -- example, route.origin is "https://new.example", and route.rewrite is the parsed template "/$1".
+    -- @tparam table captures the groups that the route's regular expression has captured from the path
     local function redirect_to_origin(route, captures, path)
         local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", get("args"))
@@ -109,10 +119,10 @@ function _M.new(deps)
     end
 
     return {
-        answer = send_error,
-        lack_backend = reject_unavailable,
-        redirected = redirect_to_https,
-        elsewhere = redirect_to_origin,
+        send_error = send_error,
+        reject_unavailable = reject_unavailable,
+        redirect_to_https = redirect_to_https,
+        redirect_to_origin = redirect_to_origin,
     }
 end
 

@@ -23,7 +23,7 @@ import (
 // where it passes through nginx's real parser and router. A built-in echo server takes the place of the backend.
 // An Explainer is safe for concurrent use.
 type Explainer struct {
-	// HTTP and HTTPS are the paths of the two unix sockets; required.
+	// The paths of the Unix sockets for plain requests and for TLS requests. Both are required.
 	HTTP, HTTPS string
 	// Timeout bounds a request; 0 means 5 s.
 	Timeout time.Duration
@@ -275,7 +275,7 @@ type Peer struct {
 	Cluster  string `json:"cluster,omitempty"`
 }
 
-// ParsePeers decodes the result of Client.Peers.
+// ParsePeers decodes the result of Client.Peers, which asks the proxy for the endpoints of an upstream.
 func ParsePeers(raw json.RawMessage) ([]Peer, error) {
 	var body struct{ Peers json.RawMessage }
 	if err := json.Unmarshal(raw, &body); err != nil {

@@ -34,7 +34,7 @@ type problemIdentity struct {
 	reason problem.Reason
 }
 
-// identityOf ignores the file and line of a named object, because the line changes with every edit above it.
+// identityOf ignores the Origin (file and line) of a named object, because the line changes with every edit above it.
 func identityOf(p problem.Problem) problemIdentity {
 	c := problemIdentity{p.Object, p.Field, p.Reason}
 	if c.object.Name != "" {

@@ -18,11 +18,13 @@ const (
 
 	// All namespaces together may have totalQuotaFactor times the ports and sockets of one namespace.
 	totalQuotaFactor = 4
-	// MaxPortNameBytes limits the hostnames on one address and port. Twice this size must fit into one record of the proxy's state,
-	// because a specific address also gets the hostnames of 0.0.0.0.
+	// MaxPortNameBytes limits the hostnames on one address and port. The proxy stores them in one record, whose size is limited.
+	// That record needs room for twice this size, because 192.0.2.1:443, for example, also gets the hostnames of 0.0.0.0:443.
 	MaxPortNameBytes = 480 << 10
 )
 
+// listenerUsage is the part of each quota that is in use. A socket is a port on one address, so port 443 on two addresses counts as
+// one port and two sockets.
 type listenerUsage struct {
 	listeners, nameBytes, tlsBytes int
 	ports                          map[uint16]bool
@@ -42,7 +44,7 @@ func (all usageByNamespace) forNamespace(namespace string) *listenerUsage {
 
 func (l *Listener) nameBytes() int { return NameBytes(l.Host, l.ID) }
 
-// NameBytes is the size of one host name and its listener in the JSON of a port.
+// NameBytes is the size of one host name and its listener in the JSON of a port, where they appear as `"<host>":"<id>",`.
 func NameBytes(host model.HostName, id model.ListenerID) int {
 	return len(host) + len(id) + len(`"":"",`)
 }
@@ -62,13 +64,14 @@ func (l *Listener) tlsBytes() map[string]int {
 			sizes[string(l.ID)] += len(name)
 		}
 	}
-	if c := l.Served.Clients; c != nil {
-		sizes[c.ID] = len(c.PEM)
+	if clientCAs := l.Served.Clients; clientCAs != nil {
+		sizes[clientCAs.ID] = len(clientCAs.PEM)
 	}
 	return sizes
 }
 
 // hasRoomFor reports whether the address's port and socket are either counted already, or still fit into the quota.
+// quotaFactor is 1 for the usage of one namespace, and totalQuotaFactor for the total.
 func (u *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
 	portFits := u.ports[a.Port()] || len(u.ports) < quotaFactor*maxListenerPorts
 	socketFits := u.sockets[a] || len(u.sockets) < quotaFactor*maxListenerSockets

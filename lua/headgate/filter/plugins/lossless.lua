@@ -59,6 +59,7 @@ local function to_number(text)
     if number and number_text(number) == text then
         return number
     end
+    -- With an exponent such as "e-400", the number could silently become 0, so the exponent must be short too.
     local is_short = #whole + #fraction <= SAFE_DIGITS and #exponent <= #"e-99"
     if is_short and number and math.abs(number) < math.huge then
         -- The number is short enough for a double, and only its spelling differs, as in "1.50" or "1e3".
@@ -135,6 +136,8 @@ local function read_key(text, pos)
 end
 
 --- Read an array or an object, starting at its opening bracket.
+-- @tparam table shape the shape to fill in: { keys = {} } for an object, or { array = true } for an array
+-- @tparam number closing the byte of the closing bracket
 local function read_members(text, pos, depth, shape, closing)
     local members = {}
     local count = 0
@@ -248,23 +251,28 @@ local function write_members(out, members, depth)
     local shape = shapes[members] or EMPTY
     local spellings = shape.spellings or EMPTY
     local length = array_length(members, shape)
-    local keys = not length and keys_of(members, shape) -- false for an array
-    out:put(keys and "{" or "[")
-    for i = 1, length or #keys do
-        local key = keys and keys[i] or i
+    local is_object = length == nil
+    local keys
+    if is_object then
+        keys = keys_of(members, shape)
+        length = #keys
+    end
+    out:put(is_object and "{" or "[")
+    for i = 1, length do
+        local key = is_object and keys[i] or i
         local separator = i > 1 and "," or ""
-        local label = keys and (quoted(key) .. ":") or ""
+        local label = is_object and (quoted(key) .. ":") or ""
         out:put(separator, label)
         write_value(out, rawget(members, key), depth + 1, spellings[key])
     end
-    out:put(keys and "}" or "]")
+    out:put(is_object and "}" or "]")
 end
 
 function write_value(out, value, depth, spelling)
     local kind = type(value)
     if kind == "string" then
         out:put(quoted(value))
-    elseif kind == "number" and value - value == 0 then -- excludes NaN and infinity
+    elseif kind == "number" and value - value == 0 then -- finite numbers only: for NaN and infinity, the difference is NaN
         -- Reuse the original spelling only if the plugin has not changed the number.
         if spelling and tonumber(spelling) == value then
             out:put(spelling)
