@@ -14,7 +14,11 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// acceptedMode lets nginx's user read the saved configuration through the folder's group, but not write it.
+// This file protects the daemon against a bad edit of headgate.yaml: it saves the last accepted version, and reports whether the
+// current version is valid. The reloader implements `headgate reload`. rl.file is the path of headgate.yaml, or "" if the daemon was
+// started without a file, and rl.load parses that file again.
+
+// acceptedMode is the file mode of the saved copy. nginx's user can read the copy through the directory's group, but cannot write it.
 const acceptedMode = 0o640
 
 // saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start,
@@ -22,7 +26,8 @@ const acceptedMode = 0o640
 // on a mistake.
 func (rl *reloader) saveAcceptedConfig(c config.Config) {
 	// External means that nginx has its own service. systemd sets NOTIFY_SOCKET if it has started the daemon.
-	if rl.env.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
+	managesNginx := rl.env.config.Proxy.Mode != config.External
+	if managesNginx && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
 	if err := rl.copyConfigFile(c); err != nil {
@@ -49,8 +54,10 @@ func (rl *reloader) copyConfigFile(c config.Config) error {
 
 // testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
 func (ct *configTranslator) testWithNginx(ctx context.Context, c config.Config) error {
-	// The test uses an nginx.conf with these settings, but without routes or included files.
-	if confErr, ok := errors.AsType[*nginxproc.ConfError](ct.newIncludeValidator(c).Validate(ctx, nil)); ok {
+	// The validator normally tests the files that nginx.conf includes. Given no files (nil), it tests an nginx.conf that has only the
+	// settings of c, and no routes.
+	err := ct.newIncludeValidator(c).Validate(ctx, nil)
+	if confErr, ok := errors.AsType[*nginxproc.ConfError](err); ok {
 		return confErr
 	}
 	return nil
@@ -64,6 +71,8 @@ type fileValidation struct {
 	errText string // why the file is invalid, or ""
 }
 
+// fileContent returns the content of headgate.yaml, or the error message if the file is unreadable. The result only serves to detect
+// changes, and a file that becomes unreadable must count as changed too.
 func (rl *reloader) fileContent() []byte {
 	text, err := os.ReadFile(rl.file)
 	if err != nil {
@@ -81,7 +90,7 @@ func (rl *reloader) configFileError() string {
 		return rl.validation.errText
 	}
 	if content := rl.fileContent(); !rl.validation.checked || !bytes.Equal(content, rl.validation.content) {
-		_, err := rl.loadNext()
+		_, err := rl.loadNext() // parses and validates the file, but does not apply it
 		rl.recordValidationLocked(content, err)
 	}
 	return rl.validation.errText
@@ -96,7 +105,7 @@ func (rl *reloader) recordValidation(validationErr error) {
 
 // recordValidationLocked caches a result, and logs it if it has changed. The caller must hold the cache's mutex.
 func (rl *reloader) recordValidationLocked(content []byte, validationErr error) {
-	errText := config.Explain(validationErr)
+	errText := config.Explain(validationErr) // "" for a nil error
 	switch errText {
 	case rl.validation.errText: // unchanged
 	case "":

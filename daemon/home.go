@@ -16,6 +16,9 @@ import (
 
 // homeAccess returns the callbacks for the component that manages the "home" cluster. With several Kubernetes clusters, the home is
 // the cluster from which headgate reads its routes. An administrator can switch it with `headgate clusters home`.
+//
+// The syncer connects the reconcile loop, which builds the routes and applies them to nginx, to its inputs. These inputs form a stack:
+// the home's objects are at the bottom, and each component can add a layer that adds or changes objects, such as certificates.
 func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
 		Watch:             inputs.source.watch,
@@ -23,6 +26,7 @@ func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func()
 		Clusters:          manager,
 		CurrentBaseline:   func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
 		ProxyObjectHashes: func() (map[string]string, bool) { return getSyncer().proxyPointers() },
+		// PreviewAbove returns base as it would look after passing through all layers above the given layer.
 		PreviewAbove: func(layer layers.Layer, base *snapshot.Snapshot) *snapshot.Snapshot {
 			return getSyncer().objects.PreviewAbove(layer, base)
 		},
@@ -36,17 +40,20 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		return home.Baseline{}, err
 	}
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
-		// Repeat the current build with the new home's objects, and with its table of how pods are reached.
+		// applied.Answer holds the inputs of the current build, which Compare repeats with the new home's objects.
+		// Use the new home's table of how pods are reached.
 		applied.Answer.Ways = reachability
-		// A broken route in the new home must not fall back to the rules of the route with the same name in the old home.
+		// Replace the previous objects too. Otherwise a broken route in the new home would fall back to the rules of the route with the
+		// same name in the old home.
 		applied.Answer.Objects = objects
 		return applied.Compare(ctx, objects, sy.plane.control)
 	}
 	return home.Baseline{Reachability: applied.Answer.Ways, Compare: compare}, nil
 }
 
-// proxyPointers returns the index of the objects that nginx serves, taken from the state log on disk. known is false until nginx has
-// responded. It is also false if nginx has a newer revision than the log, which happens after the disk was full.
+// proxyPointers returns the content hash of each configuration object in nginx, by the object's name. The hashes come from the
+// state log, the record on disk of the objects that were sent to nginx. known is false until nginx has responded.
+// It is also false if nginx has a newer revision than the log, which happens after the disk was full.
 func (sy *syncer) proxyPointers() (pointers map[string]string, known bool) {
 	loop := sy.loop.Status()
 	pointers, _ = sy.plane.stateLog.Held()
@@ -93,8 +100,9 @@ func (rl *reloader) checkClusters(next config.Config) error {
 	return nil
 }
 
-// configAfterReload returns file with those settings of next that a reload can change.
-// That includes a new kubeconfig if checkClusters is responsible for it and has accepted it.
+// configAfterReload returns the current configuration, updated with the settings of next that a reload can change.
+// A new kubeconfig normally needs a restart. But if either configuration lists clusters, checkClusters has already approved the new
+// kubeconfig, and the reload applies it.
 func configAfterReload(file, next config.Config) config.Config {
 	if home.HandlesReload(file, next) {
 		file.Kubeconfig = next.Kubeconfig

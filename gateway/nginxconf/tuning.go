@@ -10,6 +10,10 @@ import (
 
 // writeTuning writes the directives that the nginx snippets of Ingresses need in a location. No text from a snippet is written here.
 // The directives use variables instead, which lua/headgate/filter/snippet fills for each request.
+//
+// A profile is a combination of proxy settings, and becomes one location that all routes with these settings share. p.Tuning holds the
+// numbers and flags that come from snippets. The arguments of a directive are typed: literal is a constant, name is an unquoted word,
+// and join concatenates its parts. For example, join{literal("$headgate_find_"), number(1)} is written as $headgate_find_1.
 func (c conf) writeTuning(w *writer, p profile) {
 	t := p.Tuning
 	c.writeHeaderDefaults(w, p)
@@ -44,18 +48,19 @@ func (c conf) writeLocationCompression(w *writer, p profile) {
 	writeToggle(w, "gzip_vary", t.GzipVary)
 	writeNumber(w, "gzip_comp_level", t.GzipLevel)
 	writeNumber(w, "gzip_min_length", t.GzipMinBytes)
-	// GzipTypes is a set over a fixed list of words, and Of returns the selected words.
+	// GzipTypes selects some entries of the fixed list of MIME types in GzipTypeWords. Of returns the selected entries as strings.
 	types := t.GzipTypes.Of(model.GzipTypeWords())
 	if len(types) > 1 {
 		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" }) // always compressed, so nginx would warn
 	}
 	writeWords(w, "gzip_types", types)
 	writeWords(w, "gzip_proxied", t.GzipProxied.Of(model.GzipProxiedWords()))
-	if p.NoBrotli && c.brotli {
+	if p.NoBrotli && c.brotli { // the profile opts out of the global Brotli compression
 		w.lines("brotli off;")
 	}
 }
 
+// writeNumber writes a directive with a numeric argument. It writes nothing for 0, so that the location inherits the global setting.
 func writeNumber(w *writer, directive literal, n uint32) {
 	if n > 0 {
 		w.directive(directive, number(n))
@@ -83,7 +88,8 @@ func (p profile) headerVariable(h header) value {
 	return nil
 }
 
-// writeHeaderDefaults initializes each of those variables with the header's normal value.
+// writeHeaderDefaults initializes the variable of each request header that a snippet can override, such as $headgate_sent_x_real_ip.
+// The initial value is the value that the backend (peer) would get without a snippet.
 func (c conf) writeHeaderDefaults(w *writer, p profile) {
 	for _, h := range c.peerHeaders() {
 		if variable := p.headerVariable(h); variable != nil {

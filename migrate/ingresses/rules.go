@@ -39,12 +39,16 @@ var (
 		`(\$\{request_uri\}|/[^$?#]*|)$`) // 4: ${request_uri}, or a path without variables and query
 )
 
+// withoutSlash removes trailing slashes, but keeps the root path "/".
 func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/") }
 
 func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
 // convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last. Findings go
 // to t.Closed if the rule must reject all requests, and to t.Notes if they are small differences.
+//
+// A rule "fails closed" in this way if an essential part of it, such as its access control, cannot be converted. h combines the settings
+// of all Ingresses for one hostname, and p is one path together with its parsed Ingress.
 func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	match := t.convertMatch(p)
 	if *match.Type != gatewayv1.PathMatchRegularExpression && unmatchable.MatchString(*match.Value) {
@@ -64,7 +68,9 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	}
 	if closedReason != "" {
 		addFinding(&t.Closed, p.ingress, "%s%s: %s", string(h.name), p.Value, closedReason)
-		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{t.closeRule(p.ingress, closedReason)}}}
+		// From lists the input fields that a rule comes from. The framework makes the rule fail closed if one of them is marked as closed.
+		closedField := t.closeRule(p.ingress, closedReason)
+		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{closedField}}}
 	}
 	var converted []*framework.Rule
 	for _, variant := range t.withCanaries(h, p, rule) {
@@ -77,7 +83,7 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 	kind := gatewayv1.PathMatchPathPrefix
 	var value string
-	isLiteral := !p.Regex || p.HasOnlyPlainCharacters() // Plain: the text is an ordinary path, although regexes are enabled
+	isLiteral := !p.Regex || p.HasOnlyPlainCharacters() // a path such as /api is literal even if regexes are enabled
 	parts := prefixPattern.FindStringSubmatch(p.Value)
 	switch {
 	case p.Exact && isLiteral:
@@ -123,7 +129,8 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 	if closedReason != "" {
 		return closedReason
 	}
-	if h.passthrough == nil { // A BackendTLSPolicy would also apply to the passthrough TLSRoute.
+	// A host with ssl-passthrough gets no BackendTLSPolicy, because the policy would also apply to the host's TLSRoute.
+	if h.passthrough == nil {
 		t.addBackendTLSPolicy(p)
 	}
 	t.noteRequestBodies(p)
@@ -148,7 +155,7 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 	} else {
 		rewrite.Hostname = pointerOrNil(gatewayv1.PreciseHostname(strings.ToLower(name)))
 	}
-	if f := pointerOrNil(rewrite); f != nil {
+	if f := pointerOrNil(rewrite); f != nil { // nil if neither the path nor the hostname is rewritten
 		rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterURLRewrite, URLRewrite: f})
 	}
 	return closedReason
@@ -162,6 +169,7 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if target.Origin != "" || strings.Contains(target.Text, "?") {
 		return nil
 	}
+	// For example, split "/v2/$2" into the fixed part "/v2/" and the group number "2".
 	fixedPart, group, hasGroup := strings.Cut("/"+strings.TrimPrefix(target.Text, "/"), "$")
 	if !hasGroup {
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(fixedPart))}

@@ -13,6 +13,9 @@ import (
 // This file converts Traefik's access control middlewares. Each converter takes the middleware's configuration and returns the spec of
 // an EdgePolicy, headgate's policy resource. Calling Close on an input field makes the routes that use it reject all requests; Differs
 // and Note only add a finding to the migration report.
+//
+// The parameter result is the converted middleware, to which a converter can add header edits. The scope s identifies the Traefik
+// installation that uses the middleware.
 
 // convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For.
 func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
@@ -31,11 +34,11 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
 	var needsUntrustedProxy bool
 	switch {
-	case depth > 1:
+	case depth > 1: // a chain of proxies, whose addresses the middleware does not name
 		needsUntrustedProxy = true
-	case depth == 1:
+	case depth == 1: // a single proxy, which an entry point must trust
 		needsUntrustedProxy = len(trusted) == 0
-	default:
+	default: // excludedIPs names the proxies, and all of them must be trusted
 		needsUntrustedProxy = slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) })
 	}
 	switch {
@@ -89,7 +92,8 @@ func (t *translation) convertBasicAuth(result *step, middleware middlewareDefini
 	return spec
 }
 
-// unforwardableHeader matches the header names that an EdgePolicy may not set for the backend in its "forward" block.
+// unforwardableHeader matches the header names that an EdgePolicy may not set for the backend in its "forward" block:
+// the listed names, and any name with an underscore.
 var unforwardableHeader = regexp.MustCompile(
 	`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
 
@@ -181,5 +185,8 @@ func (t *translation) qualifyServiceHost(host string, namespaces ...string) stri
 		return host
 	}
 	found := slices.IndexFunc(namespaces, func(namespace string) bool { return t.Find("Service", namespace, host) != nil })
-	return host + "." + namespaces[max(0, found)] + ".svc"
+	if found < 0 {
+		return host + "." + namespaces[0] + ".svc"
+	}
+	return host + "." + namespaces[found] + ".svc"
 }

@@ -19,15 +19,17 @@ import (
 // Instead, root saves a second copy next to the configuration file, where the daemon cannot write
 // (docs/design/last-accepted-configuration.md).
 
-// RootCopyPath is the path of that copy: /etc/headgate/.headgate.yaml.accepted for the default file.
+// RootCopyPath returns the path of root's copy, such as /etc/headgate/.headgate.yaml.accepted for the default file.
 func (l Loader) RootCopyPath() string {
-	file := l.NamedFile
+	file := l.NamedFile // the value of --config
 	if file == "" {
 		file = config.DefaultFile
 	}
 	return filepath.Join(filepath.Dir(file), "."+filepath.Base(file)+".accepted")
 }
 
+// loadRootCopy parses root's copy, and applies the overrides of the command line, such as --set. SourceOptional accepts a configuration
+// that names no source of Kubernetes objects, such as a kubeconfig.
 func (l Loader) loadRootCopy() (config.Config, error) {
 	overrides, err := l.Overrides()
 	if err != nil {
@@ -44,7 +46,7 @@ func (l Loader) SaveRootCopy() error {
 	}
 	text, readErr := os.ReadFile(file)
 	if readErr != nil || !l.isWorthSaving(file) {
-		return nil //nolint:nilerr // the units report an invalid file
+		return nil //nolint:nilerr // headgate's systemd services report an invalid file
 	}
 	saved := l.RootCopyPath()
 	if old, err := os.ReadFile(saved); err == nil && bytes.Equal(old, text) {
@@ -59,7 +61,8 @@ func (l Loader) SaveRootCopy() error {
 	}
 	// Give the copy the original's group and read permissions.
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
-		if err := os.Chown(saved, -1, int(stat.Gid)); err != nil {
+		const keepOwner = -1
+		if err := os.Chown(saved, keepOwner, int(stat.Gid)); err != nil {
 			return err
 		}
 	}
@@ -75,18 +78,20 @@ func (l Loader) isWorthSaving(file string) bool {
 	}
 	saved, err := l.loadRootCopy()
 	if err != nil {
-		// There is no usable copy yet. Save any file that names a source of objects, such as a kubeconfig, or uses shared addresses.
+		// There is no usable copy yet. Save any file that names a source of objects, such as a kubeconfig, or uses VIPs or address pools.
 		return c.HasSource() || c.SharesAddresses()
 	}
 	// A file that has lost its source was probably emptied by accident.
 	if saved.HasSource() && !c.HasSource() {
 		return false
 	}
+	// Reject an edit that makes a path which is needed at startup point to a missing file.
 	return CheckNewPaths(file, saved, c) == nil
 }
 
-// TrustedByVIP returns the last accepted configuration, with the VIP process's keys taken from root's copy. Without that copy, the
-// addresses are kept but the hooks are removed. fault is a message that names the keys whose accepted values are not used, or "".
+// TrustedByVIP returns the last accepted configuration, made safe for the VIP process. accepted is the copy that the daemon wrote.
+// The settings that the VIP process uses are replaced with the values in root's copy. If root has no usable copy, the addresses are
+// kept but the hooks are removed. The second result is a warning that lists the settings changed in this way, or "" if there are none.
 func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, fault string) {
 	var differing []string
 	if saved, err := l.loadRootCopy(); err != nil {

@@ -13,21 +13,22 @@ import (
 // conflictingService is a program that can compete with headgate for virtual IP addresses (VIPs) or ports.
 type conflictingService struct {
 	process, unit string
-	effect        string
+	effect        string // describes the conflict in a message, and completes the sentence "it ..."
 	// takesVIPs is true if the program always manages addresses, so that it must not run on a host where headgate has VIPs.
 	takesVIPs bool
 }
 
 func conflictingServices() []conflictingService {
 	return []conflictingService{
-		{"keepalived", "keepalived.service", "moves addresses of its own between hosts", true},
-		{"ucarp", "ucarp.service", "moves addresses of its own between hosts", true},
-		{"corosync", "corosync.service", "may move addresses of its own between hosts", false},
-		{"haproxy", "haproxy.service", "may take the ports of the listeners", false},
+		{process: "keepalived", unit: "keepalived.service", effect: "moves addresses of its own between hosts", takesVIPs: true},
+		{process: "ucarp", unit: "ucarp.service", effect: "moves addresses of its own between hosts", takesVIPs: true},
+		{process: "corosync", unit: "corosync.service", effect: "may move addresses of its own between hosts"},
+		{process: "haproxy", unit: "haproxy.service", effect: "may take the ports of the listeners"},
 	}
 }
 
 // checkConflictingServices looks for such programs, whether running or enabled at boot. checkListeners reports actual port conflicts.
+// r.fail and r.warn add a finding to the report in r.lines. Their first argument is the suggested fix, and the rest is the message.
 func (r *checker) checkConflictingServices(context.Context) {
 	linesBefore := len(r.lines)
 	pids := r.pidsByName()
@@ -66,7 +67,7 @@ func (r *checker) pidsByName() map[string]int {
 // checkNetworkd finds the VIP interfaces that systemd-networkd manages. networkd must then be configured to leave other programs'
 // routes and routing rules alone (see networkd.conf(5) and systemd.network(5)).
 func (r *checker) checkNetworkd() {
-	for _, name := range r.Config.OnLink().Interfaces() {
+	for _, name := range r.Config.OnLink().Interfaces() { // OnLink selects the VIPs that are announced by ARP or NDP
 		link, err := net.InterfaceByName(name)
 		if err != nil {
 			continue // the check of the VIPs reports a missing interface

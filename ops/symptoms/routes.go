@@ -29,7 +29,8 @@ const maxConditions = 50
 // FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
 //
 // routes holds the request statistics of each route. failures holds the failed requests by route and reason, and must be sorted by
-// failure.Rank. whyClosed says why the gateway itself refuses all requests of a route (the route fails closed), or returns "".
+// failure.Rank, which puts the most frequent first, and routine failures such as 404 last.
+// whyClosed says why the gateway itself refuses all requests of a route (the route fails closed), or returns "".
 func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
 	for _, route := range routes {
@@ -51,8 +52,9 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 	}
 	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
 	for _, summary := range failures {
+		// The class Fault means that something is broken, in contrast to a routine failure.
 		isFrequentFault := summary.Class == failure.Fault && summary.Failed >= minErrors && summary.Share() >= minErrorShare
-		hasRoute := summary.Object != ""
+		hasRoute := summary.Object != "" // Object is the "namespace/name" of the Ingress or route
 		if !isFrequentFault || !hasRoute {
 			continue
 		}
@@ -76,7 +78,7 @@ func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKe
 		remedy = "headgate status"
 	} else if summary.Service != "" && failure.Describe(summary.Reason).AboutBackend {
 		target = "the Service " + summary.Backend()
-		remedy = "headgate backends " + shell.Quote(upstreamPrefix(summary))
+		remedy = "headgate backends " + shell.Quote(upstreamPrefix(summary)) // such as shop/web/80
 	}
 	return health.New(health.RouteFailing, "%.0f%% of the requests for %s to %s fail (%s): %s",
 		100*summary.Share(), cmp.Or(summary.Host, "any host"), target, summary.Reason, cause).WithRemedy(remedy).About(summary.Host)

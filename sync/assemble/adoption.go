@@ -22,10 +22,14 @@ func Adoption(c config.Config) kubewatch.Adoption {
 // adoptedGateways converts the "gateways" list of the configuration, which names the other controller's Gateways that headgate serves.
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	for _, g := range c.Gateways {
-		// Shadow means that the other controller still serves the Gateway too. ExposesIngresses means that the Gateway's addresses also
-		// serve the Ingresses, although these are not published there.
 		list = append(list, gatewayapi.Adopted{
-			Key: objectKeys(g.Name)[0], Addresses: g.Addresses, Shadow: g.Shadow, ExposesIngresses: c.ExposesIngresses(g),
+			Key:       objectKeys(g.Name)[0], // objectKeys returns one key for each "namespace/name" that it is given
+			Addresses: g.Addresses,
+			// Shadow means that the other controller still serves the Gateway too.
+			Shadow: g.Shadow,
+			// ExposesIngresses means that clients can reach the Ingresses on an address of this Gateway, although that address is not
+			// published for the Ingresses.
+			ExposesIngresses: c.ExposesIngresses(g),
 		})
 	}
 	return list
@@ -70,6 +74,7 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 }
 
 // defaultPolicies parses policy entries of the configuration. Each entry attaches an EdgePolicy to routes without editing the routes.
+// EdgePolicy is headgate's custom resource for access control.
 func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
 	for _, p := range entries {
 		// Use is the "namespace/name" of the EdgePolicy.

@@ -12,13 +12,17 @@ import (
 // newServerSearch returns the second step of the search for the cause of a failed `nginx -t`.
 // The first step tests the profiles (per-route proxy settings). This step bisects the new TLS servers, which are the server blocks for
 // hostnames with their own ciphers or client certificates, and adds to the first step's result. It may run on another goroutine.
+//
+// fullConf is the configuration that nginx has rejected, and m is the model that it was rendered from. dictBytes is the size of the
+// shared dict in nginx.conf. A suspect is a server or profile that nginx has not accepted before.
 func (l *Loop) newServerSearch(
 	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
 ) func(searchResult) searchResult {
 	suspects := slices.DeleteFunc(slices.Clone(fullConf.HostTLS.Servers), l.isServerAccepted)
 	suspectProfiles, _ := l.splitSuspects(fullConf)
-	layout := l.layout(nil)
+	layout := l.layout(nil) // the rendering options, with no additional profiles to keep
 	proxy := l.cfg.Proxy
+	// Run `nginx -t` on a configuration that has the given TLS servers, but no routes.
 	test := func(servers []*model.TLSServer) error {
 		withoutHosts := &model.Model{
 			Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: fullConf.HostTLS.Hosts},
@@ -33,10 +37,11 @@ func (l *Loop) newServerSearch(
 		if result.err != nil {
 			return result
 		}
+		// bisect calls the callback for each server that fails the test on its own.
 		result.err = bisect(suspects, test, func(s *model.TLSServer, why string) {
-			result.faultyServers = append(result.faultyServers, faultyServer{s.ID, why})
+			result.faultyServers = append(result.faultyServers, faultyServer{id: s.ID, reason: why})
 		})
-		// with no culprit, the failure is unexplained, so nothing counts as valid
+		// If neither step has found a fault, the failure is unexplained, and no suspect may be marked as valid.
 		if result.err != nil || len(result.faultyServers)+len(result.faultyProfiles) == 0 {
 			return result
 		}
@@ -56,7 +61,7 @@ type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
-	// validProfiles holds the IDs of validated servers too.
+	// The map has the profile names and the server IDs that have passed a search.
 	return l.validProfiles[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
@@ -78,7 +83,8 @@ func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
 	}
 	var next model.HostTLS
 	for _, h := range desired.Hosts {
-		if h.Server != "" && accepted[h.Server] == nil { // it needs a server of its own, which is untested
+		if h.Server != "" && accepted[h.Server] == nil { // h.Server is a server's ID, or "" for the default TLS settings
+			// nginx has not accepted the desired server yet, so fall back to the hostname's running settings.
 			h = former[h.Key()]
 			if h.Name == "" {
 				continue // the hostname has no previous server

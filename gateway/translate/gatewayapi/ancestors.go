@@ -17,8 +17,8 @@ type serviceUse struct {
 	service, gateway snapshot.Key
 }
 
-// updateServiceUses adds delta (1 or -1) to the reference count r.routed[service][gateway] of each use.
-// It marks the policies of those Services for re-evaluation.
+// updateServiceUses adds delta (1 or -1) to the number of references that a Gateway's routes have to a Service, for each use.
+// The reader translates Gateway API objects incrementally, so the policies of these Services must be marked for re-evaluation.
 func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 	for _, use := range uses {
 		if r.routed[use.service] == nil {
@@ -39,10 +39,10 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 // updateBackendTLSPolicyStatus computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes
 // to one of the policy's Services. A policy without such a Gateway gets no status.
 func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
-	// deps records what this translation reads, so that it is repeated when any of that changes. deps.reader is the policy's key.
+	// deps records what this translation reads, so that it is repeated when any of that changes. deps.dependent is the policy's key.
 	deps := r.newLookup(keyOf(KindBackendTLSPolicy, key))
-	policy := find(r.last.BackendTLSPolicies, key)
-	ancestors := map[snapshot.Key]int{}
+	policy := find(r.last.BackendTLSPolicies, key) // from the latest snapshot of the cluster; nil if the policy was deleted
+	ancestors := map[snapshot.Key]int{}            // used as a set of Gateways; the counts do not matter here
 	for _, service := range targetedServices(policy) {
 		deps.dependOn(gatewaysOf, service)
 		maps.Copy(ancestors, r.routed[service])

@@ -1,7 +1,12 @@
 --- Lets a timer find and inspect this worker's connections to backends (peers), and the requests that use them.
 -- nginx may free a request as soon as the caller yields, so the caller must not use any result of this module after yielding.
 --
--- The flags in `fits` say which of our C declarations match the running nginx. The code relies on these fields of nginx:
+-- The module reads nginx's C structs through the FFI. The flags in `fits` say which of our C declarations match the running nginx:
+--   fits.upstream   the state of a proxied request
+--   fits.variable   nginx variables
+--   fits.overload   the table of connections, and the flags of a connection
+--
+-- The code relies on these fields of nginx:
 --   connection.io.listening   the listener that accepted the connection; NULL if nginx opened it to a peer
 --   connection.ssl            two pointers that are both NULL without TLS
 --   layout.socket(connection) further fields: the serial `number`, the count of `requests`, and `flags`
@@ -20,6 +25,7 @@ local fits = layout.fits
 
 local _M = {}
 
+-- pcall ignores the error about a repeated declaration if the module is loaded twice. __asm__ gives the real name of a C symbol.
 pcall(ffi.cdef, [[
 typedef struct headgate_timer_node {
     uintptr_t key;
@@ -43,7 +49,7 @@ local BYTES = ffi.typeof("char *")
 local INTEGER = ffi.typeof("intptr_t")
 local TIMER_OFFSET = ffi.offsetof("headgate_event", "timer")
 local REQUEST_SIGNATURE = 0x50545448 -- "HTTP", with which nginx marks every request
-local SMALLEST_POINTER = 4096
+local SMALLEST_POINTER = 4096 -- the first page of memory is not mapped, so a smaller value is no valid address
 local SWITCHING_PROTOCOLS = 101
 local SOCKADDR_BYTES = 128
 local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
@@ -58,6 +64,7 @@ end
 
 --- @return the connection that a timer belongs to, or nil
 local function connection_of(node)
+    -- The tree node is embedded in an event as its field `timer`. Subtracting the field's offset gives the address of the event.
     local event = cast(EVENT, cast(BYTES, node) - TIMER_OFFSET)
     local connection = cast(CONNECTION, event.data)
     -- Other timers keep something else in event.data. A real connection points back to the event.
@@ -147,6 +154,7 @@ function _M.list(wanted, from, limit)
     return collect(owner_of, wanted, from, limit)
 end
 
+-- Return the entry of list_idle() for a connection, or nil to skip it. idle_flag is the mask of the bit "idle" in socket.flags.
 local function describe_idle(connection, idle_flag)
     local socket = layout.socket(connection)
     if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 then
@@ -175,11 +183,12 @@ function _M.list_idle(from, limit)
     if not fits.overload then
         return {}
     end
-    -- nginx declares the flag idle just before the flag reusable.
-    return collect(describe_idle, layout.table_shape.reusable_flag / 2, from, limit)
+    -- layout has measured the mask of the connection flag "reusable". The flag "idle" is the next lower bit, so its mask is half of that.
+    local idle_flag = layout.table_shape.reusable_flag / 2
+    return collect(describe_idle, idle_flag, from, limit)
 end
 
---- @treturn string the peer's IP address and port, in binary form
+--- @treturn string the raw bytes of the peer's sockaddr, which holds its IP address and port; "" if getpeername fails
 function _M.remote_address(connection)
     local address = new_array("char[?]", SOCKADDR_BYTES)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
@@ -212,8 +221,9 @@ local function describe_pooled(connection, idle_flag)
     if C.headgate_local_name(connection.fd, local_address, length) ~= 0 then
         return nil
     end
-    local digits = ("%02x"):rep(#ip):format(ip:byte(1, -1))
-    return ("%d/%s/%d"):format(port_of(local_address), digits, port_of(cast("const uint8_t *", remote)))
+    local hex_format = ("%02x"):rep(#ip) -- two digits for each byte
+    local hex_ip = hex_format:format(ip:byte(1, -1))
+    return ("%d/%s/%d"):format(port_of(local_address), hex_ip, port_of(cast("const uint8_t *", remote)))
 end
 
 --- List all idle connections to peers, including TLS connections and Lua cosockets.
@@ -228,6 +238,7 @@ function _M.close_idle(connection)
     move_deadline(connection.read, C.ngx_current_msec)
 end
 
+-- Return the last entry of request.states. `first` points to the bytes of that array, and `size` is the size of one entry.
 local function current_try(request)
     local tries = request.states
     local current = cast(TRY, tries.first + (tries.count - 1) * tries.size)
@@ -269,7 +280,8 @@ end
 
 --- @treturn string such as "10.0.0.1:80"
 function _M.peer_address(request)
-    local name = cast(TEXT, request.upstream.peer.address[2]) -- the three words are sockaddr, socklen and name
+    -- peer.address covers three fields of nginx: [0] is sockaddr, [1] is socklen, and [2] is name, which points to the address as text.
+    local name = cast(TEXT, request.upstream.peer.address[2])
     return name ~= nil and ffi.string(name.data, name.len) or ""
 end
 
@@ -294,7 +306,8 @@ end
 --- @tparam function choose math.min or math.max; picks between the current deadline and `ms` from now
 local function change_read_timeout(request, ms, choose)
     local event = request.upstream.peer.connection.read
-    -- With a rate limit, the same timer also ends the pauses between reads.
+    -- Change the timer only if it is running and the event is not marked as delayed. In a delayed event, the timer is no timeout:
+    -- it ends the pause that a rate limit puts between two reads.
     local state = band(event.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_DELAYED)
     if state == C.HEADGATE_TIMER_SET then
         local current = tonumber(event.timer.key)
