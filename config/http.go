@@ -9,7 +9,8 @@ import (
 )
 
 // HTTP is the "http" section of headgate.yaml, with the limits and behaviour of all HTTP listeners.
-// The comments on the fields in this file are published as the configuration reference.
+// The comments on the fields in this file are published as the configuration reference. So are the tags "default", "range", "enum",
+// "values" and "example". The tag "show" says how much of a value may be displayed, since a value may contain a secret.
 type HTTP struct {
 	// Buffer that each request header is first read into.
 	HeaderBufferSize Size `mapstructure:"headerBufferSize" range:"1KiB–16MiB"`
@@ -245,7 +246,8 @@ func checkRequestHeader(line string) error {
 	case len(h.Value) > maxLength:
 		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, maxLength)
 	}
-	// Uses matches the start of a variable, which is stored as "${name}". The "}" makes it match the whole name.
+	// Variables are stored as "${name}", and Uses matches a prefix of the name. Appending "}" makes the match exact: "uri}" finds
+	// "${uri}" but no longer name that starts with "uri".
 	usesVariable := func(name string) bool { return h.Value.Uses(name + "}") }
 	usesDecodedPath := usesVariable("uri") || usesVariable("document_uri")
 	if usesDecodedPath || usesVariable("remote_user") || usesVariable("ssl_server_name") {

@@ -48,7 +48,8 @@ func checkCommand(cmd *cobra.Command, checks func(context.Context, doctor.Subjec
 		if err != nil {
 			return err
 		}
-		return printWithFaults(cmd, output, report, text.Checks, report.Count(doctor.Fail))
+		failedChecks := report.Count(doctor.Fail) // the command exits with 1 if there are any
+		return printWithFaults(cmd, output, report, text.Checks, failedChecks)
 	}
 	addAllConfigFlags(cmd)
 	addOutputFlag(cmd, &output)

@@ -6,6 +6,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file writes the nginx.conf directives for custom error pages. For example, a route with a custom 404 page gets
+// "error_page 404 = @headgate_error_404;", and that named location fetches the page from a backend.
+
 const badGateway, gatewayTimeout = 502, 504
 
 // errorStatuses returns the statuses that need an error_page directive in the nginx location of a profile (a set of proxy settings). A
@@ -22,15 +25,16 @@ func (p profile) errorStatuses() []int {
 	return statuses
 }
 
+// errorLocation returns the name of the location that fetches the page for a status, such as "@headgate_error_404".
 func errorLocation(status int) value { return join{literal("@headgate_error_"), number(status)} }
 
-// writeErrorPages writes the error_page directives of a location that runs filters.
+// writeErrorPages writes the error_page directives of a location that runs Lua filters (called "steps" in nginx.conf).
 func writeErrorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {
 		writeErrorPage(w, status)
 	}
-	// If 502 has no custom page, send it to a handler that restores the real status after a declined retry. Skip that if backend errors
+	// If 502 has no custom page, send it to a handler that restores the real status, such as 504 for a timeout. Skip that if backend errors
 	// are intercepted, because the handler would then also replace a backend's own 502.
 	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
 		w.lines("error_page 502 = @headgate_refused_steps;")
@@ -44,8 +48,10 @@ func writeErrorPage(w *writer, status int) {
 
 // writeInterceptErrors makes the custom pages replace the backend's error responses too. gRPC responses are never replaced.
 func writeInterceptErrors(w *writer, p profile) {
+	if !p.InterceptErrors {
+		return
+	}
 	switch {
-	case !p.InterceptErrors:
 	case p.Protocol == model.ProtocolFastCGI:
 		w.lines("fastcgi_intercept_errors on;")
 	case p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS:
@@ -61,18 +67,23 @@ func (c conf) writeErrorLocations(w *writer) {
 		statuses = append(statuses, p.errorStatuses()...)
 	}
 	slices.Sort(statuses)
-	const none = literal(`""`)
 	for _, status := range slices.Compact(statuses) {
-		w.block(func() {
-			// Lua prepares the request for the page, and nginx proxies it.
-			w.block(func() { w.directive("headgate.error_page(", number(status), literal(")")) }, "rewrite_by_lua_block")
-			c.writeResponsePhases(w)
-			// Send the usual backend headers. An empty value removes a header, which is needed because the request body is not forwarded.
-			for _, h := range append(c.peerHeaders(), header{"Connection", none}, header{"Content-Length", none},
-				header{"Transfer-Encoding", none}) {
-				w.directive("proxy_set_header", h.name, h.value)
-			}
-			w.lines("proxy_pass_request_body off;", "proxy_buffering off;", "proxy_pass http://$hg_pool;")
-		}, "location", errorLocation(status))
+		writeBody := func() { c.writeErrorLocationBody(w, status) }
+		w.block(writeBody, "location", errorLocation(status))
 	}
+}
+
+// writeErrorLocationBody writes the directives that fetch one error page: Lua prepares the request, and nginx proxies it.
+func (c conf) writeErrorLocationBody(w *writer, status int) {
+	writeLuaCall := func() { w.directive("headgate.error_page(", number(status), literal(")")) }
+	w.block(writeLuaCall, "rewrite_by_lua_block")
+	c.writeResponsePhases(w) // the header filter and log phases
+	// Send the usual backend headers. An empty value removes a header, which is needed because the request body is not forwarded.
+	const empty = literal(`""`)
+	removedHeaders := []header{{"Connection", empty}, {"Content-Length", empty}, {"Transfer-Encoding", empty}}
+	for _, h := range append(c.peerHeaders(), removedHeaders...) {
+		w.directive("proxy_set_header", h.name, h.value)
+	}
+	// $hg_pool names the upstream block, and with it the connection pool, that Lua has chosen.
+	w.lines("proxy_pass_request_body off;", "proxy_buffering off;", "proxy_pass http://$hg_pool;")
 }

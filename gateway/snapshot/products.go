@@ -10,7 +10,8 @@ import (
 // headgate cannot enforce these. It recognizes them in order to fail closed, instead of exposing a protected route after a migration.
 type Product struct {
 	Name string
-	// Prefixes are the prefixes of its annotations.
+	// Prefixes are the prefixes of the product's annotations. The lists below omit them: with the prefix "konghq.com/",
+	// the entry "plugins" stands for the annotation "konghq.com/plugins".
 	Prefixes []string
 	// Annotations lists the annotations that restrict access, or reference something that may. A trailing "*" is a wildcard.
 	Annotations []string
@@ -61,7 +62,7 @@ func ingressControllers() []Product {
 		Name: "Kong", Prefixes: words("konghq.com/"),
 		Annotations: words("plugins methods headers.* override"), ServiceAnnotations: words("plugins"), Filters: kongFilters(),
 	}, {
-		Name: "Kong, early releases", Prefixes: []string{""},
+		Name: "Kong, early releases", Prefixes: []string{""}, // these annotations have no prefix
 		Annotations: words("plugins.konghq.com configuration.konghq.com"), ServiceAnnotations: words("plugins.konghq.com"),
 	}, {
 		Name: "Traefik", Prefixes: words("traefik.ingress.kubernetes.io/"),
@@ -172,6 +173,7 @@ func gatewayControllers() []Product {
 		Policies: []PolicyKind{
 			{
 				APIVersion: "networking.gke.io/v1", Kind: "GCPBackendPolicy", Resource: "gcpbackendpolicies",
+				// The quotes around "iap" (Identity-Aware Proxy) keep it from matching inside a longer word of the JSON.
 				restricts: mentions(`"iap" securitypolicy`), onServices: true,
 			},
 			kind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", alwaysRestricts),

@@ -23,13 +23,14 @@ func NetworkPolicyKinds() []Kind {
 }
 
 // NetworkPolicies returns the network policies of the input, with the Services and workloads that are needed to evaluate them.
-// members are the edge hosts, as in gossip.members.
+// members lists the edge hosts, in the format of the setting gossip.members in headgate.yaml.
 func (in *Input) NetworkPolicies(members []string) *netpol.Policies {
 	policies := netpol.New()
 	policies.SetEdgeHosts(members)
 	for _, o := range in.all() {
 		if netpol.Reads(o.Group, o.Kind) {
-			policies.Add(o.Namespace, []byte(report.Compact(o.value)))
+			objectJSON := []byte(report.Compact(o.value))
+			policies.Add(o.Namespace, objectJSON)
 		}
 	}
 	return policies
@@ -41,7 +42,9 @@ func (c *Conversion) reviewNetworkPolicies(r *Route) {
 		for _, b := range rule.BackendRefs {
 			if isService(&b.BackendObjectReference) && b.Port != nil {
 				port := netpol.Port{Number: *b.Port, UDP: r.Kind == "UDPRoute"}
-				c.Verdicts[r.Source].AddFindings(c.networkPolicies.Review(serviceOf(r, &b.BackendObjectReference), port)...)
+				reportEntry := c.Verdicts[r.Source] // r.Source is the input object from which the route was converted
+				service := serviceOf(r, &b.BackendObjectReference)
+				reportEntry.AddFindings(c.networkPolicies.Review(service, port)...)
 			}
 		}
 	}

@@ -25,8 +25,8 @@ type assumptions struct {
 	*snapshot.Snapshot
 	config             config.Config
 	gatewayByParentRef map[string]snapshot.Key // routes that refer to the same missing listener share one assumed Gateway
-	lastPort           gatewayv1.PortNumber
-	warnings           []problem.Problem
+	lastPort           gatewayv1.PortNumber    // the port of the most recently assumed listener
+	warnings           []problem.Problem       // the warnings about assumed parents, to which adjustProblems appends all other problems
 	// missingParents records the original target of each reference that was redirected to an assumed Gateway.
 	missingParents map[reference]problem.Ref
 }
@@ -181,14 +181,17 @@ func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Probl
 			}
 		default:
 		}
+		// If the problem is about a redirected reference, name the parent that the manifest really asks for.
 		p.Missing = cmp.Or(p.Missing, a.missingParents[reference{p.Object, p.Field}])
 		a.warnings = append(a.warnings, p)
 	}
 	return a.warnings
 }
 
+// selectsNamespaces reports whether any listener of the Gateway admits routes by the labels of their namespace.
 func selectsNamespaces(g *snapshot.Gateway) bool {
 	return slices.ContainsFunc(g.Spec.Listeners, func(l gatewayv1.Listener) bool {
-		return valueOrZero(valueOrZero(l.AllowedRoutes).Namespaces).Selector != nil
+		namespaces := valueOrZero(l.AllowedRoutes).Namespaces
+		return namespaces != nil && namespaces.Selector != nil
 	})
 }

@@ -22,6 +22,7 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 	for _, gateway := range objects.Gateways {
 		gateways[gateway.Key] = true
 	}
+	// wasUnrouted reports whether clients have sent requests for the host name that matched no route.
 	wasUnrouted := func(host gatewayv1.Hostname) bool { return observations.WasUnrouted(string(host)) }
 	addEventIfOrphaned := func(kind string, route *snapshot.Meta, parents []gatewayv1.ParentReference, hosts []gatewayv1.Hostname) {
 		// A route without a UID does not come from a cluster, so it cannot have Events.
@@ -46,7 +47,7 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 }
 
 // allParentsMissing reports whether each parent is a missing Gateway in the route's own namespace. A parent in another namespace never
-// counts as missing: the host may not watch that namespace, and an Event must not reveal what exists there.
+// counts as missing: headgate may not watch that namespace, and an Event must not reveal what exists there.
 func allParentsMissing(namespace string, parents []gatewayv1.ParentReference, gateways map[snapshot.Key]bool) bool {
 	for _, parent := range parents {
 		hasGatewayKind := parent.Kind == nil || *parent.Kind == "Gateway"

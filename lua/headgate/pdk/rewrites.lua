@@ -4,6 +4,7 @@
 -- Each rule is reduced to a mapping of one literal prefix to another. For example, the path
 -- "/api(/|$)(.*)" with "rewrite-target: /v1/$2" becomes { from = "/api", to = "/v1/" }. The rest of
 -- a regular expression is taken to match anything, which can only cause more checks.
+-- Inverting that mapping for the target "/v1/users" gives the request path "/api/users".
 local decoded_path = require("headgate.pdk.target").decoded_path
 
 local _M = {}
@@ -26,14 +27,17 @@ local function literal_prefix(pattern)
     -- Take everything up to the first special character. For "/apis?/", prefix is "/apis" and following is "?".
     local prefix, following = plain:match("^([^\\^$*+?()[{]*)(.?)")
     -- A quantifier applies to the last character, so that character is not certain.
-    return following:find("[*+?{]") and prefix:sub(1, -2) or prefix
+    if following:find("[*+?{]") then
+        return prefix:sub(1, -2)
+    end
+    return prefix
 end
 
 --- @treturn string|nil the literal prefix of the route's rewritten paths, or nil if the route does not rewrite
 -- @treturn boolean|nil true if that prefix is the whole path
 local function rewritten_prefix(route)
     -- The rewrite filter of Gateway API replaces path.prefix with path.to. Without a prefix, it replaces the whole path.
-    local filter = route.steps and route.steps.rewrite
+    local filter = route.steps and route.steps.rewrite -- route.steps has the settings of the route's filters, by filter name
     if filter and filter.path then
         return decoded_path(filter.path.to), filter.path.prefix == nil
     elseif not route.rewrite then
@@ -65,7 +69,8 @@ local function upstreams_of(route)
     if route.unavailable ~= true then
         return route.backends or { route.backend }
     elseif route.source then
-        return { route.source[2] .. "/" .. route.source[4] }
+        local namespace, service = route.source[2], route.source[4]
+        return { namespace .. "/" .. service }
     end
     local namespace, service = (route.label or ""):match("\n([^/\n]*)/[^\n]*\n([^\n]*)")
     return { namespace and namespace .. "/" .. service }
@@ -94,7 +99,8 @@ local function each_rule(host, visit)
         end
         return
     end
-    -- paths.elder holds the prefixes that one of the host's regexes may outrank.
+    -- An Ingress host is a list of routes, and host.paths maps each path to an index in that list: { prefix = { ["/api"] = 1 } }.
+    -- The optional host.paths.elder has the same format. It holds the prefixes over which a regex of the host may take precedence.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do
@@ -115,14 +121,17 @@ local function mappings_of(host)
     local by_service = {}
     each_rule(host, function(kind, path, route)
         local from = kind == "regex" and literal_prefix(path) or path
-        local to, whole = rewritten_prefix(route)
-        -- `whole` is true if `to` is the entire target, not just its prefix. Without a rewrite, a rule maps its path to itself.
-        if not to then
-            whole = kind == "exact"
+        local to, is_whole_target = rewritten_prefix(route)
+        if not to then -- Without a rewrite, a rule maps its path to itself.
+            is_whole_target = kind == "exact"
         end
         local mapping = {
-            from = from, to = (to or from):lower(), whole = whole or false,
-            rewrites = to ~= nil, policies = policies_with_exceptions(route), closed = route.unavailable == true,
+            from = from,
+            to = (to or from):lower(), -- invert ignores case
+            whole = is_whole_target or false, -- whether `to` is the entire target, not just its prefix
+            rewrites = to ~= nil,
+            policies = policies_with_exceptions(route),
+            closed = route.unavailable == true,
         }
         for _, upstream in ipairs(upstreams_of(route)) do
             local service = _M.service_of(upstream)
@@ -149,7 +158,9 @@ local function invert(mapping, target)
 end
 
 --- List the paths that lead to a target through rules with a policy, or through closed rules.
--- @tparam table hosts the hosts whose rules can match the request, from r:hosts()
+-- @tparam table hosts the hosts whose rules can match the request
+-- @tparam string policy the policy that a rule must have, unless it is closed
+-- @tparam string upstream the ID of the request's upstream; only rules for the same Service count
 -- @tparam string target a decoded path, as the upstream gets it
 -- @treturn table list of { path, prefix }; prefix is the part of the path that the rule spells out
 function _M.sources(hosts, policy, upstream, target)

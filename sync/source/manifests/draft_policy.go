@@ -15,8 +15,11 @@ import (
 
 const backendTLSPolicyKind = "BackendTLSPolicy"
 
-// unreadablePolicy returns a placeholder for an invalid BackendTLSPolicy manifest, so that the Services it targets do not silently get
-// plain text. It keeps only targets in the namespace of the first one, and returns nil if it finds no target.
+// unreadablePolicy returns a placeholder for an invalid BackendTLSPolicy manifest, or nil if the manifest names no target.
+// The placeholder makes the targeted Services fail closed. Without it, they would silently get their requests without TLS.
+//
+// In API version v1alpha2, a target may name another namespace. A snapshot.BackendTLSPolicy stores only one such namespace,
+// so the first target decides it, and targets in other namespaces are dropped.
 func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 	key := snapshot.Key{Namespace: cmp.Or(meta.GetNamespace(), "default"), Name: meta.GetName()}
 	policy := &snapshot.BackendTLSPolicy{Meta: snapshot.Meta{Key: key}, Unreadable: true}
@@ -27,7 +30,7 @@ func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 		refNamespace := cmp.Or(ref.Namespace, policy.Namespace)
 		firstNamespace := cmp.Or(policy.TargetNamespace, policy.Namespace)
 		if refNamespace == firstNamespace {
-			ref.Group = ""
+			ref.Group = "" // the core API group
 			ref.Kind = "Service"
 			policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, ref.LocalPolicyTargetReferenceWithSectionName)
 		}
@@ -38,6 +41,7 @@ func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 	return policy
 }
 
+// policyTarget is a target reference of any API version, for example {"kind": "Service", "name": "web", "namespace": "shop"}.
 type policyTarget struct {
 	gatewayv1.LocalPolicyTargetReferenceWithSectionName
 	Namespace string

@@ -29,9 +29,10 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		return nil
 	}
 	policy := d.Policies[at]
-	// Users counts the objects that reference the policy.
+	// gatewayStatus holds the status fields of EdgePolicies as well as Gateway API objects. Users counts the objects that use the policy.
 	want := &gatewayStatus{Users: new(policy.Users), ObservedGeneration: new(policy.Object.Generation)}
-	// addCondition appends a condition that is True with the given message, or False if fault is set.
+	// addCondition appends a condition that is True with the given message, or False if fault is set. It returns a pointer to the
+	// appended condition, through which the caller can adjust it.
 	addCondition := func(name string, fault problem.Problem, message string) *metav1.Condition {
 		c := metav1.Condition{
 			Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: policy.Object.Generation,
@@ -45,15 +46,17 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	// Invalid is the first mistake in the policy, and Unresolved its first unusable reference, such as a missing Secret.
 	addCondition(conditionAccepted, policy.Invalid, "The policy is valid")
 	resolvedRefs := addCondition(conditionResolvedRefs, policy.Unresolved, "All references are resolved")
-	if policy.Served == nil && policy.Unresolved.Reason == "" { // no version of the policy is usable, so nothing was checked
+	// Served is the version of the policy that is applied to routes. If no version is usable, the references were never checked.
+	if policy.Served == nil && policy.Unresolved.Reason == "" {
 		resolvedRefs.Status = metav1.ConditionUnknown
 		resolvedRefs.Reason = reasonPending
 		resolvedRefs.Message = "The references are checked once the policy is valid"
 	}
+	var noFault problem.Problem
 	switch policy.Provider {
-	case edgepolicy.NoProvider:
+	case edgepolicy.NoProvider: // A policy without an identity provider has no ProviderReady condition.
 	case edgepolicy.ProviderPending:
-		c := addCondition(conditionProviderReady, problem.Problem{}, "The identity provider has not answered yet")
+		c := addCondition(conditionProviderReady, noFault, "The identity provider has not answered yet")
 		c.Status = metav1.ConditionUnknown
 		c.Reason = reasonPending
 	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
@@ -61,7 +64,8 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	}
 	// For a policy with a login, this purely informative condition says how sessions notice that the provider has deleted a user.
 	if policy.SessionCheck.Mode != "" {
-		addCondition(conditionSessionCheck, problem.Problem{}, policy.SessionCheck.Message).Reason = policy.SessionCheck.Mode
+		c := addCondition(conditionSessionCheck, noFault, policy.SessionCheck.Message)
+		c.Reason = policy.SessionCheck.Mode
 	}
 	want.Conditions = append(want.Conditions, readyCondition(want.Conditions, policy.Object.Generation))
 	return want

@@ -14,6 +14,13 @@ import (
 // An EdgePolicy applies to the objects that reference it. The policies of other products work the other way round, with a field
 // such as targetRefs. An EdgePolicy with such a field is invalid, and its targets are treated as if they referenced it, so they
 // fail closed. A policy can target only objects of its own namespace.
+//
+// For example, a user writes an EdgePolicy that requires a login, with "targetRefs: [{kind: HTTPRoute, name: admin}]". Ignoring
+// the field would leave the route "admin" open to everyone, so the route rejects its requests until the policy is corrected.
+// Stage.policies.targets holds these targets, by the namespace and then the name of the policy.
+
+// anyListener makes policiesTargeting return the policies of an object regardless of the listener that they name.
+const anyListener = ""
 
 // setTargets records the targets of a policy. p is nil if the policy was deleted.
 func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
@@ -26,6 +33,7 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 		return
 	}
 	if len(targets) > 0 {
+		// Store sets a key, and first creates the map if it is nil.
 		collection.Store(&targetsByPolicy, key.Name, targets)
 		collection.Store(&st.policies.targets, key.Namespace, targetsByPolicy)
 	} else {
@@ -57,7 +65,8 @@ func (st *Stage) reevaluateTargets(namespace string) {
 	}
 }
 
-// withTargetingPolicies returns a version that also references the policies that target it, its backends or its listeners.
+// withTargetingPolicies takes one parsed version of an object, such as an Ingress or HTTPRoute. It returns a copy that also references
+// the policies that target the object, its backends or its listeners. It returns v itself if no policy can affect the object.
 func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	if len(st.policies.targets) == 0 { // This is the usual case.
 		return v
@@ -68,9 +77,9 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	}
 	// Edit a copy of the claim, which lists the hosts, paths and streams that the object asks for.
 	edited := *v.Claim
-	edited.Policies = slices.Concat(edited.Policies, st.policiesTargeting(v.Key(), ""))
+	edited.Policies = slices.Concat(edited.Policies, st.policiesTargeting(v.Key(), anyListener))
 	for _, service := range backendServices(v.Claim) {
-		edited.Policies = append(edited.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, "")...)
+		edited.Policies = append(edited.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
 	}
 	// All hosts of a listener must get the same slice, so that they can later share one copy of their paths.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
@@ -112,7 +121,7 @@ func backendServices(c *claim.Claim) (services []snapshot.Key) {
 
 // policiesTargetingListener returns the policies that target a listener. For a ListenerSet, that includes the policies of its Gateway.
 func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRef {
-	source, listener := id.Owner()
+	source, listener := id.Owner() // the Gateway or ListenerSet that defines the listener, and the listener's name
 	owner := versions.KeyOfSource(source)
 	refs := st.policiesTargeting(owner, listener)
 	sets := st.Inputs.Last.ListenerSets
@@ -148,6 +157,7 @@ func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []cl
 	for name, targets := range st.policies.targets[object.Namespace] {
 		if slices.ContainsFunc(targets, matches) {
 			key := snapshot.Key{Namespace: object.Namespace, Name: name}
+			// By is the object that contains the reference. Here that is the policy itself.
 			refs = append(refs, claim.PolicyRef{Key: key, By: claim.Key{Kind: snapshot.KindEdgePolicy, Key: key}})
 		}
 	}

@@ -10,13 +10,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// State is the data that all stages of a compose.Builder share while they turn Kubernetes objects into the model.
+// State is the data that all stages of a compose.Builder share while they turn Kubernetes objects into the model, which is the
+// set of hosts, routes and upstreams that the proxy serves. A stage is one step of that work, such as resolving conflicts between routes.
+// Builds are incremental: State lives from one build to the next, and a build recomputes only what Inputs marks as dirty.
 type State struct {
 	Options Options
+	// Capacity limits the proxy resources that objects may use, such as memory and the number of endpoints.
 	Capacity
 	// Restrictions is the access control that the configuration gives to every route.
 	Restrictions claim.Restrictions
-	// CommonChecks identifies those restrictions, in the format of model.Route.Checks.
+	// CommonChecks is a fingerprint of Restrictions. It can be compared with model.Route.Checks, the fingerprint of a route's access control.
 	CommonChecks string
 	// classAccess replaces Restrictions and CommonChecks for each Ingress class that has dedicated addresses.
 	classAccess map[model.ClassName]commonAccess
@@ -31,7 +34,8 @@ type State struct {
 	AllProblems ProblemSet
 	// ChangedHosts has the hosts that differ from those of the previous model. A removed host is nil.
 	ChangedHosts map[model.HostKey]*model.Host
-	// Gaps collects the hosts on which a conflict might let requests bypass access control. The conflict stage checks them.
+	// Gaps collects the hosts that may have a protection gap: one route gets requests that another route would have protected, for
+	// example with a login. The stage that resolves conflicts checks these hosts.
 	Gaps GapWatch
 	// Orders collects the names that need a certificate from ACME.
 	Orders Orders

@@ -1,4 +1,6 @@
 --- The phases of a TLS handshake: passthrough, session tickets and the choice of a certificate.
+-- This module only assembles the handlers that nginx.conf calls. With TLS passthrough, nginx does not terminate TLS. It hands the
+-- connection to the separate "stream process" (headgate-stream), which relays the encrypted bytes to the backend.
 local ssl = require "ngx.ssl"
 
 local acme = require "headgate.listener.acme"
@@ -16,8 +18,9 @@ local tickets = require "headgate.listener.tickets"
 
 local ngx = ngx
 local monotonic_now = core.now
+-- The routes and certificates that the daemon has pushed. state:stamp() identifies their current version, for cached lookups.
 local state = core.state
-local group = core.group
+local group = core.group -- the data that the edge hosts share, used here for the session ticket keys
 local router = routing.router
 local listeners = routing.listeners
 
@@ -25,20 +28,24 @@ local _M = {}
 
 local handshakes = listener_handshakes.new({
     ssl = ssl, listeners = listeners, state = state, connection = connection,
-    reject = certificates.reject, parsed = certificates.parsed,
-    sees_hellos = config.passthrough ~= nil,
+    reject = certificates.reject, -- fails the handshake
+    parsed = certificates.parsed, -- returns a parsed certificate by its ID
+    sees_hellos = config.passthrough ~= nil, -- whether the ClientHello handler below runs before the certificate is chosen
 })
 
---- The ssl_client_hello_by_lua handler. nginx.conf uses it if TLS passthrough is on, a Gateway verifies client certificates,
--- The ssl_client_hello_by_lua handler. nginx.conf uses it if TLS passthrough is on, a Gateway verifies client certificates,
--- or the edge hosts share their session ticket keys. config.passthrough is the Unix socket of the stream process.
--- The first argument handles Ingress hosts, and the second passes on the connections of a Gateway's TLS listeners.
-_M.pass_through = config.passthrough and handshakes.hello(
-    passthrough.new({
+-- The ClientHello handler is built from up to three layers: passthrough, ACME and session tickets. The layer added last runs first.
+local on_client_hello
+
+-- config.passthrough is the Unix socket of the stream process. It is set whenever the server name in the ClientHello matters,
+-- for example because a host uses TLS passthrough or a Gateway verifies client certificates.
+if config.passthrough then
+    local pass_through_ingress_host = passthrough.new({
         ngx = ngx, router = router, state = state, socket = config.passthrough,
-        reserved = config.reserved,
-    }),
-    passthrough.to_listener({ ngx = ngx, socket = config.passthrough }))
+        reserved = config.reserved, -- the hostname and namespace of headgate's dashboard
+    })
+    local send_to_gateway_listener = passthrough.to_listener({ ngx = ngx, socket = config.passthrough })
+    on_client_hello = handshakes.hello(pass_through_ingress_host, send_to_gateway_listener)
+end
 
 --- Report whether a hostname belongs to a different Ingress class than the address that the client connected to.
 local function belongs_to_other_class(name)
@@ -50,16 +57,19 @@ end
 
 -- Wrap the handler, so that it first passes ACME TLS-ALPN-01 connections to the daemon.
 if config.acme_socket then
-    _M.pass_through = acme.before_hello(_M.pass_through,
-        passthrough.new_connection_sender({ ngx = ngx, socket = config.acme_socket }), belongs_to_other_class)
+    local send_to_daemon = passthrough.new_connection_sender({ ngx = ngx, socket = config.acme_socket })
+    on_client_hello = acme.before_hello(on_client_hello, send_to_daemon, belongs_to_other_class)
 end
 
 -- Wrap the handler, so that it first installs the session ticket keys that the edge hosts share.
 if config.ticket_seconds then
-    _M.pass_through = tickets.before_hello(_M.pass_through, {
+    on_client_hello = tickets.before_hello(on_client_hello, {
         group = group, seconds = config.ticket_seconds, now = monotonic_now, keys = ticket_keys,
     })
 end
+
+--- The ssl_client_hello_by_lua handler, or nil if none of the three layers is needed.
+_M.pass_through = on_client_hello
 
 --- The ssl_certificate_by_lua handler.
 _M.choose_certificate = handshakes.certificate(certificates.of_host)
@@ -69,7 +79,8 @@ _M.refuse_certificate = client_certificate.refusal(function(name, path)
     reasons.set(ngx, "client-certificate")
     local stamp = state:stamp()
     local port = routing.current_port(stamp)
-    local host = router:in_class(port and port.class):host(name, stamp)
+    local ingress_class = port and port.class -- set only if the local address is dedicated to one Ingress class
+    local host = router:in_class(ingress_class):host(name, stamp)
     return host and router:match(host, path)
 end)
 
