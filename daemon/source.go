@@ -49,9 +49,10 @@ type source struct {
 	setAdoption func(kubewatch.Adoption)
 	// apiServers returns the addresses of the API servers, which backends must not use.
 	apiServers func() []netip.Addr
-	// faultSigns reports indications that the source is faulty, for the loss guard. relist rereads all objects, and may be nil.
+	// faultSigns reports indications that the source is faulty. The loss guard then holds back mass deletions.
 	faultSigns func() lossguard.SourceHealth
-	relist     func()
+	// relist rereads all objects from the API server. It is nil unless the source is a cluster.
+	relist func()
 	// rescan rereads the folders, and returns once the objects are up to date. It is nil for other sources.
 	rescan func(context.Context) error
 	// secrets and configMaps watch individual objects once something references them. They are nil if the source reads all objects.
@@ -64,6 +65,7 @@ type source struct {
 }
 
 // newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty.
+// The guard saves its state in the given file. An "identity" tells the guard which cluster or folders the objects come from.
 func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
 	// `headgate clusters home` can switch to another cluster at runtime, so identify the cluster by each snapshot's kubeconfig.
@@ -79,6 +81,7 @@ func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *l
 	})
 }
 
+// newSource returns the kind of source that the configuration selects.
 func newSource(c config.Config, version string, log *slog.Logger) (s source, err error) {
 	host := newProgrammed(c)
 	switch {
@@ -132,7 +135,7 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 	if err := shortenHTTP2Timeouts(); err != nil {
 		return source{}, err
 	}
-	// The "home" is the cluster that defines the routes. `headgate clusters home` can override the kubeconfig of the file.
+	// The "home" is the cluster that defines the routes. `headgate clusters home` can override the configured kubeconfig.
 	watchConfig := assemble.HomeWatch(c, home.EffectiveConfig(c).Kubeconfig, version)
 	watchConfig.Logger = log.With("component", "kubewatch")
 	watchConfig.GatewayDir = assemble.PathsOf(c).Gateways

@@ -24,8 +24,8 @@ import (
 // A client, the forwarding hosts and a backend pod run in network namespaces on one virtual Ethernet.
 type cpuLab struct {
 	testing.TB
-	*bench
-	edge   *viplab.Lab
+	*bench             // provides the report's writer (out) and the JSON result (result)
+	edge   *viplab.Lab // the virtual Ethernet, with a pair of headgate hosts on it
 	client *netns.Namespace
 	node   *netns.Namespace // the Kubernetes node on which the pod runs
 	pod    netip.AddrPort
@@ -39,7 +39,13 @@ func (l *cpuLab) must(err error) {
 	}
 }
 
+// sampleKey identifies a cell of the report by the keys of a forwarder and a workload, such as "haproxy" and "cpu_gb" (transfer 1 GB).
+type sampleKey struct{ forwarder, workload string }
+
 // measureCPU measures how much CPU time each forwarder adds, compared with a direct connection from the client to the pod.
+//
+// The first pairForwarderCount forwarders run on the pair of headgate hosts. Their VIP process uses CPU time even without traffic, so
+// each of them gets a second row in the report, from which that idle time is subtracted.
 func measureCPU(ctx context.Context, b *bench) error {
 	// The speed of a shared machine changes within seconds, so run many short rounds, each with 5% of a workload.
 	rounds, scale := 71, 0.05
@@ -49,20 +55,23 @@ func measureCPU(ctx context.Context, b *bench) error {
 	return stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		l := newCPULab(t, b)
 		forwarders := l.startForwarders()
-		added := map[[2]string][]float64{}     // extra CPU seconds, by forwarder and workload
-		var idle usage                         // of headgate's VIP process, while traffic bypasses it
-		pairSamples := map[[2]string][]usage{} // samples from the two-host headgate, keyed like added
+		added := map[sampleKey][]float64{}     // the extra CPU seconds in each round
+		var idle usage                         // the total usage of headgate's VIP process while traffic bypasses it
+		pairSamples := map[sampleKey][]usage{} // the usage in each round, only for the headgate pair
 		for round := range rounds {
 			for _, work := range workloads() {
+				// The baseline connects straight to the pod. headgate (forwarders[0]) is idle meanwhile, so measure its processes too.
 				direct := l.measureUsage(forwarder{address: l.pod, pids: forwarders[0].pids}, work, scale)
-				idle.own, idle.wall = idle.own+direct.own, idle.wall+direct.wall
+				idle.own += direct.own
+				idle.wall += direct.wall
 				for i := range forwarders {
-					fwd := forwarders[(i+round)%len(forwarders)] // Rotate the order in each round.
-					key := [2]string{fwd.key, work.key}
+					index := (i + round) % len(forwarders) // Rotate the order in each round.
+					fwd := forwarders[index]
+					key := sampleKey{fwd.key, work.key}
 					u := l.measureUsage(fwd, work, scale)
 					u.shared -= direct.shared
 					added[key] = append(added[key], u.shared+u.own)
-					if (i+round)%len(forwarders) < pairForwarderCount {
+					if index < pairForwarderCount {
 						pairSamples[key] = append(pairSamples[key], u)
 					}
 				}
@@ -70,13 +79,15 @@ func measureCPU(ctx context.Context, b *bench) error {
 		}
 		idleShare := idle.own / idle.wall
 		for key, samples := range pairSamples {
-			added[[2]string{key[0] + lessIdle, key[1]}] = withoutIdle(samples, idleShare)
+			added[sampleKey{key.forwarder + lessIdle, key.workload}] = withoutIdle(samples, idleShare)
 		}
-		// After each row of the two-host headgate, insert a row without its idle CPU time.
+		// After each row of the headgate pair, insert a row without its idle CPU time. Going backwards keeps the indexes valid.
 		for i := pairForwarderCount; i > 0; i-- {
 			forwarders = slices.Insert(forwarders, i, forwarder{key: forwarders[i-1].key + lessIdle, name: lessIdleName})
 		}
-		l.report(forwarders, rounds, func(way, work string) figure.Spread { return figure.SpreadOf(added[[2]string{way, work}]).Rounded(3) })
+		l.report(forwarders, rounds, func(forwarderKey, workloadKey string) figure.Spread {
+			return figure.SpreadOf(added[sampleKey{forwarderKey, workloadKey}]).Rounded(3)
+		})
 		l.result["idle_cores"] = math.Round(1000*idleShare) / 1000
 		_, err := fmt.Fprintf(l.out, "Without traffic, the VIP process of the first row takes %.1f %% of a core\n", 100*idleShare)
 		l.must(err)
@@ -170,13 +181,14 @@ func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage
 		l.Fatalf("%s through %s: %v", work.name, fwd.address, err)
 	}
 	return usage{
-		(cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale, (cpuTime(fwd.pids) - ownBefore).Seconds() / scale,
-		time.Since(began).Seconds() / scale,
+		shared: (cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale,
+		own:    (cpuTime(fwd.pids) - ownBefore).Seconds() / scale,
+		wall:   time.Since(began).Seconds() / scale,
 	}
 }
 
 // report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy.
-func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(way, work string) figure.Spread) {
+func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(forwarderKey, workloadKey string) figure.Spread) {
 	var table figure.Table
 	addRow := func(name string, cell func(workload) string) {
 		cells := []string{name}
@@ -195,15 +207,14 @@ func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(way, work
 			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 		})
 	}
-	// Each entry is a forwarder's key and the title of its row.
-	for _, r := range [][2]string{
+	for _, ratio := range []struct{ forwarderKey, title string }{
 		{"kernel", "kernel / best other proxy"}, {"kernel" + lessIdle, lessIdleName},
 		{"direct_return", "direct return / best other proxy"}, {"direct_return" + lessIdle, lessIdleName},
 		{"nftables_fwd", "one rule with fwd / best other proxy"},
 	} {
-		addRow(r[1], func(work workload) string {
+		addRow(ratio.title, func(work workload) string {
 			best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
-			return fmt.Sprintf("%.2f", added(r[0], work.key).Median/best)
+			return fmt.Sprintf("%.2f", added(ratio.forwarderKey, work.key).Median/best)
 		})
 	}
 	addRow("process / nginx stream", func(work workload) string {

@@ -31,6 +31,7 @@ type policyMeasurements struct {
 
 func consumerKey(secret, consumer int) string { return fmt.Sprintf("key-%04d-%023d", secret, consumer) }
 
+// measurePolicies starts a cluster and a gateway, and times both kinds of change under background traffic. The result has one element.
 func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]policyMeasurements, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -42,10 +43,12 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	if err != nil {
 		return nil, err
 	}
+	// Install the CRD, create one Ingress without a policy (growTo counts routes, one per path), and then create the protected Ingresses.
 	if err := errors.Join(c.InstallPolicies(ctx, opts.policyCRD), c.growTo(ctx, cluster.PathsPerIngress), c.createPolicies(ctx)); err != nil {
 		return nil, err
 	}
-	b, err := startTestbed(ctx, s, opts, c, address, (policyCount+1)*cluster.PathsPerIngress)
+	expectedRoutes := (policyCount + 1) * cluster.PathsPerIngress
+	b, err := startTestbed(ctx, s, opts, c, address, expectedRoutes)
 	if err != nil {
 		return nil, err
 	}
@@ -58,14 +61,14 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	stop := b.startBackgroundTraffic(ctx, &results.measurements)
 	// Turn maintenance mode on and off in policy 0.
 	results.policy, err = b.timeChanges(ctx, &results.measurements,
-		b.toggleAccess(0, http.StatusServiceUnavailable, func(ctx context.Context, n int) error {
-			return c.PatchPolicy(ctx, "p0", `"maintenance": `+[]string{"null", "{}"}[n%2])
-		}))
+		b.toggleAccess(0, http.StatusServiceUnavailable, `"maintenance": {}`, `"maintenance": null`,
+			func(ctx context.Context, patch string) error { return c.PatchPolicy(ctx, "p0", patch) }))
 	if err == nil {
 		// In the Secret of policy 1, replace the first consumer's key with an unused key, and restore it.
+		unusedKey, originalKey := consumerKey(1, consumersPerSecret), consumerKey(1, 0)
 		results.consumer, err = b.timeChanges(ctx, &results.measurements,
-			b.toggleAccess(1, http.StatusUnauthorized, func(ctx context.Context, n int) error {
-				return c.PatchSecret(ctx, "keys1", "c0", consumerKey(1, n%2*consumersPerSecret))
+			b.toggleAccess(1, http.StatusUnauthorized, unusedKey, originalKey, func(ctx context.Context, key string) error {
+				return c.PatchSecret(ctx, "keys1", "c0", key)
 			}))
 	}
 	stop()
@@ -74,6 +77,8 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	return []policyMeasurements{results}, errors.Join(err, statusErr)
 }
 
+// createPolicies creates the Secrets keys0 to keys9, each with the consumers c0, c1 and so on, and the policies p0 to p999.
+// For example, the policy p12 requires an API key from the Secret keys2, and protects the Ingress p12 with the hostname p12.test.
 func (c *growingCluster) createPolicies(ctx context.Context) error {
 	err := cluster.ForEachParallel(ctx, secretCount, func(ctx context.Context, i int) error {
 		keys := map[string]string{}
@@ -91,20 +96,25 @@ func (c *growingCluster) createPolicies(ctx context.Context) error {
 	}))
 }
 
-// toggleAccess returns a function that makes and times one change per call. After write with an odd n, the policy's first consumer
-// must get deniedStatus. After an even n, it must get 200 again.
+// toggleAccess returns a function that makes and times one change per call. The calls alternate between writing denyValue, after
+// which the policy's first consumer must get deniedStatus, and writing allowValue, after which it must get 200 again.
 func (t *testbed) toggleAccess(
-	policy, deniedStatus int, write func(ctx context.Context, n int) error,
+	policy, deniedStatus int, denyValue, allowValue string, write func(ctx context.Context, value string) error,
 ) func(context.Context) (changeTiming, error) {
-	n, statuses := 0, []int{http.StatusOK, deniedStatus}
+	denied := false
 	// The probe writes this string into its Host header, so the line break adds a second header.
 	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", policy, consumerKey(policy, 0))
 	return func(ctx context.Context) (changeTiming, error) {
-		n++
+		denied = !denied
+		value, oldStatus, newStatus := allowValue, deniedStatus, http.StatusOK
+		if denied {
+			value, oldStatus, newStatus = denyValue, http.StatusOK, deniedStatus
+		}
+		// timeChange writes the change, and polls each worker until its response switches from the old status to the new one.
 		return t.timeChange(ctx, target,
-			func(ctx context.Context) error { return write(ctx, n) },
-			func(a response) bool { return a.status == statuses[(n+1)%2] },
-			func(a response) bool { return a.status == statuses[n%2] })
+			func(ctx context.Context) error { return write(ctx, value) },
+			func(a response) bool { return a.status == oldStatus },
+			func(a response) bool { return a.status == newStatus })
 	}
 }
 
@@ -131,6 +141,7 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	results := all[0]
 	var table figure.Table
 	table.Row("policies", "event", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
+	// The same budget applies to the median and to the 99th percentile.
 	table.Row(tableRowWithBudget(policyCount, "changed policy", results.policy, policyBudgetMs, policyBudgetMs)...)
 	table.Row(tableRowWithBudget(policyCount, "changed API key", results.consumer, policyBudgetMs, policyBudgetMs)...)
 	line := fmt.Sprintf("\n%d reloads, %d steady requests of which %d failed", results.reloads, results.requests, results.failed)

@@ -15,6 +15,8 @@ import (
 const requestsPerSecond = 1000
 
 // measureStallsDuringChurn measures for how long endpoint changes block the event loop of an idle nginx worker.
+// site is the benchmark's Kubernetes API server, and churn changes the endpoints of its Services at a fixed rate. Watch runs the
+// function that it is given, and records the worker's stalls until that function returns.
 func measureStallsDuringChurn(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
 	return results.churnStalls.Watch(ctx, gateway, func() error { return site.churn(ctx) })
 }
@@ -26,6 +28,7 @@ func measureStallsUnderLoad(ctx context.Context, gateway *edge.Gateway, site *gr
 		Address: httpAddress, Rate: requestsPerSecond, Workers: 4,
 		URL: func(n int64) string { return "http://" + ingressName(int(n)%site.ingresses) + ".test/api" },
 	})
+	// The three phases run one after the other. A phase that fails does not stop the later ones.
 	err := errors.Join(
 		results.changeStalls.Watch(ctx, gateway, func() error {
 			return errors.Join(addAndDeleteIngress(ctx, gateway, site, results), changeIngressPath(ctx, site, opts.changes), site.churn(ctx))

@@ -18,7 +18,8 @@ import (
 	"headgate/config"
 )
 
-// newKey returns an ECDSA P-256 key. Accounts always use this type, because RFC 8555 section 6.2 requires every CA to accept it.
+// newKey returns a new ECDSA P-256 private key, both as a signer and in PEM form. ACME accounts always use this type, because
+// RFC 8555 section 6.2 requires every CA to accept it.
 func newKey() (crypto.Signer, replica.Key) {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader) // documented never to fail
 	return key, encodeKey(key)
@@ -49,7 +50,7 @@ func generateKey(keyType config.KeyType) (crypto.Signer, error) {
 type signingRequest struct {
 	name    string
 	keyType config.KeyType
-	// key is set by CSR.
+	// key is the certificate's private key in PEM form. CSR generates it.
 	key replica.Key
 }
 

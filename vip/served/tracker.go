@@ -8,6 +8,11 @@ import (
 	"headgate/internal/retry"
 )
 
+// Each gateway host watches Kubernetes by itself, so a host with a broken watch can serve outdated routes without noticing. To detect
+// that, the hosts of a group exchange checksums of the objects that they serve, and each host's Tracker compares them.
+// For example, host A reports an edited Ingress that host B has not seen. After 3 s, B reads all objects again. If B still lacks the
+// change after 6 s, it counts as stale, and the VIP process, which manages the virtual IPs, can move B's addresses to A.
+
 const (
 	// listAfter is how long a difference from another host may last before this host makes a new listing: a complete re-read of its sources.
 	listAfter = 3 * time.Second
@@ -97,7 +102,7 @@ type Memory struct {
 type Report struct {
 	State  State         `json:"state"`
 	AsOf   time.Duration `json:"asOf"`             // when State was last known to be up to date
-	Listed time.Duration `json:"listed"`           // when the last listing began
+	Listed time.Duration `json:"listed"`           // when the last listing began; like AsOf, on the clock that Tracker describes
 	Group  GroupCluster  `json:"group"`            // the cluster that all hosts should read
 	Unread uint32        `json:"unread,omitempty"` // the bits of the failing sources
 	// Live is false while State comes from the host's Memory.
@@ -171,7 +176,8 @@ func (t *Tracker) SetMembers(alive []string, expected int) {
 	t.expected = expected
 }
 
-// SkipCheck clears the flag Unchecked although no partner has responded, for example because all of them run an older release.
+// SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none.
+// Summary then no longer marks this host as Unchecked, which means that it has not compared itself with a partner yet.
 func (t *Tracker) SkipCheck() { t.checked = true }
 
 // Observe updates the Tracker with the daemon's own state. Call it each time a state has been applied, and also once a second.
@@ -238,7 +244,7 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 // updateListingTime records the time of the oldest listing among the sources. It skips a source that no host can read, which would
 // otherwise make all sources look old. A listing does not count while the loss guard keeps its result from being served.
 func (t *Tracker) updateListingTime() {
-	unreadByAll := t.unread
+	unreadByAll := t.unread // the bits of the sources that fail here and on every live partner
 	for _, p := range t.partners {
 		if t.isAlive(p) {
 			unreadByAll &= p.Unread
@@ -290,6 +296,7 @@ func (t *Tracker) evaluate(now time.Time) {
 	}
 	for _, p := range t.partners {
 		// If this host has all of the partner's changes, its state is at least as recent as the partner's.
+		// completeUntil lowers that time to just before the first change that this host has missed from any other partner.
 		if t.canCompare(p) && len(p.missed) == 0 {
 			t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(p.AsOf))
 		}

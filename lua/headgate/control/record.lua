@@ -1,5 +1,6 @@
 --- Parses the binary records that make up a configuration update. The control socket and the state log on disk use the same format:
 -- op:u8 keyLength:u16 valueLength:u32 key value, with big-endian numbers.
+-- For example, the bytes "D", 0 3, 0 0 0 0, "abc" are a DELETE record with the key "abc" and an empty value.
 local ffi = require "ffi"
 local span = require "headgate.ffi.span"
 
@@ -10,8 +11,8 @@ local _M = {
     BODY = "B", -- stores a serialized object under its hash
     POINTER = "P", -- maps an object's name to a hash
     REVISION = "R", -- commits the update
-    DELETE = "D", -- removes a pointer
-    DROP = "X", -- removes a body
+    DELETE = "D", -- removes a name that a POINTER record has set
+    DROP = "X", -- removes an object that a BODY record has stored
     -- In the state log, each update starts with a BODY record that has this key and holds the format version.
     SCHEMA_KEY = "schema",
     MAX_VALUE_BYTES = 1048576,

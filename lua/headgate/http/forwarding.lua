@@ -17,7 +17,7 @@ local PREFIXES = {
 }
 local SHORTEST_PREFIX = #"x-webauth-"
 -- These headers match a prefix but are kept, because nginx.conf reads or overwrites them.
-local REPLACED = {
+local HANDLED_BY_NGINX = {
     ["x-forwarded-for"] = true, ["x-forwarded-host"] = true, ["x-forwarded-port"] = true,
     ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
 }
@@ -33,51 +33,52 @@ local function may_have_prefix(key)
     return key.data[0] == LETTER_X or key.data[1] == LETTER_S
 end
 
-local function has_prefix(name)
+local function is_removed_by_prefix(name)
     for i = 1, #PREFIXES do
         if sub(name, 1, #PREFIXES[i]) == PREFIXES[i] then
-            return not REPLACED[name]
+            return not HANDLED_BY_NGINX[name]
         end
     end
     return false
 end
 
 --- Normalize a header name as CGI and similar interfaces do: they treat x_real_ip and x.real.ip as x-real-ip.
-local function dashed(name)
+local function normalize_name(name)
     return (name:gsub("[^%w-]", "-"))
 end
-_M.dashed = dashed
+_M.dashed = normalize_name
 
---- Build a test for reserved headers, which are the headers that backends trust.
+--- Build a predicate for reserved headers, which are the headers that backends trust.
 -- @tparam table names the configured header names, in lower case
 -- @treturn function is_reserved(name, spelling) takes the normalized name and, optionally, the name as the client sent it.
---   It returns false if the spelling itself is configured, so that api_key is not mistaken for a look-alike of api-key.
+--   For example, is_reserved("x-real-ip", "x_real_ip") is true. The result is false if that exact spelling is configured: with
+--   names = { "api_key" }, the header api_key is the real one, and must not be removed as a look-alike of api-key.
 function _M.reserved(names)
-    local set = {
+    local reserved_names = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
         ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
         ["content-length"] = true, ["transfer-encoding"] = true,
     }
     local listed = {}
     for _, name in ipairs(names) do
-        set[dashed(name)] = true
+        reserved_names[normalize_name(name)] = true
         listed[name] = true
     end
     return function(name, spelling)
         if listed[spelling] then
             return false
         end
-        return set[name] or REPLACED[name] or has_prefix(name)
+        return reserved_names[name] or HANDLED_BY_NGINX[name] or is_removed_by_prefix(name)
     end
 end
 
 --- Remove other spellings of reserved headers, such as X_Real_IP.
 -- @tparam table req ngx.req
--- @tparam function reserved see reserved()
-function _M.clear_lookalikes(req, reserved)
-    for name in pairs((req.get_headers(0))) do
-        local normalized = dashed(name)
-        if normalized ~= name and reserved(normalized, name) then
+-- @tparam function is_reserved a result of _M.reserved
+function _M.clear_lookalikes(req, is_reserved)
+    for name in pairs((req.get_headers(0))) do -- 0 means no limit on the number of headers
+        local normalized = normalize_name(name)
+        if normalized ~= name and is_reserved(normalized, name) then
             req.clear_header(name)
         end
     end
@@ -99,10 +100,11 @@ end
 --   list    returns the request headers as a C array, and their number; see header_list.lua
 --   trusts  true if any trusted proxy is configured
 -- @treturn function remove(prefixes_only, r). Set prefixes_only if no proxy is trusted and nginx.conf removes the listed names.
---   If the request object r is given, r.removed receives the removed values by lower-case name. The result is true only for
---   a request that has no Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host header.
+--   If the request object r is given, r.removed receives the removed values by lower-case name. Because remove visits every
+--   header anyway, it also looks for the "special" headers Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host. It returns
+--   true if the request certainly has none of them, so that nginx need not search for their values.
 function _M.new(deps)
-    local get, clear, list = deps.get, deps.clear, deps.list
+    local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
     local listed, fingerprints = {}, {}
     for _, name in ipairs(deps.names) do
@@ -112,10 +114,10 @@ function _M.new(deps)
 
     return function(prefixes_only, r)
         -- Keep all headers if the request comes from a trusted proxy.
-        if deps.trusts and not prefixes_only and get("headgate_trusted") == "1" then
+        if deps.trusts and not prefixes_only and get_variable("headgate_trusted") == "1" then
             return false
         end
-        local headers, n = list()
+        local headers, n = list_headers()
         local no_special_headers = true
         for i = 0, n - 1 do
             local key = headers[i].key
@@ -128,11 +130,11 @@ function _M.new(deps)
             end
             if needs_string then
                 local name = ffi_string(key.data, key.len)
-                if listed[name] or (maybe_prefixed and has_prefix(name)) then
+                if listed[name] or (maybe_prefixed and is_removed_by_prefix(name)) then
                     if r then
                         save_removed_value(r, name, headers[i].value)
                     end
-                    clear(name)
+                    clear_header(name)
                 end
             end
         end

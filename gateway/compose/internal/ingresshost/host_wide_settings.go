@@ -4,10 +4,13 @@ import "headgate/gateway/compose/internal/core"
 
 // hostWideSetting holds the Ingresses that turn something on for a whole host, such as regular expressions or TLS. The setting
 // applies to their own namespaces and to younger objects, but never to the older paths of another namespace.
+// For example, a new Ingress of team-b that enables regular expressions does not change how the existing paths of team-a match.
 type hostWideSetting struct {
-	oldest     *core.Entry
-	namespaces map[string]struct{}
+	oldest     *core.Entry         // the oldest Ingress that turns the setting on
+	namespaces map[string]struct{} // the namespaces of all Ingresses that turn it on
 }
+
+// add records that the Ingress e turns the setting on.
 
 func (s *hostWideSetting) add(e *core.Entry) {
 	if s.oldest == nil || core.CompareAge(e, s.oldest) < 0 {
@@ -28,5 +31,5 @@ func (s *hostWideSetting) appliesTo(e *core.Entry) bool {
 		return false
 	}
 	_, sameNamespace := s.namespaces[e.Parsed.Meta.Namespace]
-	return sameNamespace || core.CompareAge(e, s.oldest) >= 0
+	return sameNamespace || core.CompareAge(e, s.oldest) >= 0 // e is not older than s.oldest
 }

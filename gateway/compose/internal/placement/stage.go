@@ -13,10 +13,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// Stage is the build stage that assigns addresses and ports to Gateways and LoadBalancer Services. Its lists and maps are replaced,
-// never changed in place.
+// Stage assigns addresses and ports to Gateways and LoadBalancer Services. It is one of the stages in which a compose.Builder turns
+// Kubernetes objects into the model, the configuration that the gateway serves.
+// Its slices and maps are replaced, never changed in place, so Inherit and AddTo can share them without copying.
 type Stage struct {
-	*core.State
+	*core.State // the data that all stages share
+
+	// These are the other stages that this stage uses.
 	certs     *certs.Stage
 	upstreams *upstream.Stage
 	policies  *attach.Stage
@@ -33,9 +36,10 @@ type Stage struct {
 	MetalLB ipam.MetalLB
 	// leasedHere lists the addresses on this host's interfaces that come from current or recently ended leases.
 	leasedHere []netip.Addr
-	// refusedPorts lists the ports that this host cannot open, and TakenUDP the UDP ports that other programs use. The daemon reports both.
+	// refusedPorts maps each port that this host cannot open to the reason. The daemon finds that out, and tells the builder.
 	refusedPorts map[netip.AddrPort]string
-	TakenUDP     map[netip.AddrPort]TakenPort
+	// TakenUDP holds the UDP ports that other programs use. It also comes from the daemon.
+	TakenUDP map[netip.AddrPort]TakenPort
 }
 
 // New returns the stage as it is before the first build.

@@ -1,18 +1,19 @@
 --- Implements the limit-* annotations of Ingresses (ratelimit.Filter in Go). For each client IP, it limits the request rate and the
--- number of concurrent requests. It also limits the bandwidth of each response. docs/internals/pdk.md describes the hooks and the
--- request object `r`.
+-- number of concurrent requests. It also limits the bandwidth of each response. `conf` holds the limits of one route, `r` is the
+-- request, and `pdk` (plugin development kit) provides the services that filters use. docs/internals/pdk.md has the details.
 local rate = require "headgate.pdk.rate"
 
 local _M = {}
 
---- Describe a token bucket, or return nil if this limit is not set. conf.burst is a multiple of the rate, and conf.group shares the
--- limit among the gateway hosts. The rate is part of the key, so changing the rate resets the counts.
-local function new_bucket(conf, requests, seconds, group)
+--- Describe a token bucket, or return nil if this limit is not set. conf.burst is a multiplier: with 10 requests per second and
+-- conf.burst = 5, another 50 requests may arrive at once. If conf.group is set, all gateway hosts share the limit through host_group.
+-- The rate is part of the counters' keys, so changing the rate resets the counts.
+local function new_bucket(conf, requests, seconds, host_group)
     if not requests then
         return nil
     end
     local burst = requests * (conf.burst or 0)
-    local bucket = rate.bucket(requests, seconds, burst, conf.group and group)
+    local bucket = rate.bucket(requests, seconds, burst, conf.group and host_group)
     bucket.prefix = conf.zone .. requests .. "/" .. seconds .. " " -- conf.zone identifies this set of counters
     return bucket
 end
@@ -34,6 +35,8 @@ function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local in_flight = pdk.in_flight() -- counts concurrent requests across all workers
 
+    -- Prepare a route's limits before its first request. The counters are in two stores that all workers share: "rates" holds the
+    -- token buckets, and "requests" the numbers of concurrent requests.
     local function build(conf, route)
         local namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name }
         conf.rates = pdk.store("rates", namespace)
@@ -42,7 +45,7 @@ function _M.new(pdk)
         conf.minute = new_bucket(conf, conf.perMinute, 60, pdk.group)
     end
 
-    --- A request that one bucket refuses does not count in the other.
+    --- Take a token from both buckets, and return false if one is empty. A request that one bucket refuses does not count in the other.
     local function within_rates(conf, client)
         local second, minute = conf.second, conf.minute
         local now = pdk.now()
@@ -85,8 +88,12 @@ function _M.new(pdk)
     end
 
     return {
-        build = build, limit = limit, log = function() in_flight:leave() end,
-        early = function(conf) return not conf.inFlight end, -- the router's fast path runs no log hook
+        build = build,
+        limit = limit,
+        -- The log hook runs when the request has ended.
+        log = function() in_flight:leave() end,
+        -- Report whether the router may run this filter on its fast path. That path skips the log hook, which a concurrency limit needs.
+        early = function(conf) return not conf.inFlight end,
     }
 end
 

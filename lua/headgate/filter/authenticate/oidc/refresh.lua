@@ -4,7 +4,8 @@
 -- same cookie. So only one request calls the provider. The other requests read its result from a shared dict, and the other gateway
 -- hosts receive a copy.
 --
--- `conf` is a policy's OIDC configuration, and `r` is the request. To "seal" a value means to encrypt and authenticate it.
+-- `conf` is a policy's OIDC configuration, and `r` is the request. To "seal" a value means to encrypt and authenticate it:
+-- seal.close encrypts, and seal.open decrypts. Each refresh produces a new "version" of the session, with the same session.id.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
@@ -33,8 +34,8 @@ function _M.new(deps)
     local client, dict = deps.client, deps.dict
     local self = {}
 
-    --- Return the time at which this proxy refreshes a session. There is no lock between hosts, so the proxy that created the session
-    -- goes first (session.due), and all others wait longer (session.late).
+    --- Return the time at which this proxy refreshes a session. There is no lock between hosts, so the proxy that created this version
+    -- goes first, at the time session.due. All other proxies wait until session.late, when the version stops being valid.
     function self.due(session)
         if not session.token then
             return math.huge
@@ -63,7 +64,7 @@ function _M.new(deps)
         -- The provider has issued new tokens, but they cannot be verified right now. Keep the old claims, and try again soon.
         if tokens and failure.temporary and type(tokens.refresh_token) == "string" then
             session.token = tokens.refresh_token -- the old token is no longer valid
-            return client.schedule(session, RETRY_SECONDS)
+            return client.schedule(session, RETRY_SECONDS) -- returns the session, with new times in `due` and `late`
         end
         return failure.temporary and POSTPONED or ENDED
     end
@@ -77,7 +78,7 @@ function _M.new(deps)
         local key = "oidc next " .. session.id .. " " .. session.late
         local stored = dict:get(key)
         -- If nobody has started this refresh and the provider is up, take the lock and refresh. dict:add succeeds for only one request.
-        local provider = not stored and client.reach(conf, r)
+        local provider = not stored and client.reach(conf, r) -- reach returns the provider, or nil if it is down
         local has_lock = provider and dict:add(key, BUSY, LOCK_SECONDS)
         if has_lock then
             local unlock = deps.defer(function()
@@ -128,9 +129,9 @@ function _M.new(deps)
                 break
             end
         end
-        local value = changed and sessions.seal(conf, r, session)
-        if value then
-            sessions.send(conf, r, session, value)
+        local cookie_value = changed and sessions.seal(conf, r, session)
+        if cookie_value then
+            sessions.send(conf, r, session, cookie_value)
             -- No shared cache may store the cookie, whatever the backend or the route says.
             r:after_filters(function() r.response.add("Cache-Control", "private") end)
         end
