@@ -21,8 +21,8 @@ import (
 // options holds the command-line settings of a run.
 type options struct {
 	binary, nginx string // paths of the headgate and nginx binaries
-	only          string // keys of rows, separated by commas; "" for all
-	quick         bool
+	only          string // the rows to run, such as "metrics_1,caddy_1?", or "" for all; "?" skips a row that cannot run here
+	quick         bool   // selects a short run, with fewer rows and measurements
 	// scenario names a benchmark that runs in place of the table, or is "".
 	scenario string
 	// release is the path of an older headgate binary, the baseline of the scenario "scrape".
@@ -52,6 +52,7 @@ func main() {
 	if opts.quick {
 		opts.pairs, opts.latencyDuration = 1, 2*time.Second
 	}
+	// Package stage is the harness of all benchmarks. A stage.Binary declares a flag for the path of a program, which is stored in Path.
 	nginx := stage.Binary{
 		Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx,
 	}
@@ -73,6 +74,7 @@ func main() {
 			flags.DurationVar(&opts.latencyDuration, "latency", opts.latencyDuration,
 				"how long latency is measured after the row metrics_1; 0 leaves it out")
 		},
+		// Prepare runs before the harness isolates the benchmark's network, so it can still download files.
 		Prepare: func(ctx context.Context) error { return downloadHAProxy3(ctx, opts) },
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
 			if opts.scenario != "" {

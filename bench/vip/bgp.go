@@ -14,15 +14,19 @@ import (
 
 // headgateWithBGP is a set of headgate hosts that announce their virtual IP (VIP) to a router by BGP.
 type headgateWithBGP struct {
-	headgate
-	hosts []*viplab.Host // the hosts that should announce the VIP when nothing has failed
+	headgate                // provides the lab (a test network with hosts, a router and a client), and the methods that start and stop a host
+	hosts    []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
+// Settled waits until the router has a route to the VIP through each of b.hosts, and the state of the hosts is stable.
 func (b headgateWithBGP) Settled(t testing.TB) {
-	b.lab.AwaitRoutes(t, viplab.Web("")[0].Addrs(), b.hosts...)
+	const noSettings = ""
+	webVIP := viplab.Web(noSettings)[0] // the lab's only VIP
+	b.lab.AwaitRoutes(t, webVIP.Addrs(), b.hosts...)
 	b.lab.AwaitSettled(t)
 }
 
+// newBGPLab creates a lab with the named hosts and a BGP router. from says which hosts announce the VIP: "all", or only its "owner".
 func (b *bench) newBGPLab(t testing.TB, from string, hosts ...string) *viplab.Lab {
 	t.Helper()
 	return viplab.New(t, viplab.Config{
@@ -31,7 +35,7 @@ func (b *bench) newBGPLab(t testing.TB, from string, hosts ...string) *viplab.La
 	})
 }
 
-// bgpFailovers returns a benchmark part that measures the failure events with BGP.
+// bgpFailovers returns a benchmark part that measures failovers between two hosts with BGP, for example after a process is killed.
 // from says which hosts announce the VIP: "all", or only the "owner".
 func (b *bench) bgpFailovers(from string) func(testing.TB) {
 	results := &contenderResults{name: "bgp_" + from, bgp: true}
@@ -39,7 +43,7 @@ func (b *bench) bgpFailovers(from string) func(testing.TB) {
 	return func(t testing.TB) {
 		t.Helper()
 		lab := b.newBGPLab(t, from, "a", "b")
-		lab.Hosts[0].Settings = []string{"priority: 150"}
+		lab.Hosts[0].Settings = []string{"priority: 150"} // The higher priority makes host "a" the owner.
 		c := headgateWithBGP{headgate{lab}, lab.Hosts}
 		if from == "owner" {
 			c.hosts = lab.Hosts[:1]
@@ -83,7 +87,9 @@ func usageOf(t testing.TB, lab *viplab.Lab) usage {
 			t.Fatal(err)
 		}
 		sent := h.Namespace.Link(t, viplab.Interface).Attrs().Statistics
-		u.cpuSeconds, u.packets, u.kilobit = u.cpuSeconds+cpu.Seconds(), u.packets+float64(sent.TxPackets), u.kilobit+float64(sent.TxBytes)*8/1000
+		u.cpuSeconds += cpu.Seconds()
+		u.packets += float64(sent.TxPackets)
+		u.kilobit += float64(sent.TxBytes) * 8 / 1000
 		u.accepted = append(u.accepted, h.Accepted(t))
 	}
 	return u
@@ -117,7 +123,9 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	begin := usageOf(t, lab)
 	pause(t, b.opts.groupTime)
 	idle := usageOf(t, lab)
-	client := viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), time.Millisecond, hangLimit)
+	// The client generates the load: it keeps connecting to the VIP's IPv4 address until Finish is called.
+	const connectInterval = time.Millisecond
+	client := viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), connectInterval, hangLimit)
 	pause(t, 2*b.opts.groupTime)
 	loaded := usageOf(t, lab)
 	lab.Hosts[0].StopVIP(t)
@@ -132,16 +140,21 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 		shares = append(shares, float64(loaded.accepted[i]-idle.accepted[i]))
 		total += shares[i]
 	}
-	// host-seconds
-	idleFor, loadedFor := idle.at.Sub(begin.at).Seconds()*float64(size), loaded.at.Sub(idle.at).Seconds()*float64(size)
+	// The counters are sums over all hosts. Dividing them by the duration times the number of hosts gives the rate of one host.
+	idleFor := idle.at.Sub(begin.at).Seconds() * float64(size)
+	loadedFor := loaded.at.Sub(idle.at).Seconds() * float64(size)
 	idlePackets := (idle.packets - begin.packets) / idleFor
+	// Leave out the packets that the hosts would also have sent without any client.
+	packetsForClients := loaded.packets - idle.packets - idlePackets*loadedFor
 	return groupResult{
 		Hosts: size, Connections: damage.Attempts, Failed: damage.Failed,
-		Least: figure.Round(slices.Min(shares)*float64(size)/total, 2), Most: figure.Round(slices.Max(shares)*float64(size)/total, 2),
-		IdleCPU:     figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2),
-		LoadedCPU:   figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
-		IdlePackets: figure.Round(idlePackets, 0), IdleKbit: figure.Round((idle.kilobit-begin.kilobit)/idleFor, 0),
-		PerConnection: figure.Round((loaded.packets-idle.packets-idlePackets*loadedFor)/total, 1),
+		Least:         figure.Round(slices.Min(shares)*float64(size)/total, 2),
+		Most:          figure.Round(slices.Max(shares)*float64(size)/total, 2),
+		IdleCPU:       figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2),
+		LoadedCPU:     figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
+		IdlePackets:   figure.Round(idlePackets, 0),
+		IdleKbit:      figure.Round((idle.kilobit-begin.kilobit)/idleFor, 0),
+		PerConnection: figure.Round(packetsForClients/total, 1),
 	}
 }
 

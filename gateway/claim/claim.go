@@ -22,7 +22,7 @@ type Key struct {
 func (k Key) String() string { return k.Kind + " " + k.Key.String() }
 
 // Claim is the routing that one version of a Kubernetes object requests. It is immutable. Unless Derived is set, it depends only on
-// that version and on the configuration of the Source that translated it.
+// that version and on the configuration of the translator.
 //
 // If an edit makes an object invalid, the gateway normally keeps serving its previous claim, the "last good version".
 type Claim struct {
@@ -38,10 +38,10 @@ type Claim struct {
 	// It is the claim of the newest version, and determines which paths must be protected.
 	Newest *Claim
 
-	// ListedClass is the class of an Ingress, if the configuration lists it in ingressClasses. Class is the same name if that class
-	// has addresses of its own, and is then also in the keys of Hosts.
+	// ListedClass is the class of an Ingress, if headgate's configuration lists that class in ingressClasses.
 	ListedClass string
-	Class       model.ClassName
+	// Class equals ListedClass if that class has IP addresses of its own, and is otherwise empty. It is part of the keys of Hosts.
+	Class model.ClassName
 
 	// Listener holds the TLS settings of an Ingress.
 	Listener Listener
@@ -59,16 +59,18 @@ type Claim struct {
 	Gateway *Gateway
 	// Clients is the IP allow-list for the paths and streams. nil allows all clients.
 	Clients *model.IPAllowList
-	// LosesClientIP is set if the trusted proxies of the object's Ingress class are not applied. Checks of the client IP then fail closed.
+	// LosesClientIP is set if the requests of the object's Ingress class arrive through a proxy that hides the client IP.
+	// Checks of the client IP then fail closed.
 	LosesClientIP bool
-	// StringPrefixes is set if the object's checks were written for a gateway in which the prefix /admin also matches /admin.php.
+	// StringPrefixes is set if the object's access control was written for a gateway in which the prefix /admin also matches /admin.php.
 	StringPrefixes bool
 	// OnlyDenyList is set if Clients comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
-	// BanGuards is the part of Guards that only refuses some paths, methods or user agents, and so is no substitute for a login.
+	// BanGuards is a fingerprint of the access rules that only reject some paths, methods or user agents, and so are no substitute
+	// for a login. Guards includes these rules too.
 	BanGuards string
 	// Guards is a fingerprint of all access control other than Clients, or "" if there is none.
-	// A last good version with a different fingerprint is not served.
+	// A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
 	Guards string
 	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
@@ -87,7 +89,7 @@ type Claim struct {
 	IgnoresForeign bool
 	// Shadow is set while another controller still owns the object. It is served, but nothing about it is written to the cluster.
 	Shadow bool
-	// Canary is nil for a claim that serves its paths itself.
+	// Canary is set for a canary Ingress, which serves no path itself, but gets a share of the requests of another Ingress.
 	Canary *Canary
 	// Problems lists the mistakes that can be found without looking at other objects.
 	Problems []problem.Problem
@@ -95,8 +97,8 @@ type Claim struct {
 
 // Pattern is a regular expression outside of a path, which the proxy must accept before the claim is served.
 type Pattern struct {
-	// Field is the field path of the expression in the object, for error messages.
-	Text, Field string
+	Text  string // the expression
+	Field string // the field path of the expression in the object, for error messages
 }
 
 // Key names the object.
@@ -116,12 +118,12 @@ func FindHost(hosts []Host, key model.HostKey) (at int, found bool) {
 	return slices.BinarySearchFunc(hosts, key, func(h Host, k model.HostKey) int { return h.Compare(k) })
 }
 
-// Problem makes a problem about a field of the object that is not served as written.
+// Problem returns an error report for the object's owner, about a field that the gateway cannot apply as written.
 func (c *Claim) Problem(field string, reason problem.Reason, message string) problem.Problem {
 	return problem.New(problem.ObjectOf(c.Kind, c.Meta), field, reason, message)
 }
 
-// Warning makes a problem about a field of an object that is served nevertheless.
+// Warning is like Problem, for a mistake that does not keep the object from being served.
 func (c *Claim) Warning(field string, reason problem.Reason, message string) problem.Problem {
 	return c.Problem(field, reason, message).AsWarning()
 }

@@ -43,7 +43,7 @@ func encodeManifests(manifests []*framework.Manifest, sanitize func(string) stri
 func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode}
 	switch value := value.(type) {
-	case framework.Map:
+	case framework.Map: // a JSON object
 		n.Kind = yaml.MappingNode
 		order := strings.Fields(firstKeys)
 		rank := func(key string) int {
@@ -56,7 +56,7 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 		for _, key := range slices.SortedFunc(maps.Keys(value), byRankAndName) {
 			inner := toYAMLNode(value[key], sanitize)
 			if slices.Contains([]string{"annotations", "labels", "spec", "data", "stringData"}, key) {
-				inner.Style &^= yaml.FlowStyle // these mappings are never written on one line
+				inner.Style &^= yaml.FlowStyle // Clear the flow style: these mappings are never written on one line.
 			}
 			n.Content = append(n.Content, toYAMLNode(key, sanitize), inner)
 		}

@@ -9,9 +9,11 @@ import (
 )
 
 // convertSnippet converts a snippet, which is raw nginx configuration in an annotation or a field, into filters and policies of the
-// rule. An unknown directive might restrict access, so it makes the rule fail closed.
+// Gateway API rule that l builds. For example, "allow 10.0.0.0/8; deny all;" becomes an EdgePolicy with an IP allow-list.
+// An unknown directive might restrict access, so it makes the rule fail closed.
 func (l *location) convertSnippet(field framework.Field) {
-	directives, err := nginxsyntax.Parse(l.dependOn(field).Text())
+	l.dependOn(field) // In the migration report, findings about the snippet now apply to this rule.
+	directives, err := nginxsyntax.Parse(field.Text())
 	if err != nil {
 		l.failClosed(field, "%v; correct the snippet", err)
 		return
@@ -40,7 +42,7 @@ func (l *location) convertSnippet(field framework.Field) {
 			}
 		}
 	}
-	clients := framework.Map{}
+	clients := framework.Map{} // the block spec.clients of the EdgePolicy
 	switch {
 	case deniesAll && allow == nil:
 		deny = []string{"0.0.0.0/0", "::/0"}
@@ -51,7 +53,9 @@ func (l *location) convertSnippet(field framework.Field) {
 		clients["deny"] = deny
 	}
 	if len(clients) > 0 {
-		l.Policies = append(l.Policies, l.PolicyIn(l.source.Namespace, field, l.source.Name+"-clients", framework.Map{"clients": clients}))
+		policyName := l.source.Name + "-clients" // l.source is the Kubernetes object that is being converted.
+		policy := l.PolicyIn(l.source.Namespace, field, policyName, framework.Map{"clients": clients})
+		l.Policies = append(l.Policies, policy)
 	}
 }
 

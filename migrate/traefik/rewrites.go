@@ -17,6 +17,11 @@ import (
 //
 // So the converter simulates the chain on sample paths around each literal that the middlewares mention. Each range of paths that behaves
 // the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into /k7q, which gives "replace /api with /".
+// The entry point is chain.branches. A step is one converted middleware; it embeds a *urlTransform, which is nil unless the middleware
+// rewrites or redirects.
+//
+// A framework.Field is a field of the Traefik configuration. Three of its methods add a finding to the migration report: Note
+// (information), Differs (the behavior changes) and Close (the routes fail closed, and reject all requests).
 
 // urlTransform simulates a middleware that rewrites the path or redirects.
 type urlTransform struct {
@@ -183,6 +188,7 @@ type effect struct {
 	replacesWholePath bool
 }
 
+// applyTo returns the request that results from the effect. For example, oldPrefix /api and the path /v2 turn /api/users into /v2/users.
 func (e effect) applyTo(path string) request {
 	if !e.replacesWholePath {
 		e.path = withLeadingSlash(e.path + strings.TrimPrefix(path, e.oldPrefix))
@@ -261,7 +267,9 @@ func (s *simulation) literalPaths() []string {
 			continue
 		}
 		for _, later := range slices.Clone(literals) {
+			// Undo an added prefix: after addPrefix /v1, the literal /v1/old corresponds to /old.
 			literals = append(literals, strings.TrimPrefix(later, strings.TrimSuffix(st.addedPrefix, "/")))
+			// Put back each prefix that this step may have stripped.
 			for _, prefix := range st.paths {
 				literals = append(literals, strings.TrimSuffix(prefix, "/")+later)
 			}
@@ -279,9 +287,11 @@ func (s *simulation) findRanges() bool {
 	s.ranges = []pathRange{{}} // Start with one range for all paths, which changes nothing.
 	for _, literal := range s.literalPaths() {
 		base := strings.TrimSuffix(literal, "/")
+		// Try the literal in the middle of a path, such as /k7q/api.
 		if base != "" {
 			s.probePartialMatch(rule.ContainingLater(literal), "/"+sampleText+literal, literal)
 		}
+		// If the literal has no trailing slash, try it as the start of a longer segment, such as /apik7q.
 		if base == literal && base != "" {
 			s.probePartialMatch(rule.NewPath(rule.PartialSegment, base), base+sampleText, literal)
 		}
@@ -291,7 +301,7 @@ func (s *simulation) findRanges() bool {
 		if !s.predicts(first, second) {
 			e := effect{request: s.run(first), oldPrefix: base, replacesWholePath: s.run(first) == s.run(second)}
 			if !e.replacesWholePath {
-				e.path = strings.TrimSuffix(e.path, "/"+sampleText)
+				e.path = strings.TrimSuffix(e.path, "/"+sampleText) // leaves the new prefix
 			}
 			s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, base), effect: e, literal: literal, sample: first})
 			// Give up if even the new range predicts the wrong result, or if the new prefix would contain a query or a fragment.
@@ -331,13 +341,14 @@ func (s *simulation) probePartialMatch(paths rule.Path, sample, literal string) 
 	if literalResult := s.run(literal); literalResult.status != 0 {
 		r.path = literalResult.path
 	}
-	r.path = withLeadingSlash(strings.ReplaceAll(r.path, sampleText, ""))
+	r.path = withLeadingSlash(strings.ReplaceAll(r.path, sampleText, "")) // The made-up text must not end up in a rule.
 	s.ranges = append(s.ranges, pathRange{
 		paths: paths, effect: effect{request: r, replacesWholePath: true}, unconvertible: r.status == 0, literal: literal, sample: sample,
 	})
 }
 
-// branch is a part of a match with the effect that the steps have on it.
+// branch is a subset of the requests that a rule matches, together with the effect that the steps have on these requests.
+// For example, a rule for all paths with stripPrefix /api has one branch for /api, and one without effect for the remaining paths.
 type branch struct {
 	rule.Match
 	effect
@@ -396,7 +407,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 			// The match has only paths such as /apix, which cannot be rewritten. It checks no access, so leave them to other rules.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
-		default:
+		default: // Paths such as /apix stay with this rule, but are not rewritten.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "keep the prefix", framework.WholeSegments))
 		}
 	}
@@ -412,11 +423,11 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	noQuery := sim.run(p.sample)
 	withQuery := sim.run(p.sample + "?" + sampleText)
 	switch {
-	case noQuery.path != p.path:
+	case noQuery.path != p.path: // probePartialMatch has replaced Traefik's target.
 		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
-	case withQuery.status == 0:
+	case withQuery.status == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("%s is redirected with a query, too", p.sample)
-	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"):
+	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.
 		p.path += "?"
 	}
 	return p.effect

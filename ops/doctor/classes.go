@@ -11,8 +11,10 @@ import (
 	"headgate/sync/assemble"
 )
 
-// checkIngressClasses reports where each configured Ingress class is served. It warns if a class has an address that is neither local
-// nor a virtual IP (VIP), and if a published address is reserved for one class while Ingresses of unlisted classes need it too.
+// checkIngressClasses reports where each Ingress class in the setting ingressClasses is served. A class may reserve IP addresses for
+// itself, for example 10.0.0.5 for the class "internal". All other classes use the shared addresses.
+//
+// The first argument of r.warn is the suggested fix, and the second describes the problem.
 func (r *checker) checkIngressClasses(context.Context) {
 	if len(r.Config.IngressClasses) == 0 {
 		return
@@ -27,11 +29,13 @@ func (r *checker) checkIngressClasses(context.Context) {
 		}
 		r.ok("class %s: %s", class.Name, r.describeClass(class))
 	}
+	// Ingresses of classes that are not listed get publish.addresses in their status, but are not reachable on a reserved address.
 	for _, text := range r.Config.Publish.Addresses {
-		address, _ := netip.ParseAddr(text) // a DNS name belongs to no class
-		if class := assemble.Settings(r.Config).Classes.At(address); class != "" && r.servesUnlistedClasses() {
+		address, _ := netip.ParseAddr(text)                            // a DNS name belongs to no class
+		reservedFor := assemble.Settings(r.Config).Classes.At(address) // the name of a class, or "" for a shared address
+		if reservedFor != "" && r.servesUnlistedClasses() {
 			r.warn("write a shared address into publish.addresses, or add the other classes to ingressClasses",
-				"publish.addresses has %s, which serves only class %s, so it is the wrong address for the other Ingresses", address, class)
+				"publish.addresses has %s, which serves only class %s, so it is the wrong address for the other Ingresses", address, reservedFor)
 		}
 	}
 }

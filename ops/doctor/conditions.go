@@ -12,8 +12,8 @@ import (
 // daemonTimeout bounds each request to the daemon.
 const daemonTimeout = 5 * time.Second
 
-// Conditions returns only the first part of Doctor's report. It lists the conditions of the running host, which are the health
-// problems that the daemon reports itself, such as a full disk.
+// Conditions returns only the "health" section of the report of `headgate doctor`. It lists the conditions of the running host, which
+// are the health problems that the daemon reports itself, such as a full disk. s is the configuration and the host to check.
 func Conditions(ctx context.Context, s Subject) Report {
 	r := newChecker(s)
 	r.fetchDaemonStatus(ctx)
@@ -37,7 +37,7 @@ func (r *checker) fetchDaemonStatus(ctx context.Context) {
 // reportConditions adds a line for each condition. Only critical conditions of this host are failures. A failing application or the
 // loss of another gateway host is a warning.
 func (r *checker) reportConditions() {
-	r.area = "health"
+	r.area = "health" // the section of the report that gets the following lines
 	if r.daemonStatus != nil && len(r.conditions) == 0 {
 		r.ok("nothing needs attention on the running host")
 	}
@@ -52,13 +52,14 @@ func (r *checker) reportConditions() {
 
 func (r *checker) addCondition(verdict Verdict, c health.Condition) {
 	fix := c.Remedy
-	if fix == health.RunDoctor {
+	if fix == health.RunDoctor { // The advice to run `headgate doctor` would be useless in its own output.
 		fix = "see the other findings of this report"
 	}
 	r.lines = append(r.lines, Line{Area: r.area, Verdict: verdict, Code: c.Code, Message: oneLine(c.Message), Fix: oneLine(fix)})
 }
 
-// reportVIPConditions adds the conditions of the VIP process that the daemon has not reported, for example because no daemon runs.
+// reportVIPConditions adds the conditions of the VIP process, the separate process that manages the virtual IPs. Normally the daemon
+// has reported them already, so this matters mainly if no daemon runs.
 // They are only warnings, because such a host is probably still being set up.
 func (r *checker) reportVIPConditions(conditions health.List) {
 	for _, c := range conditions {
@@ -73,7 +74,8 @@ func (r *checker) reportedElsewhere(c health.Condition) bool {
 	if r.conditions.Has(c.Code) { // The daemon has reported the same code.
 		return true
 	}
-	// The check of forwarding reports a firewall only if the port test between the hosts has found dropped packets.
+	// Another check covers the forwarding of packets between gateway hosts. It reports a firewall only if the connectivity test
+	// between the hosts (portTest) has found dropped packets.
 	if c.Code == health.ForwardingFirewalled {
 		return len(r.portTest.Drops) > 0
 	}

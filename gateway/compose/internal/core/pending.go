@@ -8,11 +8,16 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file holds the work that is noted while single virtual hosts are built, and done later, when all hosts are known: checking
+// for protection gaps, and listing the certificates to order.
+
 // GapWatch collects the hosts that must be checked for protection gaps. In a gap, a route gets requests that another route would have
 // protected, for example with a login. Most installations have no such hosts.
 type GapWatch struct {
-	// Suspects are the hosts that have a route that exists only in a last good version, a prefix that protected more paths in the
-	// previous gateway, or a protected rule that has lost its match to another rule.
+	// Suspects are the hosts that may have a gap, for one of these reasons:
+	//   - A route exists only in the last good version of an object, which is still served because the newest version is invalid.
+	//   - A protected prefix matched more paths in the gateway product that headgate replaces: there, /admin also covered /admin.php.
+	//   - A protected rule gets no requests, because another rule has the same match and takes precedence.
 	Suspects map[model.HostKey]struct{}
 	// Conflicts holds the hostname conflicts, by hostname and by the build step that found them ("names" or "alias").
 	Conflicts map[scope][]HostConflict
@@ -21,7 +26,7 @@ type GapWatch struct {
 
 // SetConflicts replaces the conflicts that one step of the build has found for a host name.
 func (g *GapWatch) SetConflicts(step string, host model.HostKey, conflicts []HostConflict) {
-	key := scope{step, host.Text()}
+	key := scope{step: step, name: host.Text()}
 	g.Changed = g.Changed || !slices.Equal(g.Conflicts[key], conflicts)
 	delete(g.Conflicts, key)
 	if len(conflicts) > 0 {
@@ -29,13 +34,14 @@ func (g *GapWatch) SetConflicts(step string, host model.HostKey, conflicts []Hos
 	}
 }
 
-// HostConflict says that one host gets requests that another host has also asked for.
+// HostConflict says that one virtual host (Winner) gets requests that another one (Loser) is also configured for. For example, an
+// Ingress and a Gateway listener may both define shop.example.com on the same port.
 type HostConflict struct {
 	Winner, Loser model.HostKey
 	// Name and Port, if set, limit the conflict to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
-	// By is set if only the rules of one object have lost.
+	// By, if set, limits the conflict to the rules that this Kubernetes object has on the losing host.
 	By claim.Key
 	// Verified is the winner's or the loser's listener if that listener requires client certificates, and otherwise "".
 	Verified model.ListenerID
@@ -49,11 +55,12 @@ type Orders struct {
 	OfHosts map[model.HostKey]claim.Order // the orders of Ingresses
 	Sorted  []claim.Order                 // all accepted orders, including those of Gateways
 	Stale   bool                          // set if Sorted must be computed again
-	// Contested is set while there are Gateways, whose routes may own a hostname that another namespace orders.
+	// Contested is set while there are Gateways. One namespace may then order a certificate for a hostname that belongs to a route
+	// in another namespace.
 	Contested bool
 }
 
-// Set replaces the order of a host of Ingresses. next is nil if the host needs no certificate.
+// Set replaces the certificate order for a host that Ingresses define. next is nil if the host needs no certificate.
 func (o *Orders) Set(host model.HostKey, next *claim.Order) {
 	last, had := o.OfHosts[host]
 	if next == nil {

@@ -11,6 +11,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file gives a route its filters, which are the steps that the proxy runs for a request, such as a password check or a rate limit.
+// The input is a ClaimedPath, one path of an Ingress or Gateway API route. Its filters come from the object itself, and from the
+// EdgePolicies (headgate's policy resource) that are attached to it. Filters look up other objects, such as Secrets, through b.Env.
+
 // readyFilters returns the filters that can be used as they are, because they reference no other objects.
 func readyFilters(list []model.Filter) []model.Filter {
 	needsResolving := func(f model.Filter) bool {
@@ -52,8 +56,8 @@ func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 	return why
 }
 
-// UseAllowList adds an IP allow-list to the values that are sent to the proxy, and returns its ID. It returns "" for nil, which allows
-// all.
+// UseAllowList adds an IP allow-list to the values that are sent to the proxy, and returns its ID. A nil list allows all clients,
+// and has the ID "".
 func (b *Builder) UseAllowList(c *model.IPAllowList) model.IPAllowListID {
 	if c == nil {
 		return ""

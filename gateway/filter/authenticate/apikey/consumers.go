@@ -15,7 +15,11 @@ import (
 	"headgate/internal/textfile"
 )
 
+// This file converts a Secret with API keys into lookup tables, called pages, which the daemon pushes to the nginx workers. For
+// example, the Secret entry "alice: <key>" becomes a record that maps the SHA-256 of the key to the consumer "alice".
+
 const (
+	// pagePrefix starts the name under which a page is pushed. A hash of the page's content follows it.
 	pagePrefix = "consumers-"
 
 	// An API key that is shorter than this causes a warning.
@@ -46,6 +50,8 @@ type Consumers struct {
 // Shared registers Consumers as a type of value that is pushed once for all routes.
 func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Zero: Consumers{}} }
 
+// Describe returns the page as one secret setting, whose value is never shown. The prefix "sha256:" (HashPrefix) marks the value as
+// safe to compare, so that a changed key is detected.
 func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.Secret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
@@ -64,7 +70,8 @@ type keyRecord struct {
 
 // MayBeKeys reports whether a value of a Secret looks like a list of API keys, with one word on each line.
 func MayBeKeys(value []byte) bool {
-	_, _, valid := appendKeys(nil, "", value)
+	const noConsumer = ""
+	_, _, valid := appendKeys(nil, noConsumer, value)
 	return valid
 }
 
@@ -83,7 +90,7 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 		isDigest := len(line) >= prefixLength && bytes.EqualFold(line[:prefixLength], []byte(filter.HashPrefix))
 		if isDigest {
 			digits := line[prefixLength:]
-			if len(digits) != 2*sha256.Size {
+			if len(digits) != hex.EncodedLen(sha256.Size) {
 				return records[:before], false, false
 			}
 			if _, err := hex.Decode(r.digest[:], digits); err != nil {

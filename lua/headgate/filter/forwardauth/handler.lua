@@ -2,13 +2,18 @@
 -- request `r`, and fails closed: only an explicit success allows the request.
 --
 -- If the route also has a password, the basicauth filter has left its result in r.password_status. As with nginx's `satisfy`, one
--- success is enough if conf.any is set; otherwise both checks must pass. docs/internals/pdk.md describes the hooks.
+-- success is enough if conf.any is set; otherwise both checks must pass.
+--
+-- The proxy calls hooks.build once before it uses a route's settings (`conf`), hooks.access for each request, and hooks.header for each
+-- response. hooks.access ends the request by returning true, which is the result of r:answer, r:redirect and r:challenge.
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 
--- `ignored` lists the settings that do not affect who is allowed.
 local _M = {
-    part = "external", ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
+    -- This filter shares its settings with the basicauth filter, and handles conf.external.
+    part = "external",
+    -- These settings do not affect who is allowed, so the fingerprint (see _M.checks) leaves them out.
+    ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
 }
 
 local EMPTY = {}
@@ -17,7 +22,7 @@ local CHECK_ID = "auth-url"
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
 --- Return a fingerprint of the check, so that the router can compare the protection of two routes. If the settings contain a variable
--- such as ${namespace}, the fingerprint also depends on the route's Kubernetes object.
+-- such as ${namespace}, the fingerprint also depends on the route's Kubernetes object. `describe` serializes a table as a string.
 function _M.checks(external, route, describe)
     local fingerprint = describe(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
@@ -36,7 +41,7 @@ local function explain(conf, r, server)
     if not upstream then
         r:note("auth-url cannot be asked: " .. err)
         if password_suffices then
-            return false
+            return false -- The request continues, because a password alone could still admit it.
         end
         return r:answer(500, "auth-unavailable")
     end
@@ -59,7 +64,8 @@ local function authenticate(conf, r, server)
     if conf.password and status ~= undecided_status then
         return status, { r.password_challenge }
     end
-    -- Call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
+    -- The proxy hides each credential header from all checks except the one that declared it (see hooks.build). with_disclosed
+    -- restores the headers of this check while it calls server.check, which sends the request to the authentication server.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     -- Both checks have rejected the client. Respond with 401 and all challenges, so that the browser asks for a password.
@@ -76,7 +82,9 @@ function _M.new(pdk)
     local hooks = {}
 
     function hooks.build(conf, route, owner)
-        conf.judges_clients = conf.any -- this filter then checks the IP allow-list itself
+        -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy to leave the
+        -- allow-list to hooks.access, instead of rejecting such a client.
+        conf.judges_clients = conf.any
         auth_url.build(conf.external)
         -- `dashed` has the lower-case names of the response headers that are copied to the backend.
         for _, name in ipairs(conf.external.dashed) do
@@ -94,6 +102,8 @@ function _M.new(pdk)
         if conf.password then
             ngx.req.clear_header("Authorization")
         end
+        -- Three lists share the index i: the values from the server, the lower-case header names (external.dashed), and the names
+        -- as they were configured (external.copied).
         local values = r.auth and r.auth.copied or EMPTY
         for i, name in ipairs(conf.external.dashed) do
             if not credentials.holds_identity(r, name) then -- keep an identity that an EdgePolicy has set
