@@ -10,11 +10,14 @@ import (
 
 // This file removes quarantined endpoints from the proxy's configuration. An endpoint is quarantined if its cluster may have been rebuilt,
 // so that its address may now belong to an unrelated pod. In the configuration, the endpoints of an upstream are called peers.
+//
+// A "build" translates the Kubernetes objects into that configuration. Guard is the component that probes the endpoints and keeps the
+// list g.quarantined. It filters the result of each build before the proxy gets it.
 
 // served returns the upstreams of the last build. Before the first build, it returns the stored upstreams that the proxy still serves.
 func (g *Guard) served() servedView {
 	var view servedView
-	_, view.home = g.daemon.Clusters()
+	_, view.home = g.daemon.Clusters() // the name of the "home" cluster, which defines the routes
 	built := g.lastBuild.Load()
 	view.stored = built == nil
 	if built != nil {
@@ -25,6 +28,7 @@ func (g *Guard) served() servedView {
 			view.upstreams = append(view.upstreams, u.Upstream)
 		}
 	}
+	// Add the snapshot of Kubernetes objects, which has the Services behind the upstreams.
 	view.objects = g.host.LoopStatus().Objects
 	if view.objects == nil {
 		view.objects = g.host.NewestObjects() // even without a cluster, this has the Services from `headgate apply`
@@ -56,7 +60,7 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	}
 	quarantined := *g.quarantined.Load()
 	if len(quarantined) == 0 {
-		g.removed.Store(&quarantined) // The status shows that no endpoint is removed.
+		g.removed.Store(&quarantined) // g.removed is shown in the status, and becomes empty too.
 		return r
 	}
 	// Work on a copy, because the build result is shared.
@@ -75,7 +79,7 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	return &next
 }
 
-// CorrectStored does the work of removeFromBuild for a daemon that cannot build yet, so that the proxy serves its stored state. It
+// CorrectStored removes the quarantined peers while the daemon cannot build yet and the proxy still serves the stored upstreams. It
 // returns replacement upstreams for nginx, keyed by their names in the proxy, and the addresses that TCP and UDP services must not
 // use. Both are nil if nothing was ever quarantined.
 func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded map[netip.AddrPort]bool) {
@@ -93,7 +97,8 @@ func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded
 	for _, u := range g.storedUpstreams() {
 		if peers, affected := remaining[u.ID]; affected {
 			object := u.WithPeers(peers)
-			upstreams[object.Pointer] = object
+			nameInProxy := object.Pointer
+			upstreams[nameInProxy] = object
 		}
 	}
 	excluded = map[netip.AddrPort]bool{}

@@ -128,7 +128,11 @@ func validEntries(list []string, valid func([]string) bool) []string {
 // It omits the keys that headgate.yaml (file) overrides.
 func clientIPTrustKeys(values map[string]string, file config.Config) []string {
 	return slices.DeleteFunc([]string{"enable-real-ip", "use-forwarded-headers", "use-proxy-protocol"}, func(name string) bool {
-		return !isOn(values[name]) || file.IsSetByAdmin(keysByName()[name].Settings[0])
+		if !isOn(values[name]) {
+			return true
+		}
+		equivalentSetting := keysByName()[name].Settings[0]
+		return file.IsSetByAdmin(equivalentSetting)
 	})
 }
 
@@ -140,8 +144,10 @@ func withImpliedDefaults(values map[string]string, file config.Config) map[strin
 		all[proxyRealIPCIDR] = "0.0.0.0/0"
 	}
 	if values[collectorHost] != "" && !file.IsSetByAdmin("tracing.endpoint") {
-		all["enable-opentelemetry"], all[otelSampler] = "false", "AlwaysOn"
+		// In ingress-nginx, naming a collector does not turn tracing on. Once tracing is on, every request is sampled.
+		all["enable-opentelemetry"] = "false"
+		all[otelSampler] = "AlwaysOn"
 	}
-	maps.Copy(all, values)
+	maps.Copy(all, values) // the ConfigMap's own values override these defaults
 	return all
 }

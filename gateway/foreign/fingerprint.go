@@ -14,10 +14,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A fingerprint is a hash of the access rules in another gateway product's object, such as a Traefik Middleware. An administrator
+// who replaces such an object with headgate's EdgePolicy "confirms" the replacement by writing the fingerprint into headgate.yaml.
+// headgate can then detect that the original rules have changed since.
+
 // Unchecked is a special fingerprint that matches any access rules, even if they cannot be read.
-//
-// A fingerprint is a hash of the access rules in another gateway product's object. An administrator who replaces such an object with
-// an EdgePolicy writes its fingerprint into headgate.yaml. headgate can then detect that the original rules have changed since.
 const Unchecked = "unchecked"
 
 // maxChainMembers limits the members of a Traefik middleware chain, because each member makes the fingerprint longer.
@@ -89,6 +90,7 @@ func kindOfManifest(manifest map[string]any) (snapshot.Kind, bool) {
 		return kind, true
 	}
 	if kind, found := snapshot.KindNamed(name); found && isStandardOriginal(name) {
+		// Check the API group, because other projects use the same kind names. For example, Istio also has a Gateway.
 		return kind, strings.HasPrefix(apiVersion, kind.Group+"/")
 	}
 	return snapshot.ForeignKind(apiVersion, name)
@@ -142,7 +144,7 @@ func (o *Objects) fingerprintParts(object claim.Key) []string {
 	}
 	var parts []string
 	// Walk the chain breadth-first. Go one member past the limit, so that verifyObject can see that the chain is too long.
-	queue := []claim.Key{object}
+	queue := []claim.Key{object} // index 0 is the object itself, and its members start at index 1
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
 			parts = appendUnique(parts, shortHash(queue[i].String(), p.Digest)) // Digest is a hash of the object's access rules
@@ -191,13 +193,14 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 	if replaced.Fingerprint == Unchecked {
 		return ""
 	}
-	name := claim.Target{Object: replaced.Object}.String()
+	name := claim.Target{Object: replaced.Object}.String() // such as "Middleware/shop/auth"
 	if why := o.whyUnreadable(replaced.Object); why != "" {
 		return fmt.Sprintf("%s cannot be read (%s); apply the output of 'headgate rbac', or write fingerprint: %s for it in headgate.yaml",
 			name, why, Unchecked)
 	}
 	parts := o.fingerprintParts(replaced.Object)
 	confirmed := strings.Split(replaced.Fingerprint, ".")
+	isUnconfirmed := func(part string) bool { return !slices.Contains(confirmed, part) }
 	memberCount := len(parts) - 1 // the first part is the hash of the chain itself
 	switch {
 	case memberCount > maxChainMembers && replaced.Object.Kind != snapshot.KindIngressRoute:
@@ -205,7 +208,7 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 	case replaced.Fingerprint == "":
 		return fmt.Sprintf("the replacement of %s is not confirmed; write fingerprint: %s for it in headgate.yaml",
 			name, o.Fingerprint(name))
-	case slices.ContainsFunc(parts, func(part string) bool { return !slices.Contains(confirmed, part) }):
+	case slices.ContainsFunc(parts, isUnconfirmed):
 		return fmt.Sprintf("the access rules of %s have changed; update the EdgePolicy that replaces it, then write fingerprint: %s "+
 			"for it in headgate.yaml", name, o.Fingerprint(name))
 	}

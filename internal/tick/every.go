@@ -80,9 +80,10 @@ func newTimer(period time.Duration) (*timer, error) {
 		return nil, err
 	}
 	t := &timer{file: os.NewFile(uintptr(fd), "timer"), ended: make(chan struct{})}
-	expirations, err := rawio.New(t.file)
+	expirations, err := rawio.New(t.file) // reads with raw system calls, which do not wake the runtime's monitor thread
 	if err == nil {
-		times := unix.ItimerSpec{Interval: unix.NsecToTimespec(int64(period)), Value: unix.NsecToTimespec(int64(Until(period)))}
+		untilFirstTick := Until(period) // the time until the next multiple of the period, counted from the start of the process
+		times := unix.ItimerSpec{Interval: unix.NsecToTimespec(int64(period)), Value: unix.NsecToTimespec(int64(untilFirstTick))}
 		err = unix.TimerfdSettime(fd, 0, &times, nil)
 	}
 	if err != nil {
@@ -97,7 +98,7 @@ func (t *timer) run(expirations rawio.Conn) {
 	defer close(t.ended)
 	count := make([]byte, 8)
 	for {
-		// A read blocks until the next tick, and returns the number of ticks.
+		// A read blocks until the next tick, and returns the number of ticks as an 8-byte integer, which is not needed here.
 		if _, err := expirations.Read(count); err != nil {
 			return
 		}

@@ -13,13 +13,14 @@ import (
 
 // This file converts the settings of Envoy Gateway that apply to a whole Gateway: client certificates and the EnvoyProxy resource.
 // Field.Use marks an input field as converted. Note and Differs add a line to the migration report, and Close also makes the affected
-// routes fail closed.
+// routes fail closed. In the report, the "copy" of a Gateway is the new Gateway that the migration writes for headgate.
 
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
 func (c conversion) convertClientValidation(clientValidation framework.Field, target framework.Target) {
 	spec := &target.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
-	acceptIfValue(clientValidation.Key("mode"), "RequireAndVerify") // any other mode stays unread, and so fails closed
+	// Mark only this mode as converted. With any other mode, the framework finds an unconverted field and makes the routes fail closed.
+	acceptIfValue(clientValidation.Key("mode"), "RequireAndVerify")
 	if clientValidation.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
 	}
@@ -117,10 +118,12 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	// specs.get returns a field from the first EnvoyProxy that sets it.
 	const service = "provider.kubernetes.envoyService."
 	// Do not publish a Gateway whose Service is private, whether by a patch, by its type, or by its class.
-	isPrivate := framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") ||
+	const noDefaultType = "" // a patch without a type leaves the Service's type unchanged
+	isPrivate := framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), noDefaultType) ||
 		specs.get(service+"type").Text() == "ClusterIP" ||
 		specs.get(service+"loadBalancerClass").Text() == "tailscale"
 	if isPrivate {
+		// The "installation" is the deployment of Envoy that serves this Gateway. Its Exposure says who can reach it.
 		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").
@@ -136,7 +139,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
 	}
-	// An annotation may ask the cloud for an internal load balancer. max keeps the stricter value Private.
+	// An annotation may ask the cloud for an internal load balancer. Private is stricter and greater than Internal, so max keeps it.
 	annotations := specs.get(service + "annotations")
 	internalAnnotations := framework.ReportInternal(annotations)
 	if len(internalAnnotations) > 0 {
@@ -148,6 +151,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	if len(g.Spec.Addresses) > 0 {
 		return
 	}
+	// Split both texts at commas and spaces, and drop the empty entries.
 	addresses := strings.Fields(strings.ReplaceAll(loadBalancerIP+","+annotatedIPs, ",", " "))
 	slices.Sort(addresses)
 	for _, text := range slices.Compact(addresses) {

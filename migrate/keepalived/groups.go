@@ -12,8 +12,8 @@ import (
 )
 
 // This file turns keepalived's parsed vrrp_instances into headgate's configuration. t.findings collects everything that is left out or
-// behaves differently.
-//
+// behaves differently. Each finding has a Place, which is a line of keepalived.conf. The zero Place stands for the whole file.
+
 // group becomes an entry of vip.groups: virtual IP addresses (VIPs) on one interface that fail over together.
 type group struct {
 	iface     string
@@ -29,7 +29,7 @@ func (g *group) primary() *instance {
 	})
 }
 
-// hasNoPreempt reports whether the instance has the keyword nopreempt.
+// hasNoPreempt reports whether the instance has the keyword nopreempt. The parser records only the keyword's line, or 0 if it is absent.
 func hasNoPreempt(inst *instance) bool { return inst.nopreemptPlace.Line > 0 }
 
 // These limits match the validation of headgate.yaml.
@@ -78,7 +78,7 @@ func (t *translator) buildGroups() []*group {
 			syncGroup = -1 - n // a negative number that no other instance has
 		}
 		for _, a := range inst.addresses {
-			k := key{syncGroup, cmp.Or(a.dev, inst.iface)}
+			k := key{syncGroup: syncGroup, iface: cmp.Or(a.dev, inst.iface)} // "dev eth1" after an address overrides the instance's interface
 			if !t.canImport(taken, a, inst) {
 				continue
 			}
@@ -131,7 +131,7 @@ func (t *translator) syncGroupIndexes() map[*instance]int {
 				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: there is no vrrp_instance %s", displayName(set.name), displayName(name))
 				continue
 			}
-			if _, other := sets[inst]; other {
+			if _, inOtherGroup := sets[inst]; inOtherGroup {
 				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: %s is in another one already", displayName(set.name), inst)
 				continue
 			}
@@ -164,6 +164,7 @@ func (t *translator) nameOf(g *group, taken map[string]bool) string {
 	if !slices.ContainsFunc(g.addresses, func(a address) bool { return a.prefix.Addr().Is4() }) {
 		names = slices.Insert(names, 1, base+"-v6")
 	}
+	// Take the first free candidate. While all are taken, add "vrrp-51-2", "vrrp-51-3" and so on.
 	for n := 2; ; n++ {
 		for _, name := range names {
 			if !taken[name] {
@@ -250,7 +251,7 @@ func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
 		delay := g.primary().preemptDelay
 		return delay != nil && *delay == 0
 	})
-	// some group preempts, but has no delay of its own
+	// A group that preempts but has no preempt_delay gets headgate's default delay, whereas keepalived would not wait.
 	anyUnset := slices.ContainsFunc(groups, func(g *group) bool {
 		return g.primary().preemptDelay == nil && !hasNoPreempt(g.primary())
 	})
@@ -270,7 +271,8 @@ func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
 	}
 }
 
-// hoistSharedSettings moves the settings that all groups share up into vip.
+// hoistSharedSettings moves the settings that all groups share from the entries of vip.groups up into the section vip.
+// The groups inherit them from there.
 func hoistSharedSettings(v *config.VIP) {
 	if len(v.Groups) == 0 {
 		return

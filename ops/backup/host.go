@@ -30,7 +30,8 @@ func ThisHost() (Host, error) {
 }
 
 // ownInterfaces returns the interfaces without the addresses that move between hosts. These are the configured virtual IPs (VIPs), and
-// load balancer addresses, which are recognized as a /32 or /128 that follows the host's own address.
+// load balancer addresses, which are recognized as a /32 or /128 that comes after another address of the same family. For example,
+// an interface with 10.0.0.5/24 and 10.0.0.80/32 keeps only the first.
 func (h Host) ownInterfaces(c config.Config) []setup.Interface {
 	var vips []netip.Addr
 	for _, group := range c.VIP.All() {

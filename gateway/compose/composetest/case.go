@@ -40,7 +40,8 @@ type Case struct {
 	archive *txtar.Archive
 }
 
-// Step is one snapshot of a case; the Builder remembers the steps before it.
+// Step is one state of the Kubernetes objects in a case. All steps run through the same compose.Builder, so a later step can test
+// what happens after a change, such as an edit that makes an Ingress invalid.
 type Step struct {
 	// Dir is "" for the first step, then "2/", "3/", …: the folder of its files in the archive.
 	Dir     string
@@ -151,7 +152,7 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 		if len(r.UnknownRegexes) > 0 && !c.SkipRegexValidation {
 			verdicts := map[string]string{}
 			for _, pattern := range r.UnknownRegexes {
-				verdicts[pattern] = c.RegexErrors[pattern]
+				verdicts[pattern] = c.RegexErrors[pattern] // "" means that the regex is valid
 			}
 			b.LearnRegexes(verdicts)
 			r = b.Build(s, Now())

@@ -1,5 +1,7 @@
 // Package call has the code that filters share to send their own requests to a Gateway API backend, such as a mirror or an
 // authentication server.
+//
+// A call that needs HTTP/2 or TLS is forwarded through a "profile": a set of proxy directives with its own location in nginx.conf.
 package call
 
 import (
@@ -45,7 +47,7 @@ func FromRule(r *filter.Rule, ref gatewayv1.BackendObjectReference) Call {
 
 // ApplyEarlierFilters records the header edits and the path rewrite of the filters that precede this call.
 func (c *Call) ApplyEarlierFilters(before []model.Filter) {
-	edited, _ := model.FilterOf[headers.Request](before)
+	edited, _ := model.FilterOf[headers.Request](before) // has no edits if there is no such filter
 	c.After += len(edited.List)
 	if rewritten, found := model.FilterOf[rewrite.Filter](before); found && c.Path == nil {
 		c.Path = &rewritten.Path
@@ -65,6 +67,7 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	}
 	http2 := c.Callee.HTTP2 || protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS
 	backendTLS := filter.Or(settings.Delivery, model.Delivery{}).TLS // nil for a cleartext backend
+	// ShareTLS pushes the TLS settings to the proxy once for all routes, and returns their name. The name is "" for nil.
 	c.To.TLS = delivery.ShareTLS(env, backendTLS)
 	// nginx speaks HTTP/2 to backends only through its gRPC module, so the gRPC protocols stand for any HTTP/2.
 	switch {
@@ -75,7 +78,7 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	case c.To.TLS != "":
 		protocol = model.ProtocolHTTPS
 	default:
-		return nil
+		return nil // cleartext HTTP/1.1 needs no profile
 	}
 	c.To.Profile = profile(protocol).Name()
 	c.To.HTTP2 = &http2
@@ -93,6 +96,7 @@ func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Targ
 }
 
 // Authorities reads the CA certificates for Verified from a ConfigMap's key ca.crt. It returns nil if ref is empty.
+// setting is the field that holds ref, for error messages.
 func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte, error) {
 	const key = "ca.crt"
 	if ref.Name == "" {
@@ -113,7 +117,7 @@ func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte,
 // VerifiedProfile returns the profile that the targets from Verified use.
 func VerifiedProfile() model.Profile { return profile(model.ProtocolHTTPS) }
 
-// Profiles returns the profiles (sets of nginx proxy settings) through which nginx forwards calls that need HTTP/2 or TLS.
+// Profiles returns the profiles through which nginx forwards calls that need HTTP/2 or TLS.
 func Profiles() []model.Profile {
 	return []model.Profile{profile(model.ProtocolGRPC), profile(model.ProtocolHTTPS), profile(model.ProtocolGRPCS)}
 }
@@ -131,7 +135,8 @@ func profile(p model.Protocol) model.Profile {
 	}
 }
 
-// Describe lists the call's settings, each prefixed with the filter's name.
+// Describe lists the call's settings, each prefixed with the filter's name. Add lists a value that the user has written, with its
+// default as the last argument. Derived lists a value that headgate has computed.
 func (c Call) Describe(name string) filter.Settings {
 	httpVersion := "HTTP/1.1"
 	if c.To.HTTP2 != nil && *c.To.HTTP2 {

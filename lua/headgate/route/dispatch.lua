@@ -35,7 +35,11 @@ function _M.new(context)
         return (gsub(text, "%$host", function() return get("host") end))
     end
 
-    --- @tparam string|nil target the path and query for the backend; nil lets nginx build them
+    --- Dispatch the current request. If this function does not move it to another location, the current location proxies it.
+    -- @tparam table route the matched route; `route.profile` is nil for the default profile
+    -- @tparam table upstream the chosen backend; `upstream.runtime` is its load-balancing state
+    -- @tparam string upstream_id the ID of that upstream
+    -- @tparam string|nil target the path and query for the backend; nil lets nginx build them
     -- @tparam table|nil r the request object of the route's filters; nil if the route has no filters
     -- @tparam string|nil policy the encoded backend settings, such as timeouts and retries; see balancer.lua
     -- @tparam boolean|nil single_use true if the backend connection must not be reused
@@ -57,8 +61,9 @@ function _M.new(context)
         end
         local profile = route.profile
         -- Right after a reload, a route may still name a profile that nginx.conf no longer has. Use the default profile then,
-        -- unless the route needs another backend protocol (route.pool).
-        if profile and not r and not profiles[profile] then
+        -- unless the route needs another backend protocol. Such a route has its own connection pool, for example route.pool = "_grpc".
+        local already_in_location = r -- a request with filters has moved to its profile's location before the filters ran
+        if profile and not already_in_location and not profiles[profile] then
             if route.pool then
                 return respond(503, "not-loaded")
             end
@@ -69,9 +74,9 @@ function _M.new(context)
         local has_limits = limited and upstream.runtime.bounded
         local single_use_pool = has_limits and single_use and limited.pool(route)
         local pool = single_use_pool or pool_for(upstream, route.pool)
-        set("hg_pool", proxy_pass(pool, target))
-        if r then
-            return -- a request with filters is in its location already
+        set("hg_pool", proxy_pass(pool, target)) -- the proxy_pass directive in nginx.conf reads $hg_pool
+        if already_in_location then
+            return
         end
         if location_suffix then
             profile = (profile or DEFAULT_PROFILE) .. location_suffix

@@ -9,8 +9,7 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// exemplarsPerGeneration is the number of exemplars at which the current map becomes the previous map, and the previous map is
-// discarded. Two full maps take about 8 MiB.
+// exemplarsPerGeneration limits the size of each of the two maps in Exemplars. Two full maps take about 8 MiB.
 const exemplarsPerGeneration = 16384
 
 // Exemplar links a bucket of the request duration histogram to the trace of one request in that bucket. Only requests whose spans were
@@ -26,12 +25,14 @@ type bucketKey struct {
 	bucket int
 }
 
-// Exemplars holds the newest Exemplar for each route and histogram bucket.
+// Exemplars holds the newest Exemplar for each route and histogram bucket. It limits its memory with two generations: when the map
+// current is full, it replaces the map previous, and a new current map starts empty.
 type Exemplars struct {
 	lock              sync.Mutex
 	current, previous map[bucketKey]Exemplar
 }
 
+// addExemplars makes each traced request in records the exemplar of its route and bucket.
 func (exemplars *Exemplars) addExemplars(records []*record) {
 	exemplars.lock.Lock()
 	defer exemplars.lock.Unlock()
@@ -42,8 +43,9 @@ func (exemplars *Exemplars) addExemplars(records []*record) {
 		if exemplars.current == nil || len(exemplars.current) >= exemplarsPerGeneration {
 			exemplars.current, exemplars.previous = map[bucketKey]Exemplar{}, exemplars.current
 		}
-		key := bucketKey{traffic.ParseLabel(r.MetricsLabel), traffic.Bucket(r.Seconds)}
-		exemplars.current[key] = Exemplar{hex.EncodeToString(r.traceID), max(0, r.Seconds), r.timeAt(r.Micros)}
+		key := bucketKey{route: traffic.ParseLabel(r.MetricsLabel), bucket: traffic.Bucket(r.Seconds)}
+		endTime := r.timeAt(r.Micros) // the request's start plus its duration in microseconds
+		exemplars.current[key] = Exemplar{TraceID: hex.EncodeToString(r.traceID), Seconds: max(0, r.Seconds), Time: endTime}
 	}
 }
 

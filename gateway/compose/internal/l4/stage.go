@@ -8,14 +8,15 @@ import (
 	"headgate/gateway/forward"
 )
 
-// Stage is the build stage for streams, which are forwarded TCP and UDP ports. It keeps the streams of the previous build.
+// Stage is the build stage for streams, which are forwarded TCP and UDP ports. A build turns Kubernetes objects into the
+// gateway's configuration, and runs in several stages.
 type Stage struct {
-	*core.State
-	upstreams *upstream.Stage
-	ingresses *ingresshost.Stage
-	placement *placement.Stage
+	*core.State                    // the data that all stages share
+	upstreams   *upstream.Stage    // turns Services into lists of endpoints
+	ingresses   *ingresshost.Stage // provides the Ingress hosts with TLS passthrough
+	placement   *placement.Stage   // knows on which addresses and ports Gateways and LoadBalancer Services listen
 
-	built          streamOutputs
+	built          streamOutputs                   // the streams of the last build
 	directVerdicts map[forward.Key]forward.Verdict // results of the probes for direct server return
 }
 
