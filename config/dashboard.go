@@ -54,7 +54,7 @@ func (d Dashboard) Host() string {
 }
 
 // validateDashboard validates the section and normalizes d.URL. The listener must be on a loopback address, because it receives
-// credentials and has no TLS.
+// credentials and has no TLS. Each mistake is recorded under its configuration key, and the validation continues.
 func (checker *checker) validateDashboard(d *Dashboard) {
 	switch a, err := netip.ParseAddrPort(d.Listen); {
 	case d.Listen == "":

@@ -30,7 +30,8 @@ type Exception struct {
 }
 
 // readException validates an entry, converts it to the form that is sent to nginx, and appends it to p.Exceptions.
-// Like the other functions in this file, it reports mistakes to block.
+// Like the other functions in this file, it reports mistakes to block, which is the current position in the policy.
+// For example, block.Refuse(".path", ...) records a problem with the entry's path, and sets block.Invalid.
 func (p *Policy) readException(block *filter.Block, e Exception) {
 	e.Host = readHost(block, e.Host)
 	if e.Path != "" {
@@ -52,8 +53,10 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(block, e.Clients); networks != nil {
-		// The field From limits the exception to these client IPs. During an upgrade, an nginx worker of release 0.3 ignores From, and would
-		// exempt all clients. So the real methods go into From, and converted.Methods gets a method that no request has.
+		// The field From limits the exception to these client IPs. The list of networks is sent separately, and From refers to its name.
+		//
+		// During an upgrade, an nginx worker of release 0.3 ignores From, and would exempt all clients. To make such a worker fail closed,
+		// converted.Methods gets a method that no request has, and the real methods go into From.
 		converted.Methods = []string{filter.NoMethod}
 		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)
@@ -82,8 +85,9 @@ func readExemptClients(block *filter.Block, entries []string) *model.IPAllowList
 	if block.Invalid {
 		return nil
 	}
-	networks := model.NewIPAllowList(prefixes, nil)
-	if networks == nil { // a nil list would allow every address
+	networks := model.NewIPAllowList(prefixes, nil) // no networks are denied
+	// The result is nil if the prefixes cover every address, as 0.0.0.0/0 and ::/0 together do.
+	if networks == nil {
 		block.Refuse(".clients", "the networks contain every IP address; write only those that you trust, or remove the field")
 	}
 	return networks
@@ -135,7 +139,7 @@ func rejectEmptyExceptionFields(block *filter.Block, rawExcept any) {
 // Exempts reports whether an exception covers the path regardless of the client IP. It ignores restrictions to a host or a method.
 func (p *Policy) Exempts(target string) bool {
 	return slices.ContainsFunc(p.Exceptions, func(e filter.Exception) bool {
-		// From is set if the exception is limited to some client IPs.
+		// From is set if the exception is limited to some client IPs. The added slashes make /health cover /health/live, but not /healthy.
 		return e.From == nil && strings.HasPrefix(target+"/", e.Path+"/")
 	})
 }

@@ -8,8 +8,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// pagePointer is the key prefix of a page, and is followed by the page's hash. A page holds consecutive rules of a large Gateway API host.
-// When one rule changes, only its page is encoded, pushed and decoded again. Pages are immutable, so a worker never sees a partial update.
+// The daemon pushes its configuration to nginx as Objects. Each Object has a key (Pointer), a JSON value (Body), and the Hash of that
+// value. A Gateway API host is normally one Object, but the rules of a large host are split into "pages" that are Objects themselves.
+// For example, a host with 1000 rules has about 30 pages. When one rule changes, only its page is encoded, pushed and decoded again.
+// Pages are immutable, so a worker never sees a partial update.
+
+// pagePointer is the start of a page's key. The page's hash follows it.
 const pagePointer = "setting/rules/"
 
 const (
@@ -21,14 +25,14 @@ const (
 	maxPageRoutes    = 256
 )
 
-// IsPage reports whether a key belongs to a page. Describe shows pages as a part of their host.
+// IsPage reports whether a key belongs to a page.
 func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pagePointer) }
 
 // page is a sequence of routes together with its encoding. A rule usually is one route. A rule with weighted backends may be several
 // adjacent routes, called variants, which always stay on the same page.
 type page struct {
 	routes  []*model.Route
-	full    bool      // it would end here even if more routes followed
+	full    bool      // the page would end here even if more routes followed
 	objects []*Object // usually one; a page above MaxValueBytes is split into several
 }
 
@@ -39,13 +43,13 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 // so those routes are encoded only once.
 type ruleEncoding struct {
 	pagesByHost pagedHosts    // the pages from earlier models; updated in place
-	names       *profileNames // a cache that the route encoder needs
+	names       *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
 	// unpaged and pages cache the results so far, keyed by their first route.
 	unpaged, pages map[*model.Route]*page
 }
 
 func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
-	return ruleEncoding{paged, names, map[*model.Route]*page{}, map[*model.Route]*page{}}
+	return ruleEncoding{pagesByHost: paged, names: names, unpaged: map[*model.Route]*page{}, pages: map[*model.Route]*page{}}
 }
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
@@ -92,7 +96,7 @@ func (e ruleEncoding) encodeUnpaged(routes []*model.Route) *Object {
 	return e.unpaged[first].objects[0]
 }
 
-// firstPage returns the first page of some routes.
+// firstPage returns the first page of routes, with its encoding. It reuses the page if another host of this model has the same one.
 func (e ruleEncoding) firstPage(routes []*model.Route) *page {
 	p := e.pages[routes[0]]
 	if !p.isFirstPageOf(routes) {
@@ -120,13 +124,13 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 	return p.full && !continuesLastRule
 }
 
-// cutPage returns the first page of routes. It never separates the variants of a rule, which are its routes for weighted backends.
+// cutPage finds the end of the first page of routes, and returns that page without encoding it. It never separates the variants of a rule.
 func cutPage(routes []*model.Route) *page {
 	n := 0
 	full := false
 	for n < len(routes) && !full {
 		r := routes[n]
-		n += variantCount(routes[n:])
+		n += variantCount(routes[n:])                                          // advance past all routes of r's rule
 		ruleText := r.Source.Name + r.Match.Path.Value + r.Match.When.String() // the object's name, the path and the conditions
 		isBoundary := crc32.ChecksumIEEE([]byte(ruleText))%averagePageRules == 0
 		full = isBoundary || n >= maxPageRoutes

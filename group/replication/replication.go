@@ -37,7 +37,8 @@ type Proxy interface {
 	TakeRecords(ctx context.Context) (records []byte, dropped uint64, err error)
 	// PutRecords applies another host's records. hosts is the number of hosts that currently share their counts.
 	PutRecords(ctx context.Context, records []byte, hosts int) error
-	// ListRecords returns one page of quota counts and ticket keys. See request and response for the parameters.
+	// ListRecords returns one page of quota counts and ticket keys. cursor is the result next of the previous page, or "" for the first.
+	// An "origin" is the ID under which one proxy counts quotas. skip lists origins to leave out, and the result origin is this proxy's.
 	ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error)
 }
 
@@ -63,6 +64,12 @@ type Statistics struct {
 }
 
 // Replicator sends and receives records for the local host. It is safe for concurrent use.
+//
+// Each other host is a member, with one goroutine that sends the messages in its outbox, and one that pulls its records. The
+// Replicator wakes them through three channels of the member. wakeup.Send never blocks, even if the channel is nil.
+//   - recordsMissed: the member has missed records of this host, and must be told so.
+//   - pullNeeded: this host has missed records of the member, and must fetch them.
+//   - reachable: the member has contacted this host, so a failed send can be retried immediately.
 type Replicator struct {
 	cfg Config
 
@@ -114,7 +121,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 		if records, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
 			list := parseRecords(records)
 			if time.Since(lastPolledAt) > 2*idleInterval { // after a gap in polling, the rate records may be stale
-				list = slices.DeleteFunc(list, func(r record) bool { return r.kind == kindRate })
+				list = slices.DeleteFunc(list, func(rec record) bool { return rec.kind == kindRate })
 			}
 			lastPolledAt = time.Now()
 			r.enqueue(&queue, list, dropped)

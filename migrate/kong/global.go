@@ -11,9 +11,10 @@ import (
 // addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global
 // plugins. Routes that are added after the migration need these checks too. Each check is added to an installation, which is one Kong
 // controller with its Ingress classes. A Check without a Policy records that the check exists, but cannot be enforced on the Gateway.
+// The Gateway then rejects requests for hosts that have no route yet. Check.From is the input field that the check comes from.
 func (c *converter) addGatewayWideChecks(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
-		firstKnownClass := cmp.Or(c.classes...)
+		firstKnownClass := cmp.Or(c.classes...) // "" if there is none
 		class := cmp.Or(firstKnownClass, defaultClass)
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
@@ -29,12 +30,13 @@ func (c *converter) addGatewayWideChecks(rules []*rule) {
 // their own policies, because those combine global and route plugins, such as a global key-auth with the route's acl.
 func (c *converter) addGlobalPluginChecks(installation *framework.Installation, rules []*rule) {
 	// Findings about the placeholder are not reported, because it is not part of the input.
-	source := framework.NewObject("", framework.Map{}, "")
+	source := framework.NewObject("", framework.Map{}, "") // an empty manifest without a file or a namespace
 	placeholder := &rule{
 		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(installation.Scope.Classes...),
 		reportField: source.Field,
 		plugins:     map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
 	}
+	// Keep only the global plugins that can reject a client, such as key-auth.
 	accessPlugins := slices.DeleteFunc(placeholder.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
 	if len(accessPlugins) == 0 {
 		return
@@ -48,7 +50,7 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 		return
 	}
 	// A Gateway cannot enforce the plugins in these three cases either.
-	combinationFails := source.Closes()
+	combinationFails := source.Closes()                  // each plugin was converted, but the placeholder as a whole fails closed
 	redirects := placeholder.plugins["redirect"] != nil  // only a route's rule can redirect
 	respondsItself := placeholder.spec["respond"] != nil // a route's own fixed response would override this one
 	if combinationFails || redirects || respondsItself {
@@ -60,8 +62,10 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 		return
 	}
 	check := &framework.Check{From: accessPlugins[0].Field}
-	for _, o := range accessPlugins { // Every call returns the same policy, and links one more plugin to it.
-		check.Policy = c.PolicyIn("", o.Field, "kong-global", placeholder.spec)
+	// Create the EdgePolicy "kong-global". Every call of PolicyIn returns that same policy, and records one more plugin as its source.
+	const noNamespace = ""
+	for _, o := range accessPlugins {
+		check.Policy = c.PolicyIn(noNamespace, o.Field, "kong-global", placeholder.spec)
 	}
 	// List the existing rules whose own policies already contain all these plugins.
 	globalKinds := slices.Collect(maps.Keys(placeholder.plugins))

@@ -75,14 +75,16 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 		ownedByWorker bool
 	}
 	folders := []folder{
-		{"stateDir", c.StateDir, 0o750, false},
-		{"runtimeDir", c.RuntimeDir, 0o755, false}, // the workers must be able to traverse it
-		{"runtimeDir", p.Lua, 0o755, false},
-		{"runtimeDir", p.ProxyDir, 0o750, true}, // nginx makes its sockets world-writable: the folder protects them
-		{"runtimeDir", p.Temp, 0o700, true},
+		{key: "stateDir", path: c.StateDir, mode: 0o750},
+		{key: "runtimeDir", path: c.RuntimeDir, mode: 0o755}, // the workers must be able to traverse it
+		{key: "runtimeDir", path: p.Lua, mode: 0o755},
+		// nginx makes its sockets world-writable, so their folder has to protect them.
+		{key: "runtimeDir", path: p.ProxyDir, mode: 0o750, ownedByWorker: true},
+		{key: "runtimeDir", path: p.Temp, mode: 0o700, ownedByWorker: true},
 	}
 	if c.Proxy.Mode == config.External {
-		folders = append(folders, folder{"stateDir", p.Bodies, 0o750, true}) // for a managed proxy, PlaceBodies creates it
+		// nginx buffers request bodies in this folder. For a managed proxy, Prepare creates it by calling PlaceBodies.
+		folders = append(folders, folder{key: "stateDir", path: p.Bodies, mode: 0o750, ownedByWorker: true})
 	}
 	for _, f := range folders {
 		if err := os.MkdirAll(f.path, f.mode); err != nil {
@@ -177,6 +179,7 @@ func NginxSearch(c config.Config) nginxproc.Search {
 }
 
 // Prepare creates the files that nginx needs before it can start: folders, the default certificate and the Lua code.
+// The returned Machine describes those files and the nginx installation.
 func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now time.Time) (Machine, error) {
 	var m Machine
 	var err error
@@ -189,6 +192,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 	if m.Certificate, err = defaultcert.Ensure(c.StateDir, now); err != nil {
 		return m, err
 	}
+	// Create the file through which nginx passes its error messages about requests to the daemon.
 	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 		return m, err
 	}
@@ -201,6 +205,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 	if err := lua.Write(p.Lua); err != nil {
 		return m, err
 	}
+	// Record the path of the chosen nginx binary for NginxSearch.
 	if err := statefile.Write(p.Binary, []byte(installation.Binary+"\n"), 0o644); err != nil {
 		return m, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
 	}
@@ -209,6 +214,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 	m.LuaPath = installation.LuaPath
 	m.LuaCPath = installation.LuaCPath
 	m.Version = installation.Version
+	// Join the two paths with a colon. Trim removes the colon if a variable is unset.
 	m.CAPaths = strings.Trim(os.Getenv("SSL_CERT_FILE")+":"+os.Getenv("SSL_CERT_DIR"), ":")
 	m.LuaDir = lua.Dir(p.Lua)
 	m.LuaBuild = lua.Build()

@@ -1,17 +1,17 @@
 --- Records when each peer (endpoint) was added to an upstream with slow start, which ramps up a new peer's traffic gradually.
 -- The worker that receives the configuration push records the time for all workers. The other workers decode an upstream only
 -- on demand, and by then could not tell the new peers from the old ones.
-local key = require("headgate.upstream.ejections").key
+local peer_key = require("headgate.upstream.ejections").key
 
 local _M = {}
 
 local function added_key(id, address)
-    return "new/" .. key(id, address)
+    return "new/" .. peer_key(id, address)
 end
 
---- Record the peers that a push adds.
--- @tparam table dict shared
--- @tparam string id of the upstream
+--- Record the peers that a push adds. Each entry holds the current time, and expires when the peer's slow start is over.
+-- @tparam table dict the shared dict for the state of peers
+-- @tparam string id the upstream's ID, such as "shop/web/80"
 -- @tparam table before the decoded upstream that is replaced
 -- @tparam table after the new version of the upstream, which has slowStartMs
 -- @tparam number now monotonic seconds
@@ -40,11 +40,11 @@ end
 --   dict    the shared dict for the state of peers
 --   decode  decodes JSON
 --   now     function() returns monotonic seconds
--- @treturn function function(pointer, old_hash, new_hash). pointer is the object's key, such as "upstream/shop/web/80",
+-- @treturn function function(object_key, old_hash, new_hash). An object_key looks like "upstream/shop/web/80",
 --   and the hashes identify its old and new JSON bodies.
 function _M.push_observer(deps)
-    return function(pointer, old_hash, new_hash)
-        local id = pointer:match("^upstream/(.+)$")
+    return function(object_key, old_hash, new_hash)
+        local id = object_key:match("^upstream/(.+)$")
         local body = id and deps.state:get("body/" .. new_hash)
         -- A plain text search avoids decoding the upstreams that have no slow start.
         if body and body:find('"slowStartMs"', 1, true) then

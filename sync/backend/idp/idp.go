@@ -39,8 +39,11 @@ const (
 type Cache struct {
 	file string
 	log  *slog.Logger
-	// Signals with capacity 1: known has changed, wanted has changed, and the file must be written.
-	changed, wake, unsaved chan struct{}
+
+	// These channels are wake-up signals with capacity 1.
+	changed chan struct{} // the map known has changed
+	wake    chan struct{} // the map wanted has changed
+	unsaved chan struct{} // the file must be written
 
 	mu        sync.Mutex                 // guards the fields below
 	shared    []*model.Shared            // argument of the last Want, to detect changes
@@ -165,7 +168,8 @@ func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 	}
 }
 
-// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Other changes of
+// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Fetch.Servers
+// gives each server of the provider either an Upstream to connect to or a RefusalReason, such as a forbidden address. Other changes of
 // Servers are caused by a fetch itself, and must not trigger another fetch.
 func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {

@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	// faultWindow is how long after a connection fault a mass deletion is suspicious. The effects of a fault arrive with later lists.
+	// faultWindow is how long after a connection fault a mass deletion is suspicious. A client lists all objects again after a
+	// fault, so the objects may vanish only some time later.
 	faultWindow = 30 * time.Second
 	// checkpointsPerWindow limits how many earlier snapshots are kept for comparison within Limits.Window.
 	checkpointsPerWindow = 5
 )
 
-// Limits define a mass deletion, and how long it is held back.
+// Limits define a mass deletion, and how long it is held back. Controllers, Gateways and Class select the routes that are counted.
 type Limits struct {
 	// Share is a percentage (1–100). A mass deletion removes more than this share of one count, such as the routes. 0 means 50.
 	Share int
@@ -114,7 +115,7 @@ type Filter struct {
 	// The input: the source's most recent snapshot.
 	latest       *snapshot.Snapshot
 	sourceSizes  Sizes
-	inputCounter counter
+	inputCounter counter // computes sourceSizes
 
 	// The output: the input plus the held objects.
 	served        *snapshot.Snapshot // nil until the first snapshot is served
@@ -124,7 +125,7 @@ type Filter struct {
 	checkpoints   []checkpoint // recent outputs, oldest first
 
 	// The current hold.
-	heldByKind      []heldSet
+	heldByKind      []heldSet // one set for each Kubernetes kind
 	sizesBeforeLoss Sizes
 	holdReason      string // why the loss is suspicious
 	lastRelease     ReleaseReason
@@ -203,7 +204,8 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 		case now.Sub(f.withheldSince) >= f.limits.Hold:
 			f.lastRelease = TimeOver
 		case !f.remembered.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
-			// A second listing confirms the loss. That is not enough for a total loss, which waits for the timeout or the administrator.
+			// A second listing confirms the loss. That is not enough for a total loss, in which all Ingress routes, all Gateway routes or
+			// all endpoints are gone. A total loss waits for the timeout or the administrator.
 			f.lastRelease = Confirmed
 		default:
 			return nil // Keep withholding.
@@ -226,6 +228,7 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
 func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
 	heldBefore := f.heldCount()
+	// Clip makes append copy the slice, so the array behind f.checkpoints stays unchanged.
 	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{served: f.served})
 	for _, earlier := range recentOutputs {
 		for _, held := range f.heldByKind {
@@ -254,7 +257,7 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 	_, last := f.lossTimes()
 	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, last)
 	keep := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.Hold }
-	returned, dropped := 0, 0
+	returned, dropped := 0, 0 // the objects that are back in s, and the objects that now count as deleted
 	for _, held := range f.heldByKind {
 		kindReturned, kindDropped := held.release(s, keep)
 		returned += kindReturned

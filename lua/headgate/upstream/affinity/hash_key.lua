@@ -21,10 +21,11 @@ local VARIABLES = {
 --- Create a key builder. It raises an error for an unknown kind of part.
 -- @tparam table parts a list of {kind, name}. The kinds are "literal", "variable", "header", "cookie" and "argument".
 -- @tparam function get reads an nginx variable; see variable.lua
--- @tparam boolean|nil always true builds a key even if all of its variables are empty
+-- @tparam boolean|nil allow_empty true builds a key even if all of its variables are empty
 -- @treturn table with read()
-function _M.new(parts, get, always)
-    local self = { get = get, count = #parts, literals = {}, variables = {}, always = always }
+function _M.new(parts, get, allow_empty)
+    -- Part number i is stored either in literals[i] or, as the name of an nginx variable, in variables[i].
+    local self = { get = get, count = #parts, literals = {}, variables = {}, allow_empty = allow_empty }
     for i, part in ipairs(parts) do
         local kind, name = part[1], part[2]
         if kind == "literal" then
@@ -42,17 +43,18 @@ local key_buffer = buffer.new()
 
 --- Build the key of the current request.
 -- @return a string, or a span (a view of bytes, see ffi/span.lua) that is valid until the next call;
---   nil if all variables are empty and `always` is not set
+--   nil if all variables are empty and `allow_empty` is not set
 function _M:read()
-    local get, variables, has_key = self.get, self.variables, self.always
+    local get, variables = self.get, self.variables
     -- A key that consists of one variable needs no concatenation.
     if self.count == 1 and variables[1] then
         local value = get(variables[1], span.of) -- span.of avoids copying the value into a string
         if value and #value > 0 then
             return value
         end
-        return self.always and "" or nil
+        return self.allow_empty and "" or nil
     end
+    local has_key = self.allow_empty
     key_buffer:reset()
     for i = 1, self.count do
         local value

@@ -7,6 +7,7 @@ local _M = {}
 local mt = { __index = _M }
 
 -- Create the algorithm for a list of peers. options.load(peer) returns the number of requests in flight to a peer.
+-- The second parameter of every algorithm's `new` is the instance that it replaces. Neither p2c nor weighted_random needs it.
 function _M.new(peers, _, options)
     return setmetatable({
         peers = peers, random_picker = weighted_random.new(peers, nil, options), load = options.load,
@@ -21,7 +22,8 @@ function _M:pick(ctx)
     if not second then
         return first
     end
-    -- Compare load / weight by cross-multiplying. During slow start, `share` reduces a peer's weight.
+    -- Pick the second peer if its load / weight is lower. Both sides are multiplied by both weights, which avoids the divisions.
+    -- While a new peer is ramping up (slow start), `share` is the fraction of its weight that counts.
     if load(second) * first.weight * (first.share or 1) < load(first) * second.weight * (second.share or 1) then
         return second
     end
