@@ -82,6 +82,7 @@ func startTunedHAProxy3(ctx context.Context, target side) (worker, error) {
 	return startHAProxyWith(ctx, target, haproxyTuning, command...)
 }
 
+// haproxy3Command returns the command line that runs HAProxy from unpacked Debian 13 packages. It downloads them if necessary.
 func haproxy3Command(ctx context.Context) ([]string, error) {
 	tree, err := debian.Tree(ctx, debian.Unpacked, "haproxy")
 	if err != nil {
@@ -92,7 +93,7 @@ func haproxy3Command(ctx context.Context) ([]string, error) {
 
 // downloadHAProxy3 downloads Debian 13's HAProxy if this run needs it. It must be called before the benchmark isolates its network.
 func downloadHAProxy3(ctx context.Context, opts options) error {
-	if !opts.runsRow(haproxy3Row) {
+	if !opts.runsRow(haproxy3Row) { // a row is one comparison in the table of results
 		return nil
 	}
 	_, err := haproxy3Command(ctx)
@@ -100,11 +101,15 @@ func downloadHAProxy3(ctx context.Context, opts options) error {
 }
 
 // startHAProxyWith writes a configuration that serves the target's site, and runs the command. settings goes into the section "global".
+//
+// target is one of the two compared proxies, and target.site is the workload. Its fields hosts, upstreams and endpoints are counts.
+// Host i is named h<i>.test, upstream u becomes the backend s<u>, and its endpoints become the servers p0, p1, and so on.
 func startHAProxyWith(ctx context.Context, target side, settings string, command ...string) (worker, error) {
 	var b strings.Builder
-	files := stringMap{}
+	files := stringMap{} // file contents by path
 	if id := target.site.tls; id != nil {
 		files["certificates/h0.pem"] = string(id.certificate) + string(id.key)
+		// If the site has one certificate chain per host, these replace the shared certificate above.
 		for i, chain := range target.site.chains {
 			files[fmt.Sprintf("certificates/h%d.pem", i)] = string(chain.Certificates) + string(chain.Key)
 		}
@@ -134,6 +139,7 @@ func startHAProxyWith(ctx context.Context, target side, settings string, command
 			return worker{}, fmt.Errorf("receive the log of HAProxy: %w", err)
 		}
 	}
+	// -db keeps HAProxy in the foreground, and -C sets its working directory.
 	p, err := target.startProcess(ctx, append(command, "-db", "-C", dir, "-f", "haproxy.cfg")...)
 	w := singleProcessWorker(p)
 	w.accessLog = log

@@ -16,8 +16,8 @@ import (
 )
 
 // stallWatch ends an order whose challenge has failed although the CA keeps it open. RFC 8555 section 8.2 allows a CA to do that while
-// it retries. Vault retries for minutes, and step-ca never closes the challenge. acmez would poll until the order's deadline, and does
-// not report the challenge's error, so the watch reads that error from the CA's responses.
+// it retries. Vault retries for minutes, and step-ca never closes the challenge. The ACME client library, acmez, would poll until the
+// order's deadline, and does not report the challenge's error, so the watch reads that error from the CA's responses.
 type stallWatch struct {
 	timeout     time.Duration // how long a challenge may stay open after its first error
 	cancelOrder context.CancelCauseFunc
@@ -27,6 +27,8 @@ type stallWatch struct {
 	latest acme.Problem
 }
 
+// stallWatchKey is the context key of the stallWatch. The ACME client's HTTP transport finds the watch in the request's context, and
+// passes each response to inspect.
 type stallWatchKey struct{}
 
 // withStallWatch returns a context that is cancelled, with the CA's acme.Problem as its cause, when the challenge has stalled.
@@ -49,6 +51,7 @@ func (w *stallWatch) inspect(response *http.Response) {
 	}
 	const maxBytes = 64 << 10
 	head, _ := io.ReadAll(io.LimitReader(response.Body, maxBytes)) // acmez gets any read error when it reads the rest
+	// Put the bytes that were read back in front of the remaining body.
 	response.Body = struct {
 		io.Reader
 		io.Closer

@@ -25,6 +25,7 @@ type Kept struct {
 	Ports []*snapshot.ConfigMap `json:"ports,omitempty"`
 
 	// servedWithout is set if this host has already served without ever having read the ConfigMap, as releases up to 0.4 did.
+	// For such a host, a missing ConfigMap is only a warning. A new host would serve nothing until the ConfigMap exists.
 	servedWithout bool
 }
 
@@ -55,6 +56,7 @@ func Load(c config.Config) (Kept, error) {
 func (k Kept) Save(stateDir string) error { return statefile.Save(File(stateDir), k, 0o640) }
 
 // Complete returns a snapshot in which each unreadable ConfigMap of TCP or UDP ports is replaced by its last good version.
+// A snapshot holds the cluster's objects. The field Unreadable of a ConfigMap says why reading it has failed, and is otherwise "".
 func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
 	for _, kept := range k.Ports {
 		if found := s.ConfigMap(kept.Key); found != nil && found.Unreadable != "" {
@@ -72,7 +74,7 @@ func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
 func (r *applier) keepPorts(last []*snapshot.ConfigMap) {
 	completed := Kept{Ports: last}.Complete(r.snapshot)
 	r.Kept.Ports = nil
-	for _, name := range r.file.PortConfigMaps() {
+	for _, name := range r.file.PortConfigMaps() { // each "namespace/name" that headgate.yaml lists
 		key, _ := config.ParseKey(name)
 		found := completed.ConfigMap(key)
 		if found == nil || found.Unreadable != "" { // deleted, or unreadable without a last good version

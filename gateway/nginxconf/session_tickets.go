@@ -5,10 +5,11 @@ package nginxconf
 func (c conf) sharesTickets() bool { return c.inGroup && c.issuesTickets() }
 
 // issuesTickets reports whether nginx's default server issues session tickets. It must not if any virtual host verifies client
-// certificates, because older nginx versions resume those hosts' sessions in the default server. hostTLS.sessions, a suffix for the
-// name of the session cache, is empty if there is no such host.
+// certificates, because older nginx versions resume those hosts' sessions in the default server.
 func (c conf) issuesTickets() bool {
-	return c.http.TLS.SessionTickets && c.hostTLS.sessionCacheSuffix == ""
+	// The name of the session cache gets a suffix only if some virtual host verifies client certificates.
+	verifiesClientCertificates := c.hostTLS.sessionCacheSuffix != ""
+	return c.http.TLS.SessionTickets && !verifiesClientCertificates
 }
 
 // writeTicketSettings adds the ticket lifetime to the Lua configuration table in nginx.conf.

@@ -8,20 +8,21 @@ import "headgate/gateway/model"
 // An existing companion stays needed until a pod responds directly. So it is not deleted while the Service is scaled to zero or the
 // cluster is down.
 func (t *Table) NeedsCompanion(b *Backend) bool {
-	hasOwnNodePort := b.NodePort != 0 && !b.Companion
+	hasCompanion := b.Companion // if so, b.NodePort belongs to the companion
+	hasOwnNodePort := b.NodePort != 0 && !hasCompanion
 	if hasOwnNodePort || b.Mode == model.ReachPod { // ReachPod allows only pod IPs
 		return false
 	}
 	podReachable := false
 	for _, e := range b.Endpoints {
 		n := t.Nodes[e.Node]
-		if n == nil || n.Dead {
+		if n == nil || n.Dead { // the pod's node is unknown, or does not respond to ARP or NDP
 			continue
 		}
 		if b.Mode == model.ReachNodePort { // only NodePorts are allowed
 			return true
 		}
-		pod := t.podPeer(b, e)
+		pod := t.podPeer(b, e) // its State says whether this host can reach the pod IP
 		// If the node actively rejects the connections, the cause is a NetworkPolicy, and a NodePort would not help.
 		if pod.State == Down && !n.Rejects {
 			return true
@@ -30,6 +31,5 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 			podReachable = true
 		}
 	}
-	hasCompanion := b.Companion
 	return hasCompanion && !podReachable
 }

@@ -15,7 +15,7 @@ import (
 // Lines that describe a known fault become conditions in the gossip status instead. Similar lines are logged at most once per logInterval.
 type memberlistLogWriter struct {
 	log             *slog.Logger
-	recordCondition func(Kind, string, string) // takes the kind, the peer and the message
+	recordCondition func(kind Kind, peer, message string)
 
 	mu         sync.Mutex // guards lastLogged
 	lastLogged map[string]time.Time
@@ -85,7 +85,7 @@ func (l *memberlistLogWriter) handleAsCondition(text string) bool {
 	}
 	m := fromPattern.FindStringSubmatch(text)
 	if m == nil {
-		return strings.HasPrefix(text, "Conflicting address") // NotifyConflict reports it
+		return strings.HasPrefix(text, "Conflicting address") // memberlist also calls NotifyConflict, which reports the conflict
 	}
 	peer := hostOf(m[1])
 	switch {
@@ -111,7 +111,7 @@ func hostOf(address string) string {
 func (l *memberlistLogWriter) allowLine(text string) bool {
 	key := strings.Map(func(r rune) rune {
 		if r >= '0' && r <= '9' {
-			return -1
+			return -1 // drops the character
 		}
 		return r
 	}, text)

@@ -2,6 +2,8 @@ package framework
 
 // warnIfManaged warns if Helm or a controller manages an object that the migration copies. The copy will follow neither the next `helm
 // upgrade` nor, for example, the weights of a Flagger canary.
+//
+// Differs adds the warning to the migration report. peekText reads a field of the input without marking it as converted.
 func warnIfManaged(source *Object) {
 	const frozen = "and the copy does not follow its changes"
 	for _, owner := range source.Get("metadata.ownerReferences").Items() {

@@ -10,10 +10,16 @@ import (
 	"headgate/migrate/report"
 )
 
+// Manifests in a GitOps repository often contain variables that Flux or envsubst fills in at deployment. The migration needs valid
+// values to convert them. So a variable with an unknown value is replaced by a placeholder when a file is read, and restored in the
+// output. For example, ${LB_IP} becomes an address such as 198.18.100.101, and later ${LB_IP} again.
+
 var (
-	// variable matches ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} is an escaped, literal ${NAME}. The
-	// other patterns guess the type of a variable from its name.
-	variable    = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
+	// variable matches ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} is an escaped, literal ${NAME}.
+	// The groups are the name, the operator (":=", ":-", "=" or "-") and the default.
+	variable = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
+
+	// These patterns guess the type of a variable from its name.
 	addressName = regexp.MustCompile(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
 	networkName = regexp.MustCompile(`(?i)CIDR|SUBNET|(^|_)(NETWORK|RANGE)S?(_|$)`)
 	emailName   = regexp.MustCompile(`(?i)MAIL(_ADDRESS)?$`)
@@ -27,7 +33,8 @@ func (f *Files) placeholderFor(name string) string {
 	if name[0] <= '9' { // A name that starts with a digit is a regex group.
 		return ""
 	}
-	// Without Flux, the variable may belong to a shell or to nginx. Only upper-case names count then, and none do with KeepVariables.
+	// Without Flux, the variable may belong to a shell or to nginx. In that case, only upper-case names get a placeholder,
+	// and the option KeepVariables turns placeholders off completely.
 	mayBeForeign := f.KeepVariables || name != strings.ToUpper(name)
 	if mayBeForeign && !f.usesFlux {
 		return ""
@@ -47,21 +54,23 @@ func (f *Files) placeholderFor(name string) string {
 // formatPlaceholder returns placeholder number n. Placeholders have a fixed width, so that none is a prefix of another. The addresses
 // come from the benchmarking range of RFC 2544.
 func formatPlaceholder(name string, n int) string {
+	// Spread n over two octets of three digits each. For example, 207 gives 102 and 107.
+	thirdOctet, fourthOctet := 100+n/100, 100+n%100
 	switch {
 	case emailName.MatchString(name):
 		return fmt.Sprintf("xvar%04dx@example.com", n)
 	case networkName.MatchString(name):
-		return fmt.Sprintf("198.19.%d.%d/32", 100+n/100, 100+n%100)
+		return fmt.Sprintf("198.19.%d.%d/32", thirdOctet, fourthOctet)
 	case addressName.MatchString(name):
-		return fmt.Sprintf("198.18.%d.%d", 100+n/100, 100+n%100)
+		return fmt.Sprintf("198.18.%d.%d", thirdOctet, fourthOctet)
 	case portName.MatchString(name):
 		return fmt.Sprint(57000 + n)
 	}
 	return fmt.Sprintf("xvar%04dx", n)
 }
 
-// substitute replaces each variable by its value, its default or a placeholder. The user's values take precedence over those of the
-// deployment, and those over the values from ConfigMaps.
+// substitute replaces each variable by its value, its default or a placeholder. It looks for a value first in the user's --var flags,
+// then in deploymentValues, which come from the Flux Kustomization that deploys the file, and last in ConfigMaps.
 func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
 	return variable.ReplaceAllFunc(content, func(whole []byte) []byte {
 		parts := variable.FindSubmatch(whole)
@@ -90,7 +99,7 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 	})
 }
 
-// recordUsedPlaceholders notes the variables whose placeholders occur in a text, so that restorer can report them.
+// recordUsedPlaceholders notes the variables whose placeholders occur in a text, so that the migration report can list them.
 func (f *Files) recordUsedPlaceholders(text string) {
 	for name, placeholder := range f.placeholders {
 		if strings.Contains(text, placeholder) {
@@ -111,7 +120,7 @@ func (f *Files) variablesForPlaceholders() *strings.Replacer {
 // restorer reports the variables that stay in the output, and returns the replacer that restores them.
 func (f *Files) restorer() *strings.Replacer {
 	if len(f.variablesInOutput) > 0 {
-		f.addFinding(report.Alike,
+		f.addFinding(report.Alike, // the level for findings that need no action
 			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
 			strings.Join(sortedKeys(f.variablesInOutput), ", "))
 	}

@@ -24,8 +24,9 @@ return function(interface, exports, open_table, open_reserve)
     -- Each *_SHARE is a fraction of the worker's connection limit. Closing must start well below 15/16: from there on,
     -- nginx closes clients that have sent nothing yet, even if it has only just accepted them.
     local START_SHARE = 7 / 8
-    -- In a worker with fewer than 512 connections, that leaves too little room for a burst of new
-    -- clients. So a flood of slow connections is closed earlier there.
+    -- In a worker with fewer than 512 connections, the gap between 7/8 and 15/16 is too small for a burst of new clients. During a flood
+    -- of slow connections, closing therefore starts BURST connections below nginx's threshold, but never below EARLIEST_SHARE.
+    -- For example, with a limit of 256, closing normally starts at 224 connections, and during a flood at 240 - 32 = 208.
     local NGINX_CLOSES_SHARE = 15 / 16
     local EARLIEST_SHARE = 3 / 4
     local BURST = 32
@@ -35,6 +36,7 @@ return function(interface, exports, open_table, open_reserve)
     local CANDIDATES_LIFETIME_MS = 10000
     -- A candidate that is receiving a request expires sooner, because close() cannot detect that an HTTP/2 upload has since finished.
     local RECEIVING_LIFETIME_MS = 1000
+    local RESCAN_SHARE = 1 / 256 -- after a scan without candidates, wait for this many calls of make_room() before scanning again
     local SAMPLE_SIZE = 128
     local USUAL_HEADER_TIMEOUT_MS = 60000
     local SHUT_RDWR = 2
@@ -60,8 +62,8 @@ return function(interface, exports, open_table, open_reserve)
     local next_candidate = 1
     local listed_at = 0
     local calls_since_listing = 0
-    local slow_clients = {} -- the client IPs that had too many slow connections at the last listing
-    local closed_tls = {} -- for each of them, the TLS connections that were closed in this period
+    local slow_clients = {} -- the number of slow connections of each client IP that had too many at the last listing
+    local closed_tls = {} -- by client IP, the number of TLS connections that were closed in this period
     local period_end = 0
 
     local function has_timer(event)
@@ -87,6 +89,7 @@ return function(interface, exports, open_table, open_reserve)
             table.insert(sample, numbers[i])
         end
         table.sort(sample)
+        -- Each sampled number stands for `step` numbers. If the sample has no such index, as for a count of 0, nothing is selected.
         local largest = sample[math.ceil(count / step)] or -math.huge
         local result = {}
         for _, number in ipairs(numbers) do
@@ -103,6 +106,7 @@ return function(interface, exports, open_table, open_reserve)
         local keys = {}
         for i, slot in ipairs(slots) do
             -- Pack the remaining time and the slot into one number, because numbers sort much faster than tables.
+            -- With 1000 slots, 25 ms left in slot 7 gives 25007. The modulo below recovers the slot.
             keys[i] = time_left(slot) * connections.slots + slot
         end
         local count = math.min(#keys - spared, connections.limit - start_at)
@@ -132,7 +136,7 @@ return function(interface, exports, open_table, open_reserve)
         end
         add_candidates(census.excess, spared)
         if #candidates == 0 then
-            add_candidates(census.pooled, 0)
+            add_candidates(census.pooled, 0) -- spare none
             add_candidates(census.incomplete, spared)
         end
     end
@@ -143,6 +147,7 @@ return function(interface, exports, open_table, open_reserve)
         c.read.handler(c.read)
     end
 
+    -- c.ssl covers two pointers of nginx's connection, which are both NULL until a TLS handshake begins.
     local function has_tls(c)
         return c.ssl[0] ~= nil or c.ssl[1] ~= nil
     end
@@ -208,6 +213,7 @@ return function(interface, exports, open_table, open_reserve)
     end
     jit.off(close_idle_clients) -- closing may call back into Lua, which is forbidden from compiled code
 
+    --- Close candidates until the number of busy connections is back at the threshold. Scan for new candidates when necessary.
     local function make_room()
         if connections.limit < connections.slots then
             close_idle_clients()
@@ -217,7 +223,7 @@ return function(interface, exports, open_table, open_reserve)
         end
         -- If the last scan found nothing, the worker is full of useful work. Do not scan again for every new connection.
         calls_since_listing = calls_since_listing + 1
-        local may_search = #candidates > 0 or calls_since_listing > connections.limit / 256
+        local may_search = #candidates > 0 or calls_since_listing > connections.limit * RESCAN_SHARE
         local first = candidates[next_candidate]
         local lifetime = CANDIDATES_LIFETIME_MS
         if first and first.kind == "receiving" then
@@ -260,6 +266,8 @@ return function(interface, exports, open_table, open_reserve)
     end
     jit.off(on_accept) -- LuaJIT forbids compiled code to call a C function that may call back into Lua
 
+    -- Replaces the accept handler on the control socket, through which the daemon talks to nginx. reserve.make_room() frees a file
+    -- descriptor for the waiting connection, and returns false if it has closed that connection instead.
     local function on_control_accept(event)
         safely(make_room)
         if reserve.make_room() then
@@ -276,6 +284,7 @@ return function(interface, exports, open_table, open_reserve)
     -- Their Lua phase cannot close connections directly, because closing may itself run Lua code.
     exports.schedule = function()
         if not has_timer(timer) then
+            -- Add the event to nginx's timer tree, with a deadline (the key) of now.
             timer.flags = C.HEADGATE_TIMER_SET
             timer.timer.key = C.ngx_current_msec
             C.ngx_rbtree_insert(C.ngx_event_timer_rbtree, timer.timer)
@@ -284,6 +293,8 @@ return function(interface, exports, open_table, open_reserve)
 
     --- Hook into every listening socket. Returns the number of busy connections above which
     -- closing starts.
+    -- @param shape the measured sizes and offsets of the connection table in this nginx build
+    -- @param trusted a C string with the CIDRs of the trusted proxies, which may have any number of slow connections
     exports.install = function(shape, trusted)
         connections = open_table(shape, ffi.string(trusted))
         start_at = math.floor(connections.limit * START_SHARE)

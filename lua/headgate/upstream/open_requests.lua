@@ -24,7 +24,8 @@ local function is_stream(request, kind)
         return true
     end
     local content_type = proxied.variable(request, "sent_http_content_type") or ""
-    return content_type:lower():match("^[^;%s]*") == "text/event-stream"
+    local media_type = content_type:lower():match("^[^;%s]*") -- without parameters such as "; charset=utf-8"
+    return media_type == "text/event-stream"
 end
 
 --- Create the scanner of a worker.
@@ -37,8 +38,10 @@ end
 -- @treturn table with tick() and drain()
 function _M.new(deps)
     local upstreams = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
-    -- For each request that may be a stream, this holds the `kind` for is_stream() until the response begins.
-    -- If the response is a stream, it then holds the read deadline that extend_stream() has last set.
+    -- The stream state of each request, also by memory address (`request_key` below):
+    --   nil                    the read timeout is left alone
+    --   "unsized" or "events"  the response has not been examined yet; the string is the `kind` for is_stream()
+    --   a number               the response is a stream; the number is the read deadline that extend_stream() has last set
     local streams = deps.handover.long_streams
     local self = {}
 
@@ -47,6 +50,7 @@ function _M.new(deps)
         local runtime = deps.peers.runtimes[upstream_id]
         local peer = runtime and peers_by_address(runtime)[proxied.peer_address(request)]
         if peer then
+            -- The callback lets the detector read nginx variables of the waiting request.
             deps.hang_detector:suspect(runtime, peer, function(name)
                 return proxied.variable(request, name)
             end)
@@ -75,7 +79,7 @@ function _M.new(deps)
             local request = proxied.at(request_key)
             if proxied.has_response(request) then
                 if deps.limited and proxied.is_abandoned(request) then
-                    download.of(request):abort()
+                    download.of(request):abort() -- the "download" is the transfer of the response from the peer
                 end
                 if streams[request_key] then
                     extend_stream(request, request_key)

@@ -151,11 +151,11 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	}
 	inherited.close() // if nginx exited, open copies would make new connections hang
 	pid := cmd.Process.Pid
-	master, ok := inspect(pid)
-	if !ok { // nginx has already exited; the waits below report that
+	master, ok := inspect(pid) // reads /proc
+	if !ok {                   // nginx has already exited; the waits below report that
 		master = process{pid: pid}
 	}
-	// Stop the old workers as soon as a new worker accepts connections.
+	// Stop the orphaned workers as soon as a new worker accepts connections.
 	if !inherited.isEmpty() {
 		if err := p.replaceOrphans(ctx, logs, master, inherited); err != nil {
 			return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
@@ -167,7 +167,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	if err != nil {
 		return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
 	}
-	master, _ = inspect(pid) // now with the title that nginx gave itself
+	master, _ = inspect(pid) // read /proc again, because nginx has changed its process title by now
 	p.cfg.Log.Info("proxy started", "pid", pid)
 	p.setMaster(master, cmd.Process)
 	return nil
@@ -332,6 +332,8 @@ func (p *Proxy) configuredAddresses() []listenAddress {
 	return parseListenAddresses(text)
 }
 
+// openTails records the current size of nginx's error log and of the file that receives its stdout and stderr. Call it before an
+// operation, so that text returns only the lines of that operation.
 func (p *Proxy) openTails(binds []listenAddress) *logTails {
 	t := &logTails{binds: binds}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {

@@ -27,6 +27,9 @@ type failoverRequest struct {
 }
 
 // searchServers looks for a working API server whenever the newest session fails a health check, until ctx ends.
+//
+// A kubeconfig names one API server, but the cluster may have several, and s.servers remembers their addresses. There are at most two
+// sessions: the session in use, and a newer one that is still reading the cluster in order to replace it.
 func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverRequest) {
 	for {
 		select {
@@ -40,15 +43,17 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		}
 		newest := sessions[len(sessions)-1]
 		others := s.servers.others(newest.kubeconfig.config)
-		var kubeconfigServer netip.AddrPort
+		var kubeconfigServer netip.AddrPort // the zero address
 		recovered := newest.health.condition().LastError == ""
-		hasAlternative := len(others) > 0 || newest.server.IsValid() // from any other server, we can return to the kubeconfig's
+		canReturnToKubeconfigServer := newest.server.IsValid() // the session uses another server since an earlier failover
+		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
 		if recovered || !hasAlternative {
 			continue
 		}
 		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
 		preferred := slices.Concat([]netip.AddrPort{newest.server, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
+		// Record whether the search has failed with at least one server whose certificate comes from an unknown CA.
 		s.searchMetUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != newest.server {
 			select {

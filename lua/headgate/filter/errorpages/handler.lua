@@ -2,12 +2,21 @@
 -- the error pages for the listed statuses. With conf.standby, it also replaces a backend that has no endpoints. It receives the same
 -- X-Code and similar headers as in ingress-nginx.
 --
--- docs/internals/pdk.md describes the hooks and the request object `r`.
+-- The gateway calls these hooks with the filter's settings `conf` and, except for build, the request `r` (see docs/internals/pdk.md):
+--   build   once, before the settings are first used
+--   first   at the start of a request
+--   choose  before the backend is chosen; setting r.backend overrides the route's upstream ID
+--   error   when nginx looks for an error page
+--   header  before the response headers are sent
+--
+-- r.explaining is true for a simulated request of `headgate explain`, and r:note() adds a line to that command's output.
 local headers = require "headgate.pdk.headers"
 
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE = 502, 503
+-- Indexes into route.made_by, an array that identifies the route's Kubernetes object and Service.
+local NAMESPACE, OBJECT_NAME, SERVICE_NAME, SERVICE_PORT = 2, 3, 4, 5
 
 --- Parse a list of statuses, such as "404,503", into a set.
 function _M.statuses(text)
@@ -27,19 +36,19 @@ function _M.correct_status(_, r)
 end
 
 function _M.new(pdk)
-    local ngx, get = ngx, pdk.get
+    local ngx, get = ngx, pdk.get -- get(name) reads an nginx variable
     local hooks = { header = _M.correct_status }
 
     local function set_error_headers(r, status)
         local set = headers.replace
-        local source = r.route.made_by -- { kind, namespace, name, Service, port } of the route's object
+        local source = r.route.made_by
         set(r, "X-Code", status)
         set(r, "X-Format", get("http_accept"))
         set(r, "X-Original-URI", get("request_uri"))
-        set(r, "X-Namespace", source[2])
-        set(r, "X-Ingress-Name", source[3])
-        set(r, "X-Service-Name", source[4])
-        set(r, "X-Service-Port", source[5])
+        set(r, "X-Namespace", source[NAMESPACE])
+        set(r, "X-Ingress-Name", source[OBJECT_NAME])
+        set(r, "X-Service-Name", source[SERVICE_NAME])
+        set(r, "X-Service-Port", source[SERVICE_PORT])
     end
 
     function hooks.build(conf)
@@ -47,8 +56,8 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        -- r.intercepts is the set of statuses that get an error page. A configuration snippet may already have set one that includes
-        -- these.
+        -- r.intercepts is the set of statuses that get an error page. A configuration snippet may already have filled it in, and
+        -- its set includes this filter's statuses.
         r.intercepts = r.intercepts or conf.intercepts
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
@@ -83,11 +92,14 @@ function _M.new(pdk)
         end
         set_error_headers(r, r.status)
         local args = get("args") or ""
+        -- divert lets the upstream `id` respond to a request for the URI `target`. It returns false if access control forbids that.
         return r:divert({
             id = conf.upstream, target = args == "" and "/" or "/?" .. args,
-            -- A Service that has access control must not receive a request that the gateway has denied.
+            -- conf.guarded means that some route protects this Service with access control. Such a Service must not receive a request
+            -- that the gateway has denied.
             protected = conf.guarded,
-            -- Without default-backend, the upstream is the errorBackend from the administrator's configuration.
+            -- Without default-backend, the upstream is the errorBackend from the administrator's configuration. That backend may
+            -- serve its pages without any access checks.
             of_administrator = not conf.standby,
         })
     end
