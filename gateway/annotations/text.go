@@ -12,6 +12,11 @@ import (
 	"headgate/gateway/redact"
 )
 
+// Each supported Ingress annotation is declared with a Parse function, which validates the annotation's value and stores it in a
+// settings struct of type S. The helpers in this file build such functions. For example, this one parses a number:
+//
+//	ParsedBy(strconv.Atoi, func(s *settings, n int) { s.limit = n })
+
 // MaxMatchBytes is the maximum length that CheckMatchText accepts.
 const MaxMatchBytes = 2048
 
@@ -68,6 +73,7 @@ func Template[S any](pattern *regexp.Regexp, expected string, set func(*S, model
 }
 
 // NoEffectIf returns an annotation's NoEffectReason function, which reports reason whenever condition is true.
+// That function explains why a valid annotation does nothing with the other settings, and returns "" if the annotation takes effect.
 func NoEffectIf[S any](reason string, condition func(*S) bool) func(*S) string {
 	return func(v *S) string {
 		if condition(v) {

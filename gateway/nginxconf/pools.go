@@ -21,14 +21,16 @@ func (c conf) writePools(w *writer) {
 		c.writeKeepalivePool(w, poolName(i), c.unavailableSocket)
 	}
 	// Every other protocol gets its own set of pools if a profile (a set of proxy settings) uses it.
-	for _, p := range []struct {
+	otherProtocols := []struct {
 		protocol model.Protocol
 		suffix   literal
-		fallback path
+		fallback path // a local socket that responds with 503, for Services without endpoints
 	}{
-		{model.ProtocolHTTPS, "_https", c.unavailableTLSSocket}, {model.ProtocolGRPC, "_grpc", c.unavailableHTTP2Socket},
-		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLSSocket},
-	} {
+		{protocol: model.ProtocolHTTPS, suffix: "_https", fallback: c.unavailableTLSSocket},
+		{protocol: model.ProtocolGRPC, suffix: "_grpc", fallback: c.unavailableHTTP2Socket},
+		{protocol: model.ProtocolGRPCS, suffix: "_grpcs", fallback: c.unavailableTLSSocket},
+	}
+	for _, p := range otherProtocols {
 		needsPools := func(used profile) bool {
 			// Profiles with their own TLS settings (identity), or with TLS settings from Lua, use the separate pools below instead.
 			return used.Protocol == p.protocol && used.identity == nil && !used.hasDynamicTLS()
@@ -46,13 +48,16 @@ func (c conf) writePools(w *writer) {
 // compares the name with the names of all upstreams, and compares the lengths first. The padding therefore ends most comparisons
 // early, which saves 1 % of a request's time. Names are short because nginx scans them several times.
 func poolName(i int) value {
-	return join{number(i / 10), number(i % 10), literal("_http"), literal(strings.Repeat("_", i%poolLengths))}
+	tens, ones := number(i/10), number(i%10)
+	padding := literal(strings.Repeat("_", i%poolLengths))
+	return join{tens, ones, literal("_http"), padding}
 }
 
 // writeShardedPools writes a full set of pools, with names such as "07_grpc".
 func (c conf) writeShardedPools(w *writer, suffix literal, fallback path) {
 	for i := range Pools {
-		c.writeKeepalivePool(w, join{number(i / 10), number(i % 10), suffix}, fallback)
+		tens, ones := number(i/10), number(i%10)
+		c.writeKeepalivePool(w, join{tens, ones, suffix}, fallback)
 	}
 }
 
@@ -63,14 +68,16 @@ func (c conf) writeDedicatedPools(w *writer) {
 		id       model.IdentityID
 	}
 	seen := map[poolKey]bool{}
+	fastCGIKey := poolKey{protocol: model.ProtocolFastCGI}
 	for _, p := range c.profiles {
-		key := poolKey{p.Protocol, p.Identity}
+		// p.Identity is the ID of the profile's TLS identity. p.identity holds its settings, and is nil if there is no such identity.
+		key := poolKey{protocol: p.Protocol, id: p.Identity}
 		switch {
 		case p.identity != nil && !seen[key]:
 			seen[key] = true
 			c.writeKeepalivePool(w, p.pool(), c.unavailableTLSSocket)
-		case p.Protocol == model.ProtocolFastCGI && !seen[poolKey{p.Protocol, ""}]:
-			seen[poolKey{p.Protocol, ""}] = true
+		case p.Protocol == model.ProtocolFastCGI && !seen[fastCGIKey]:
+			seen[fastCGIKey] = true
 			w.block(func() { writeLuaBalancer(w, c.unavailableSocket) }, "upstream", fastCGIPool)
 		}
 	}

@@ -10,15 +10,20 @@ func (f *finding) needsUserReview() bool {
 	return f.level == report.Closed || f.level == report.Different
 }
 
-// causeIDs returns the two IDs that a finding can have. When it is listed under its own object, the ID omits the object's name, so
-// that one --accept covers the same annotation on many Ingresses. Under any other route, the ID includes that name.
+// causeIDs returns the two IDs that a finding can have. The report lists a finding under each object whose routes it affects:
+//   - Under the object that contains the field, the ID omits the object's name. One --accept therefore covers the same annotation
+//     on many Ingresses.
+//   - Under another object, for example a route that uses a faulty Middleware, the ID includes the name of that Middleware.
 func (f *finding) causeIDs() (underOwnObject, elsewhere string) {
 	cause := f.message + f.reviewedValue()
-	return report.CauseID(f.at.object.Kind+" "+f.at.path, cause), report.CauseID(f.at.origin(), cause)
+	positionWithoutName := f.at.object.Kind + " " + f.at.path
+	positionWithName := f.at.origin()
+	return report.CauseID(positionWithoutName, cause), report.CauseID(positionWithName, cause)
 }
 
 // reviewedValue returns the input that the user must review before accepting a finding that makes routes fail closed. It is part of
 // the ID, because two values can have the same message: one snippet with "if" only sets a header, and another returns 403.
+// The result is compact JSON, or "" if the ID must not depend on the value.
 func (f *finding) reviewedValue() string {
 	switch {
 	case f.level != report.Closed, f.at.object.Kind == "Secret": // The content of a Secret must not go into an ID.

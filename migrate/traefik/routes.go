@@ -16,7 +16,11 @@ import (
 
 // This file turns the routers of a Traefik entry point into Gateway API routes. Each router is first expanded into claims, which are
 // pairs of a request match and a target. rule.Order then adjusts the claims so that Gateway API's precedence gives the same result as
-// Traefik's priorities. Calling Close on an input field makes the rules that come from it reject all requests.
+// Traefik's priorities.
+//
+// Routers and options remember the input field that they came from (from). Three methods of such a field add a finding to the
+// migration report: Note only informs, Differs says that the converted route behaves differently, and Close also makes the rules
+// that come from the field reject all requests (fail closed).
 
 // target describes how matching requests are handled: by which router, and with which rewrite or redirect.
 type target struct {
@@ -69,17 +73,20 @@ func (e *entryPoint) newRedirectRouter() *router {
 		}
 	}
 	priority, _ := strconv.Atoi(e.option(prefix + "priority").value)
-	redirect := redirectToScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port,
-		redirectStatus(e.option(prefix+"permanent").value != "false"))
+	scheme := cmp.Or(e.option(prefix+"scheme").value, "https")
+	permanent := e.option(prefix+"permanent").value != "false"
+	redirect := redirectToScheme(scheme, port, redirectStatus(permanent))
+	matchAll := rule.Match{}
 	// Traefik's workload or Helm release becomes the route's source. Mark all of it as read, so that its other fields are not reported.
 	to.from.Object().Use()
 	return &router{
-		source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt),
+		source: to.from.Object(), from: to.from, matches: []rule.Match{matchAll}, priority: cmp.Or(priority, math.MaxInt),
 		steps: []*step{{urlTransform: redirect}}, service: &service{},
 	}
 }
 
-// hasCatchAllTCPRouter reports whether a TCP router takes all connections. On ports 80 and 443, such a router is assumed to be a mistake.
+// hasCatchAllTCPRouter reports whether a TCP router takes all connections. It is always false on ports 80 and 443,
+// where such a router is assumed to be a mistake.
 func (e *entryPoint) hasCatchAllTCPRouter() bool {
 	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streams, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
@@ -124,8 +131,8 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		t.Uncounted[r.source] = true // The report must not count Traefik's workload as a route.
 	}
 	sortByPriority(routers)
-	t.convertClientIPExemptions(routers)
-	t.noteShadowed(e, routers)
+	t.convertClientIPExemptions(routers) // merges pairs of routers that let some client IPs skip a login
+	t.noteShadowed(e, routers)           // records the routers whose requests go to an earlier router
 	for _, claim := range rule.Order(claimsOf(routers, scheme, e.port), interchangeable) {
 		r := claim.Target.router
 		hostListener := listener
@@ -138,7 +145,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 			from = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
 		}
 		route := t.routeFor(r.source, t.chooseRouteKind(claim), claim.Host.Name, hostListener, from)
-		route.Installation = e.model
+		route.Installation = e.model // the Traefik deployment that serves the route today
 		t.addRule(route, claim, scheme)
 	}
 }
@@ -148,7 +155,8 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 // backends.
 func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	handler := claim.Target
-	onlyMatchesHeaders := (rule.Match{Path: claim.Path}).Covers(rule.Match{}) && claim.Method == "" && len(claim.Query) == 0
+	matchesAllPaths := (rule.Match{Path: claim.Path}).Covers(rule.Match{}) // the empty Match stands for all requests
+	onlyMatchesHeaders := matchesAllPaths && claim.Method == "" && len(claim.Query) == 0
 	selectsGRPC := slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") })
 	// A GRPCRoute has no filters for rewrites, redirects or CORS.
 	needsHTTPFilter := slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
@@ -228,7 +236,8 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 
 // chain returns the router's middlewares for a match, and records whether they or a ClientIP matcher restrict access.
 func (r *router) chain(m rule.Match) chain {
-	return chain{r.steps, r.from, r.restrictsAccess() || m.Clients != "" || len(m.DeniedClients) > 0}
+	matchesOnClientIP := m.Clients != "" || len(m.DeniedClients) > 0
+	return chain{steps: r.steps, from: r.from, restricts: r.restrictsAccess() || matchesOnClientIP}
 }
 
 // clientsOf returns the comma-separated networks that may use a match, or "" for all clients. It merges the alternatives of a rule
@@ -251,14 +260,16 @@ func (r *router) clientsOf(m rule.Match) string {
 func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
 	for _, host := range hosts {
 		if part, found := m.Intersect(rule.Match{Host: host}); found && !m.Host.IsExact() {
-			claims = append(claims, claimsFor(handler, part, nil)...)
+			claims = append(claims, claimsFor(handler, part, nil)...) // part has an exact host, so it needs no list of hosts
 		}
 	}
-	if handler.status != 0 && m.Method != "GET" {
+	isRedirect := handler.status != 0
+	if isRedirect && m.Method != "GET" {
 		if get, found := m.Intersect(rule.Match{Method: "GET"}); found {
 			claims = append(claims, rule.Claim[target]{Match: get, Target: handler})
 		}
-		handler.status = map[int]int{301: 308, 302: 307}[handler.status]
+		methodPreservingStatus := map[int]int{301: 308, 302: 307}
+		handler.status = methodPreservingStatus[handler.status]
 	}
 	return append(claims, rule.Claim[target]{Match: m, Target: handler})
 }
@@ -314,13 +325,14 @@ func (t *translation) routeFor(
 ) *framework.Route {
 	for _, r := range t.routes {
 		sameOrigin := r.Source == source && r.Kind == kind
-		// Until addRoutes merges them, each route has exactly one listener in On.
+		// Until addRoutes merges them, each route has exactly one listener.
 		if sameOrigin && r.On[0] == listener && onlyHostname(r) == host {
 			return r
 		}
 	}
+	hostnames := strings.Fields(host) // an empty list if host is "", which means all hosts
 	t.routes = append(t.routes, &framework.Route{
-		Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{listener}, From: from,
+		Source: source, Kind: kind, Hostnames: hostnames, On: []framework.Listener{listener}, From: from,
 	})
 	return t.routes[len(t.routes)-1]
 }
@@ -383,7 +395,8 @@ func (t *translation) addRoutes() {
 	mergeRoutes(sameListeners, func(into, r *framework.Route) { into.Hostnames = append(into.Hostnames, r.Hostnames...) })
 	for _, r := range t.routes {
 		// A route whose rules all redirect gets a name that says so.
-		if !slices.ContainsFunc(r.Rules, func(out *framework.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }) {
+		lacksRedirect := func(out *framework.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }
+		if !slices.ContainsFunc(r.Rules, lacksRedirect) {
 			r.Name = r.Source.Name + "-redirect"
 		}
 		t.AddRoute(r)

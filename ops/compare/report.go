@@ -16,9 +16,10 @@ type Report struct {
 	Different int `json:"different"`
 	// Unanswered counts the requests that neither gateway answered.
 	Unanswered int `json:"unanswered"`
-	// Unselected counts the requests that prove nothing about two clusters, because the response did not depend on the selected one.
+	// Unselected is used only when two Kubernetes clusters are compared. It counts the requests for which the choice of the cluster had
+	// no effect. Their responses are equal, but that proves nothing about the new cluster.
 	Unselected int `json:"unselected,omitempty"`
-	// Untested lists the objects that have only such requests.
+	// Untested lists the Ingresses and routes for which no request proved anything about the new cluster.
 	Untested []string `json:"untested,omitempty"`
 	// Statuses counts the requests with equal responses, by status code. If all are 404, the comparison proves little.
 	Statuses map[int]int `json:"statuses"`
@@ -41,8 +42,8 @@ type Difference struct {
 	Objects  []Object `json:"objects"`
 }
 
-// Title is the cause with its subject.
-func (d Difference) Title() string { return aspect{d.Cause, d.Subject}.String() }
+// Title is the cause with its subject, such as "header etag".
+func (d Difference) Title() string { return aspect{cause: d.Cause, subject: d.Subject}.String() }
 
 // Object is an Ingress or a route, or a host for which no object is known.
 type Object struct {
@@ -110,7 +111,9 @@ func (list Ignore) has(a aspect) bool {
 	})
 }
 
-// summarize builds the report from the verdict of each request. A nil verdict means that the run was interrupted before that request.
+// summarize builds the report. verdicts[i] is the result of comparing the two responses to requests[i]: its findings are the aspects
+// that differ, and its noise lists the aspects that were skipped.
+// A nil verdict means that the run was interrupted before that request.
 func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 	report := Report{Statuses: map[int]int{}, Differences: []Difference{}, Noise: map[string]int{}, Ignored: map[string]int{}}
 	// groups holds the affected objects of each kind of difference, by name.
@@ -138,7 +141,7 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 		switch {
 		case differs:
 			report.Different++
-		case v.status == 0:
+		case v.status == 0: // there was no response
 			report.Unanswered++
 		case v.clusterHadNoEffect:
 			report.Unselected++
@@ -158,13 +161,14 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 	return report
 }
 
+// addExample counts a differing request for its Ingress or route, and keeps the first few requests as examples.
 func addExample(objects map[string]Object, r request, f finding) {
 	name := cmp.Or(r.object, "host "+r.host)
 	o := objects[name]
 	o.Name = name
 	o.Requests++
 	if len(o.Examples) < maxExamples {
-		o.Examples = append(o.Examples, Example{r.String(), f.before, f.after})
+		o.Examples = append(o.Examples, Example{Request: r.String(), Old: f.before, New: f.after})
 	}
 	objects[name] = o
 }

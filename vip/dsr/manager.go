@@ -28,8 +28,8 @@ import (
 const (
 	// MaxPorts limits the ports with DSR, because every ICMP error has to pass one rule for each port.
 	MaxPorts = 2048
-	// gracePeriod is how long another host may fail to offer a port before that is reported. The host may be restarting, or may not have
-	// read the Service yet.
+	// gracePeriod is how long another host may fail to offer a port, that is, to announce that it can serve the port with DSR, before
+	// that is reported. The host may be restarting, or may not have read the Service yet.
 	gracePeriod = 10 * time.Second
 	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
 	// duration, to limit the CPU load.
@@ -87,13 +87,17 @@ type port struct {
 	drain        drainState       // the connections that remain after DSR was turned off
 	// adapted is the last result of Adapt, and installed is the version in the kernel. Each is nil if it has no DSR rules.
 	adapted, installed         *forward.Service
-	adaptedPins, installedPins *Pins
+	adaptedPins, installedPins *Pins     // the pins that belong to those two versions
 	pendingScans               int       // scans that must run even if the port has no pins
 	scanNow                    bool      // the next scan must not wait for scanInterval
 	blockedSince               time.Time // since when another host has not offered the port
 }
 
 // Manager holds the DSR state of one host. Its methods are safe for concurrent use.
+//
+// The caller works in a cycle: it passes the requested services to Adapt, writes the result to the kernel, and calls MarkInstalled.
+// Meanwhile Run watches the nodes, the flows and the other hosts. If a node fails its probes, for example, Run calls Config.Changed,
+// and the caller starts the next cycle.
 type Manager struct {
 	Config
 	bootID string        // a random ID by which other hosts detect a restart
@@ -182,7 +186,7 @@ func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, place f
 		// nodes may drop packets from the service address.
 		s.Masquerade = s.Masquerade || p.choice.fallback
 		p.dsrEnabled = dsrEnabled
-		p.adapted = &s
+		p.adapted = &s // p.adapted also sees the changes to s below
 		s.Direct = nil
 		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.ports[key]) > 0
 		switch {
@@ -210,12 +214,16 @@ func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
 	if p.requestedDSR == nil || !p.requestedDSR.On {
 		return false
 	}
-	// Local means that a process on this host serves the port.
+	// DSR is impossible if a process on this host serves the port (Local), or if this host has an obstacle, such as unreachable nodes.
 	if p.service.Local || manager.localVerdict(p).Obstacle != "" {
 		return false
 	}
-	// Another host that is known not to offer the port keeps DSR from being turned on, but does not turn it off here.
-	return p.dsrEnabled || !manager.blockerOf(key).confirmed
+	// Other hosts can keep DSR from being turned on, but they cannot turn it off here.
+	if p.dsrEnabled {
+		return true
+	}
+	anotherHostLacksDSR := manager.blockerOf(key).confirmed
+	return !anotherHostLacksDSR
 }
 
 // MarkInstalled records that the result of the last Adapt is now in the kernel.

@@ -22,7 +22,10 @@ const maxFilters = 16
 var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and shared by most paths
 
 // httpFilters translates the HTTPRoute filters of a rule or a backend, for one match of the rule.
-// Results are cached by field path, such as "spec.rules[0].filters", except for rewrites and redirects, which depend on the matched path.
+// If the filters cannot be served, the result's Invalid field has the reason, and the requests fail.
+//
+// A rule can have many matches, so ctx caches both the whole list ("spec.rules[0].filters") and each single filter
+// ("spec.rules[0].filters[1]"). Rewrites and redirects depend on the matched path, so they and their lists are not cached.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
 	if cached := ctx.filters[field]; cached != nil {
 		return cached
@@ -38,6 +41,7 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 		filterField := fmt.Sprintf("%s[%d]", field, i)
 		translated := ctx.filters[filterField]
 		if translated == nil {
+			// A filter.Rule is the context for translating one filter. It collects the result in r.Filters.
 			r := filter.Rule{Route: filterContext{ctx}, Field: filterField, Match: match}
 			ctx.readFilter(&r, filters[i])
 			translated = new(r.Filters) // copy it, so that the result does not keep r and its context in memory
@@ -101,7 +105,8 @@ func filterKindFor(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
 	return nil
 }
 
-// readFilter translates one filter into r.Filters. r.Refuse reports an error and makes the rule invalid.
+// readFilter translates one filter into r.Filters. r.Refuse makes the rule invalid, and reports an error for a field
+// of the filter, such as ".type", or for the whole filter ("").
 func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 	switch kind := filterKindFor(f.Type); {
 	case kind != nil:
@@ -126,7 +131,9 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 		r.Filters.Policies = []claim.PolicyRef{edgepolicy.ParseRef(c.claim.Key(), r.Field, string(ref.Name))}
 		return
 	}
-	// Look for a mapping of the referenced object, for the whole route or for the current rule.
+	// The filter names an object of another product, such as a Traefik Middleware. A foreign.Finding records that this route (On) uses
+	// that object. headgate.yaml can map it to EdgePolicies for the whole route, or for the current rule, whose name and index are in
+	// c.sections. replaceForeign returns the findings without a mapping, and the policies that replace the others.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
 	finding := foreign.Finding{On: c.claim.Key(), Object: object}
 	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.TargetAliases{Sections: c.sections})
@@ -152,6 +159,7 @@ func (c filterContext) Callee(field string, ref gatewayv1.BackendObjectReference
 	backend, port := c.resolveBackend(field, ref)
 	callee := claim.Callee{Backend: backend, Settings: &claim.Settings{}, HTTP2: c.kind == KindGRPCRoute}
 	if backend.Invalid == "" {
+		// Add the backend's protocol and TLS settings. If they are unusable, the backend becomes invalid.
 		callee.Settings, callee.Backend.Invalid = backendSettings(c.routeContext, field, callee.Settings, backend, port)
 	}
 	return callee
@@ -174,8 +182,8 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		merged.Bytes += len(second.Callees) * filter.Size(rewritten) // each call stores its own copy of the rewritten path
 	}
-	// The list has one filter of each kind. A later filter replaces an earlier one, but a Merger first combines itself with
-	// the earlier filters.
+	// The list has one filter of each kind, so a later filter replaces an earlier one. If the later filter is a Merger, the replacement
+	// is a combined filter with the effect of running it after the earlier filters.
 	for _, f := range second.List {
 		if merger, ok := f.(filter.Merger); ok {
 			f = merger.Behind(first.List)

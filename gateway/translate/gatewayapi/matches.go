@@ -31,10 +31,11 @@ var (
 // matchReader translates one entry of a route rule's matches. An invalid match fails closed: the invalid conditions are dropped,
 // so that it matches every request that the author may have meant, and Unreadable is set, so that those requests get an error.
 type matchReader struct {
+	// Match is the result. Its Value is the path, which is a prefix unless Exact or Regex is set. Unreadable holds the first error.
 	claim.Match
-	conditions model.Conditions
-	ctx        *routeContext
-	field      string
+	conditions model.Conditions // the conditions on the method, headers and query; they become Match.When
+	ctx        *routeContext    // the route that is being translated, which collects the errors
+	field      string           // the position of the match, such as "spec.rules[0].matches[1]"
 }
 
 // rawValueMatch is a header or query parameter match before validation.
@@ -80,8 +81,9 @@ func grpcMatch(ctx *routeContext, field string, spec gatewayv1.GRPCRouteMatch) c
 }
 
 func (m *matchReader) result() claim.Match {
-	if when := m.conditions; !when.Equal(&model.Conditions{}) {
-		m.When = &when
+	// When stays nil if only the path counts.
+	if conditions := m.conditions; !conditions.Equal(&model.Conditions{}) {
+		m.When = &conditions
 	}
 	return m.Match
 }
@@ -178,9 +180,9 @@ func segmentPattern(pattern string) string {
 			inner.WriteString(pattern[i : i+2]) // Copy the backslash and the escaped character.
 			i++
 		case c == '^' && !inClass:
-			inner.WriteString("(?<=/)")
+			inner.WriteString("(?<=/)") // directly after a slash
 		case c == '$' && !inClass:
-			inner.WriteString("(?![^/])")
+			inner.WriteString("(?![^/])") // directly before a slash or the end of the path
 		case c == '[' || c == ']':
 			inClass = c == '['
 			inner.WriteByte(c)

@@ -39,6 +39,7 @@ function _M.add(meta, object_key)
             store(meta, ids .. id .. "\n", 1)
         end
     end
+    -- The version grows even if the list is unchanged, because a listed certificate may have been renewed.
     increment(meta, VERSION_KEY)
 end
 
@@ -51,7 +52,8 @@ function _M.remove(meta, object_key)
     end
     local first, last = ids:find("\n" .. id .. "\n", 1, true)
     if first then
-        store(meta, ids:sub(1, first) .. ids:sub(last + 1), -1)
+        local remaining_ids = ids:sub(1, first) .. ids:sub(last + 1) -- keeps one of the two newlines around the ID
+        store(meta, remaining_ids, -1)
         increment(meta, VERSION_KEY)
     end
 end
