@@ -14,8 +14,8 @@ func Component(h *component.Host) component.Component {
 	return component.Component{
 		Name:    "plugins",
 		Tasks:   []component.Task{{Run: source.Run}},
-		Stop:    component.StopWithSources,
-		Layer:   source,
-		CatchUp: source.Rescan,
+		Stop:    component.StopWithSources, // at shutdown, stop together with the other providers of objects
+		Layer:   source,                    // adds the plugins to every snapshot of the Kubernetes objects
+		CatchUp: source.Rescan,             // lets `headgate status --wait` see the latest changes of the folder
 	}
 }

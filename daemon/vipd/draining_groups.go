@@ -12,14 +12,15 @@ import (
 )
 
 // drainableVIPs lists the virtual IPs (VIPs) whose open connections the drainer keeps alive when they move to another host.
-// It is immutable once it has been published.
+// To drain an address, the old owner keeps it on its loopback interface, and the new owner forwards the packets of old connections there.
+// The list is immutable once it has been stored in drainer.current.
 type drainableVIPs struct {
 	vips       map[string][]netip.Addr // addresses by VIP name
 	interfaces map[string]string       // network interface by VIP name
-	all        []netip.Addr            // all shared addresses, including those that are not drained
+	all        []netip.Addr            // the addresses of all VIPs, including those that are not drained
 }
 
-// setGroups rebuilds the list from the configured VIPs and the given groups of Service addresses.
+// setGroups rebuilds the list from the VIPs in headgate.yaml and the given groups. A group is a VIP made of Service addresses.
 // A Service address is only drained if it is announced by ARP, and a local process such as nginx accepts TCP connections on it.
 func (d *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
 	local := map[netip.Addr]bool{}
@@ -53,6 +54,7 @@ func (d *drainer) addresses(vip string) []netip.Addr { return d.current.Load().v
 
 // filterDraining returns the given addresses that this host is currently draining.
 func (d *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {
+	// d.kernel is nil if draining is turned off. KeptUntil returns the time at which the draining of an address ends.
 	isNotDraining := func(a netip.Addr) bool { return d.kernel == nil || d.kernel.KeptUntil(a).IsZero() }
 	return slices.DeleteFunc(slices.Clone(addresses), isNotDraining)
 }

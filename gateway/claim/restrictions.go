@@ -5,14 +5,15 @@ import "headgate/gateway/model"
 // Restrictions are the access control that the administrator has configured for every route. A nil field means none.
 type Restrictions struct {
 	Clients *model.IPAllowList // the allowed client IPs
-	Checks  []model.Filter
+	Checks  []model.Filter     // the filters that restrict access, such as authentication
 	// Guards is a fingerprint of the checks, or "" if there are none.
 	Guards string
 	// Withheld says why the restrictions cannot be enforced. Routes then fail closed with 503.
 	Withheld string
 }
 
-// Restricter is a Source whose configuration also restricts the routes on listeners of Gateways.
+// Restricter is implemented by a Source (the translator for one kind of object) whose global access control must also apply to
+// Gateway API routes. For example, a global IP allow-list that is configured for Ingresses also restricts HTTPRoutes.
 type Restricter interface {
 	// Restrictions returns the restrictions for an Ingress class that has its own addresses. The class "" stands for all other routes.
 	Restrictions(class model.ClassName) Restrictions

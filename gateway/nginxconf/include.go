@@ -70,7 +70,7 @@ func NewInclude(context Context, file string, text []byte) (Include, error) {
 
 var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
 
-// CopyName is the name of the file that nginx reads, in Layout.TLSDir.
+// CopyName is the name of the file that nginx reads, in Layout.TLSDir. An example is "<hash>-server-logging.conf".
 func (i Include) CopyName() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
 
 // directiveRule forbids or allows some directives in some contexts.
@@ -86,10 +86,11 @@ var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknog
 		return directiveRule{regexp.MustCompile("^(" + names + ")$"), contexts, advice}
 	}
 	const http, server, location = HTTPContext, ServerContext, LocationContext
+	const allowed = "" // a rule without advice allows its directives
 	return []directiveRule{
 		rule(`include`, "a change of that file would not be tested; put its content here", Contexts()...),
 		rule(`.*_by_lua.*`, "headgate runs its own Lua code; write a plugin", http, server, location),
-		rule(`(proxy|grpc)_set_header|fastcgi_param`, "", location),
+		rule(`(proxy|grpc)_set_header|fastcgi_param`, allowed, location),
 		rule(`(proxy|grpc)_set_header|fastcgi_param`,
 			"it would replace headgate's request headers or have no effect; move it to the folder location", http, server),
 		rule(`add_header|proxy_hide_header`, "it would replace headgate's own or have no effect; move it to the folder server", http, location),
@@ -99,7 +100,7 @@ var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknog
 			http, server, location),
 		rule(`(proxy|grpc|fastcgi)_ignore_headers`, "a backend could send requests past the router with X-Accel-Redirect; remove it",
 			http, server, location),
-		rule(`(proxy|fastcgi)_cache_path`, "", http),
+		rule(`(proxy|fastcgi)_cache_path`, allowed, http),
 		rule(`(proxy|fastcgi)_(cache|no_cache|store)(_.*)?`,
 			"it could give one user's answer to another; use the block cache of an EdgePolicy, or put it into a server of your own",
 			http, server, location),
@@ -125,7 +126,8 @@ var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknog
 	}
 })
 
-// checkDirectives also checks the blocks of if and limit_except. In other blocks, such as a custom server, it only forbids include.
+// checkDirectives applies directiveRules to the top-level directives and to those inside if and limit_except. Other blocks, such as a
+// custom server, may contain any directive except include, which is forbidden at every depth.
 func checkDirectives(context Context, directives []nginxsyntax.Directive) (err error) {
 	nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) {
 		if d.Name == "include" && err == nil {

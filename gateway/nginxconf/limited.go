@@ -2,14 +2,17 @@ package nginxconf
 
 import "headgate/gateway/model"
 
-// A Service with concurrency limits needs two things that nginx cannot set per request: waiting for the response after the client has
-// left, and connections without keepalive. So if any Service has limits, each location gets a copy whose name ends in "_limited",
-// and two pools without keepalive are added. lua/headgate/route/limited.lua chooses among them.
+// A Service with concurrency limits needs two things that nginx cannot set per request:
+//   - nginx must wait for the response after the client has left, because the pod usually keeps working on the request.
+//   - Some connections must not be kept alive, because servers such as Apache prefork spend a thread on each idle connection.
+//
+// So if any Service has limits, each location gets a copy whose name ends in "_limited", and two pools (upstream blocks) without
+// keepalive are added. lua/headgate/route/limited.lua chooses among them for each request.
 
 func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.Limits.Requests > 0 }
 
 // location returns the name of the nginx location of a profile (a set of proxy settings). A copy for large uploads or for concurrency
-// limits has the name of the original profile plus a suffix for each.
+// limits has the name of the original profile plus a suffix for each, as in "@<profile>_streamed_limited".
 func (p profile) location() literal {
 	original := p.copyOf
 	if original == "" {
@@ -27,7 +30,8 @@ func (c conf) writeLimitedLocations(w *writer) {
 	if !c.hasConcurrencyLimits {
 		return
 	}
-	// c and p are copies, so the limited flag affects only the locations written here. The locations for uploads get "_limited" copies too.
+	// c and p are values, not pointers, so the limited flag affects only the locations written here.
+	// A profile can have extra locations for large uploads, which get "_limited" copies too.
 	c.defaultProfile.limited = true
 	c.writeDefaultLocation(w, "@headgate_limited")
 	c.writeDefaultCopies(w)
@@ -46,6 +50,7 @@ func ignoreClientAbort(w *writer, module literal, p profile) {
 	}
 }
 
+// writeLimitedPools writes the two upstream blocks. Lua chooses the pod for each request; the socket is only the block's fallback server.
 func (c conf) writeLimitedPools(w *writer) {
 	if c.hasConcurrencyLimits {
 		writePoolWithoutKeepalive(w, "limited_http", c.unavailableSocket)

@@ -38,7 +38,8 @@ func (r *Route) split() (parts []*routePart) {
 	uniform := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, original := range r.Rules {
 		var routePolicies []*Policy
-		if uniform || slices.ContainsFunc(original.Policies, func(p *Policy) bool { return p.Namespace != r.Source.Namespace }) {
+		isInOtherNamespace := func(p *Policy) bool { return p.Namespace != r.Source.Namespace }
+		if uniform || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
 			routePolicies = original.Policies
 		}
 		// Split a rule with too many matches into several. The loop also runs once for a rule without matches.
@@ -48,6 +49,7 @@ func (r *Route) split() (parts []*routePart) {
 			if routePolicies != nil {
 				rule.Policies = nil
 			}
+			// Put the rule into the first part that has room and the same policies, or else into a new part.
 			at := slices.IndexFunc(parts, func(p *routePart) bool {
 				// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
 				const maxMatchesPerPart = 2*maxMatches - MaxRules
@@ -78,8 +80,13 @@ func (c *Conversion) writeRoute(r *Route) {
 	}
 }
 
+// writePart adds one route object to the output, with the rules of p and the given hostnames. r.Source is the input object from which
+// the route was converted, such as an Ingress.
 func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
-	id := objectID{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
+	id := objectID{
+		group: snapshot.GatewayGroup, kind: cmp.Or(r.Kind, "HTTPRoute"),
+		namespace: r.Source.Namespace, name: cmp.Or(r.Name, r.Source.Name),
+	}
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
 	from := slices.Clone(r.From) // all input fields that this object is made from
@@ -103,16 +110,17 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 				if b.Port != nil {
 					port = int(*b.Port)
 				}
+				// Ask for this appProtocol on the Service's port. A conflict is reported on the name of the input object.
 				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, port, "kubernetes.io/h2c")
 			}
 		}
-	case !r.IsHTTP():
+	case !r.IsHTTP(): // A TCP, UDP or TLS route has only backends.
 		spec["rules"] = []Map{{"backendRefs": rules[0].BackendRefs}}
 	}
 	if len(hosts) > 0 && id.kind != "TCPRoute" && id.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	id.name, _ = c.reserveName(id, nil)
+	id.name, _ = c.reserveName(id, nil) // With nil as the content, every call gets an unused name.
 	m := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
 	if r.Source.Kind == id.kind {
 		m.APIVersion = r.Source.APIVersion
@@ -125,9 +133,9 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	if r.IsHTTP() {
 		c.annotatePolicies(m, policies, sources)
 	}
-	c.annotateReplaced(m, from, policies)
-	c.annotateOriginals(m, r)
-	m.Routes = sources
+	c.annotateReplaced(m, from, policies) // names the old gateway's policies that were converted into this object
+	c.annotateOriginals(m, r)             // adds fingerprints of the input objects, so that headgate notices when they change
+	m.Routes = sources                    // the input routes whose entries in the report depend on this object
 	c.Manifests = append(c.Manifests, m)
 }
 
@@ -236,7 +244,10 @@ func (r *run) writeGrants() {
 		sortedKinds := slices.Sorted(maps.Keys(kinds))
 		sortedServices := slices.Sorted(maps.Keys(services))
 		for _, spec := range gateways.Grants(sortedKinds, g.from, "Service", sortedServices) {
-			key := objectID{snapshot.GatewayGroup, "ReferenceGrant", g.to, "routes-of-" + g.from}
+			key := objectID{
+				group: snapshot.GatewayGroup, kind: "ReferenceGrant",
+				namespace: g.to, name: "routes-of-" + g.from,
+			}
 			key.name, _ = r.reserveName(key, nil)
 			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))
 		}

@@ -56,7 +56,8 @@ func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
 	return all
 }
 
-// isForeign reports whether an object is known to belong to another installation.
+// isForeign reports whether an object is known to belong to another Kong installation than the rule.
+// Each installation has its own ingress class, and the class "" means unknown.
 func (r *rule) isForeign(o *framework.Object) bool {
 	class := framework.ClassOf(o)
 	return class != "" && r.class != "" && class != r.class
@@ -90,8 +91,10 @@ func (r *rule) choosePlugins() {
 		plugins := r.pluginsOf(o)
 		field.AcceptText() // marks the annotation as converted
 		// At the level of the route, also add the plugins of the rule's ExtensionRef filters.
+		// Findings are then reported on the rule (r.reportField) instead of the annotation.
+		isRouteLevel := o != r.service
 		for _, e := range r.Extensions {
-			if o != r.service && e.Group == group && e.Kind == kindPlugin {
+			if isRouteLevel && e.Group == group && e.Kind == kindPlugin {
 				e.Field.Use()
 				field = r.reportField
 				plugins = append(plugins, r.findPlugin(o, e.Name))
@@ -104,6 +107,7 @@ func (r *rule) choosePlugins() {
 }
 
 // overridePlugins adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
+// If a plugin is missing or its effect is uncertain, the rule fails closed, and the report names the given field.
 func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Object) {
 	chosen := map[string]*framework.Object{}
 	for _, plugin := range plugins {
@@ -122,7 +126,7 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 				return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), plugin)
 			})
 		switch {
-		case consumerScoped && isHarmless(kind): // Kong runs it only for that consumer
+		case consumerScoped && isHarmless(kind): // leave it out, which is safe because it restricts nothing
 		case consumerScoped:
 			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", plugin)
 		case r.kongMaySkipClusterPlugin(plugin, kind):
@@ -185,7 +189,7 @@ func (r *rule) applyPlugins() {
 }
 
 // reportUnreadConfig reports the settings in a plugin's config that its converter has not read.
-// Unread fields outside of config fail closed.
+// Outside of config, it accepts instance_name and checks protocols. Any other field that stays unread makes the routes fail closed.
 func reportUnreadConfig(plugin *framework.Object) {
 	plugin.Key("instance_name").AcceptText()
 	if field := plugin.Key("protocols"); field.Exists() {

@@ -8,13 +8,15 @@ import (
 )
 
 // registerEquivalents tells the migration framework which Traefik Middlewares can be fully replaced by EdgePolicies, such as a chain
-// of basicAuth and rateLimit. An in-place migration can then map each such Middleware once, for all routes that reference it.
+// of basicAuth and rateLimit. An in-place migration, in which headgate serves the existing routes, can then map each such Middleware
+// to its policies once, for all routes that reference it.
 func (t *translation) registerEquivalents() {
 	// With several Traefik installations, a Middleware may behave differently in each, for example if they trust different proxies.
 	if len(t.installations) > 1 {
 		return
 	}
-	// t.steps caches each converted middleware. The first step is the middleware itself, and the others are the members of a chain.
+	// Each middleware was converted into a list of steps. The first step is the middleware itself, and the others are the members of
+	// a chain. A step's `from` is the input field that defines it, which need not belong to a Middleware object.
 	for _, id := range slices.Sorted(maps.Keys(t.middlewareSteps)) {
 		steps := t.middlewareSteps[id]
 		middleware := steps[0].from.Object()

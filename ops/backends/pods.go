@@ -84,11 +84,11 @@ func (u Upstream) severity() int {
 	if u.Panic || u.Down == u.Peers {
 		return 2
 	}
-	return min(1, u.Down+u.Ejected)
+	return min(1, u.Down+u.Ejected) // Peers, Down and Ejected are numbers of peers.
 }
 
 // Pods lists all pods of the named upstream with their states, failing pods first. built is the current routing configuration, and
-// objects is the snapshot that it was built from, or nil. The error wraps ErrUnknown.
+// objects is the snapshot that it was built from, or nil. If the name identifies no upstream, the error wraps ErrUnknown.
 func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snapshot.Snapshot, name string) (Service, []Pod, error) {
 	id, err := resolveName(built.Model.Upstreams.Slice(), name)
 	if err != nil {
@@ -100,7 +100,7 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		return slices.ContainsFunc(s.AllBackends(), func(b model.StreamBackend) bool { return b.Upstream == u.ID })
 	})
 	if !stream {
-		view, err = proxy.View(ctx, id)
+		view, err = proxy.View(ctx, id) // An error is not fatal. It is reported in ProxyError below.
 	}
 	key := serviceOf(id)
 	service := Service{
@@ -121,6 +121,7 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		}
 	}
 	var pods []Pod
+	// Each part has the peers and objects of one cluster. Clusters are looked up separately, because they may use the same pod IPs.
 	for _, part := range splitByCluster(u, objects) {
 		endpoints := part.endpoints(key)
 		for _, pod := range slices.Concat(podsOfPeers(part.upstream, view, endpoints), nonPeerPods(built, part, endpoints)) {
@@ -140,6 +141,7 @@ func serviceOf(upstream string) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
+// podsOfPeers returns one Pod for each peer of u. The proxy's live view supplies load and ejections, and the endpoints supply the names.
 func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {
 	liveByAddress := map[string]*luapush.PeerView{}
 	for i := range view.Peers {
@@ -186,6 +188,7 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 		isPeer[p.Address.Addr()] = true
 	}
 	// built.Backends has the pod addresses that could serve the upstream, before it is decided how this host reaches them.
+	// part.qualifier names the cluster, and is "" for the main cluster.
 	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
 			eligible[e.Address.Addr()] = true

@@ -94,11 +94,12 @@ func (r *checker) checkSecretFile(path, description string) {
 	}
 	quotedPath := shell.Quote(path)
 	fix := "chmod 0600 " + quotedPath
-	excessPermissions := stat.Mode & 0o077
+	const groupBits, otherBits = 0o070, 0o007
+	excessPermissions := stat.Mode & (groupBits | otherBits)
 	if daemon, ok := account.Find(r.Host.Root, account.Daemon); ok {
 		fix = "chgrp " + account.Daemon + " " + quotedPath + " && chmod 0640 " + quotedPath
 		if int(stat.Gid) == daemon.GID {
-			excessPermissions = stat.Mode & 0o007 // the daemon's own group may have access
+			excessPermissions = stat.Mode & otherBits // the daemon's own group may have access
 		}
 	}
 	if excessPermissions != 0 {
@@ -112,13 +113,13 @@ func (r *checker) checkReadable(daemon account.Account, path, description string
 		return true
 	}
 	if blocked := blockingPath(daemon, path); blocked != path {
-		r.fail(fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s",
-			account.Daemon, shell.Quote(path), shell.Quote(blocked)),
-			"the daemon (user %s) cannot read %s, %s: it may not enter %s", daemon.Name, path, description, blocked)
+		fix := fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s",
+			account.Daemon, shell.Quote(path), shell.Quote(blocked))
+		r.fail(fix, "the daemon (user %s) cannot read %s, %s: it may not enter %s", daemon.Name, path, description, blocked)
 		return false
 	}
 	quotedPath := shell.Quote(path)
-	r.fail("chgrp "+account.Daemon+" "+quotedPath+" && chmod 0640 "+quotedPath, "the daemon (user %s) cannot read %s, %s",
-		daemon.Name, path, description)
+	fix := "chgrp " + account.Daemon + " " + quotedPath + " && chmod 0640 " + quotedPath
+	r.fail(fix, "the daemon (user %s) cannot read %s, %s", daemon.Name, path, description)
 	return false
 }

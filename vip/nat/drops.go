@@ -27,11 +27,11 @@ func (d Drops) String() string {
 	return "a firewall of this host drops the connections to TCP and UDP services over " + family
 }
 
-// Drops returns the recent drops, as of the last time that Totals read the counters.
+// Drops returns the recent drops, as of the last time that Totals read the counters. r has one nftables table for each address family.
 func (r *Rules) Drops() (list []Drops) {
 	for _, t := range r.tables {
 		if detector := t.drops; time.Since(detector.lastDrop) < dropWindow {
-			list = append(list, Drops{t.unspecified, detector.lastDrop, detector.inARow})
+			list = append(list, Drops{Family: t.unspecified, Last: detector.lastDrop, InARow: detector.inARow})
 		}
 	}
 	return list
@@ -39,16 +39,17 @@ func (r *Rules) Drops() (list []Drops) {
 
 // dropDetector compares two counters of the first packets of connections: offered is counted before the firewalls, and passed after them.
 type dropDetector struct {
-	initialized              bool
-	offered, passed, blocked uint64 // the last readings, and their highest difference so far
-	inARow                   uint64 // see Drops.InARow
-	lastDrop                 time.Time
+	initialized     bool
+	offered, passed uint64 // the last readings
+	blocked         uint64 // the highest value of offered - passed so far
+	inARow          uint64 // see Drops.InARow
+	lastDrop        time.Time
 }
 
-// update processes a new reading of the counters. A packet that arrives between the two reads makes their difference temporarily too
-// low, so only a new maximum of the difference counts as a drop.
+// update processes a new reading of the counters. The caller reads offered first, so a packet that arrives between the two reads
+// counts only in passed, and makes the difference temporarily too low. So only a new maximum of the difference counts as a drop.
 func (d *dropDetector) update(offered, passed uint64, now time.Time) {
-	blocked := offered - min(offered, passed)
+	blocked := offered - min(offered, passed)  // 0 if passed is greater
 	if !d.initialized || offered < d.offered { // set a new baseline at startup, or after a flush has reset the counters
 		*d = dropDetector{initialized: true, offered: offered, passed: passed, blocked: blocked}
 		return

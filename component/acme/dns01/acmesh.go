@@ -101,7 +101,8 @@ func (a *AcmeSh) withLock(ctx context.Context, change func() error) error {
 	}
 }
 
-// call runs one function of the provider's script. The script's output goes only to the log, because tenants can read the error.
+// call runs one function of the provider's script. The script's output goes only to the log. It stays out of the returned error,
+// because tenants can read that error and the output may reveal details of the DNS account.
 func (a *AcmeSh) call(ctx context.Context, function string, r Record, home string) error {
 	installed, err := FindAcmeSh(a.settings)
 	if err != nil {

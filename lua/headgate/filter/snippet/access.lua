@@ -6,8 +6,10 @@
 --   access        its allow/deny list
 --   methods       the set of methods that limit_except names
 --   otherMethods  the allow/deny list for all other methods
---   rates         its limit_req rules: zone, key(r), requests per seconds, burst, and `undelayed`, the part of the burst served at once
---   inFlight      its limit_conn rules: zone, key(r), and the maximum number of requests
+--   rates         its limit_req rules. Each allows `requests` requests every `seconds` seconds, plus a `burst`, of which the first
+--                 `undelayed` requests are served at once.
+--   inFlight      its limit_conn rules. Each allows `requests` concurrent requests.
+-- Both kinds of rule also have the name of their `zone`, and a function key(r) that returns the value to count by, such as the client IP.
 local match_client_ip = require("headgate.filter.snippet.variables").by_address
 local original_headers = require "headgate.filter.snippet.claims"
 local rate = require "headgate.pdk.rate"
@@ -17,14 +19,14 @@ local concat, max, min = table.concat, math.max, math.min
 local _M = {}
 
 local EMPTY = {}
-local NAMESPACE = 2 -- its position in route.made_by, which names the route's Kubernetes object
+local NAMESPACE = 2 -- the index of the namespace in the list route.made_by, which names the route's Kubernetes object
 local FORBIDDEN, UNAVAILABLE = 403, 503
 -- A request can count against this many limit_conn rules: four in program.paths, and four in a location block.
 local MAX_CONN_LIMITS = 8
 local MAX_DELAY_SECONDS = 60
 
 --- Return the allow/deny list of the scope's limit_except block, if it applies to the request's method.
-function _M.for_method(r, scope)
+function _M.list_for_method(r, scope)
     if scope.methods and not scope.methods[r.get("request_method")] then
         return scope.otherMethods
     end
@@ -33,7 +35,7 @@ end
 
 --- Respond with 403 if an allow/deny list denies the client.
 -- @treturn boolean|nil true if the response was sent
-function _M.refused(r, list)
+function _M.reject_if_denied(r, list)
     if list and match_client_ip(r, list) == "deny" then
         r:note("a rule denies client " .. r.get("remote_addr"))
         return r:answer(FORBIDDEN, "ip-denied")
@@ -44,21 +46,23 @@ end
 function _M.check(conf, r)
     -- First check the lists of the location and `if` blocks that the request has entered.
     for _, list in ipairs(r.snippet.lists) do
-        if _M.refused(r, list) then
+        if _M.reject_if_denied(r, list) then
             return true
         end
     end
     local paths = conf.program.paths
     local auth = r.route.steps.auth
-    local list = _M.for_method(r, paths) or paths.access
+    local list = _M.list_for_method(r, paths) or paths.access
     if list and auth and auth.any then -- the route's authentication has "satisfy: any"
         r.address_allowed = match_client_ip(r, list) == "allow"
         return false
     end
-    return _M.refused(r, list)
+    return _M.reject_if_denied(r, list)
 end
 
---- @treturn function the filter's `limit` hook, which enforces limit_req and limit_conn
+--- Create the hooks for rate limits and connection limits.
+-- @tparam table pdk the plugin development kit, which provides the counters, their stores and the clock
+-- @treturn function the filter's `limit` hook, which enforces limit_req and limit_conn
 -- @treturn function the filter's `log` hook, which releases the limit_conn slots
 function _M.limits(pdk)
     local ngx = ngx
@@ -87,7 +91,7 @@ function _M.limits(pdk)
 
     --- Count a request against a limit_req rule. The burst is capped, so that no request is delayed by more than MAX_DELAY_SECONDS.
     -- @treturn number|nil the seconds to delay the request; nil if it exceeds the limit
-    local function take(r, key, limit)
+    local function count_against_rate(r, key, limit)
         local max_burst = limit.undelayed + MAX_DELAY_SECONDS * limit.requests / limit.seconds
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
@@ -96,7 +100,7 @@ function _M.limits(pdk)
         if not allowed then
             return nil
         end
-        -- `queued` requests are ahead of this one. The delay is negative, which means none, within the undelayed part of the burst.
+        -- `queued` requests are ahead of this one. Within the undelayed part of the burst, the result is negative: no delay.
         return (queued - limit.undelayed) * limit.seconds / limit.requests
     end
 
@@ -108,14 +112,14 @@ function _M.limits(pdk)
         for _, limit in ipairs(scope.rates or EMPTY) do
             local key = key_of(r, limit, seen_zones)
             if key then
-                local seconds = take(r, key, limit)
+                local seconds = count_against_rate(r, key, limit)
                 if not seconds then
                     return r:answer(scope.rateStatus or UNAVAILABLE, "rate-limited")
                 end
                 wait = max(wait, seconds)
             end
         end
-        if wait >= 0.001 then
+        if wait >= 0.001 then -- nginx's timers count in whole milliseconds
             ngx.sleep(wait)
             r:refresh() -- pick up any configuration that was pushed during the wait
         end
@@ -131,7 +135,7 @@ function _M.limits(pdk)
         end
     end
 
-    local function limit(conf, r)
+    local function limit_hook(conf, r)
         local scope = r.snippet.scope
         -- A location's own limits apply in addition to the limits of program.paths. `headgate explain` (r.explaining) counts nothing.
         local has_limits = scope.rates or scope.inFlight
@@ -141,13 +145,14 @@ function _M.limits(pdk)
         end
     end
 
-    local function log(_, r)
-        for i = 1, r.snippet and r.snippet.counted or 0 do
+    local function log_hook(_, r)
+        local used_counters = r.snippet and r.snippet.counted or 0
+        for i = 1, used_counters do
             counters[i]:leave()
         end
     end
 
-    return limit, log
+    return limit_hook, log_hook
 end
 
 return _M

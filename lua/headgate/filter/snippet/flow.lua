@@ -67,10 +67,10 @@ local function enter_locations(conf, r)
             return nil
         end
         -- The allow/deny list of a limit_except block takes precedence over the location's own list.
-        local list = access.for_method(r, location) or location.own_access
+        local list = access.list_for_method(r, location) or location.own_access
         if not location.proxies then
             -- Without proxy_pass, the request ends here: with 403 if a list denies the client, even an inherited list, or else with 404.
-            return access.refused(r, list or location.access)
+            return access.reject_if_denied(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
         chosen = chosen or state.scope

@@ -65,22 +65,22 @@ describe("the cookies of a login", function()
     end)
 
     it("decrypt only with the same key and purpose", function()
-        local sealed = seal.close(KEY, "use", { a = "b" })
-        assert.same({ a = "b" }, seal.open(KEY, "use", sealed))
-        assert.is_nil(seal.open(("x"):rep(32), "use", sealed))
-        assert.is_nil(seal.open(KEY, "other use", sealed))
-        assert.are_not.equal(sealed, seal.close(KEY, "use", { a = "b" }))
+        local sealed = seal.encrypt(KEY, "use", { a = "b" })
+        assert.same({ a = "b" }, seal.decrypt(KEY, "use", sealed))
+        assert.is_nil(seal.decrypt(("x"):rep(32), "use", sealed))
+        assert.is_nil(seal.decrypt(KEY, "other use", sealed))
+        assert.are_not.equal(sealed, seal.encrypt(KEY, "use", { a = "b" }))
     end)
 
     it("fail to decrypt after any random change", function()
         math.randomseed(SEED)
         for _ = 1, 5000 do
-            local sealed = seal.close(KEY, "use", { ("x"):rep(math.random(0, 40)) })
+            local sealed = seal.encrypt(KEY, "use", { ("x"):rep(math.random(0, 40)) })
             local from = math.random(#sealed + 1)
             local new = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
             -- Insert `new`, or let it replace one character or the whole rest.
             local changed = sealed:sub(1, from - 1) .. new .. sealed:sub(from + pick({ 0, 1, 999 }))
-            local decrypts = seal.open(KEY, "use", changed) ~= nil
+            local decrypts = seal.decrypt(KEY, "use", changed) ~= nil
             local is_unchanged = changed == sealed
             if decrypts ~= is_unchanged then
                 error(("seed %d: %q for %q"):format(SEED, changed, sealed))
@@ -171,7 +171,7 @@ describe("a session", function()
         id_token.id = 1234567890123456
         id_token.org = { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
-        local claims = seal.open(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
+        local claims = seal.decrypt(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
         assert.equal("1234567890123456", text_of(claims.id))
         assert.same({ 7, "-123456789012345" }, claims.org.ids)
     end)

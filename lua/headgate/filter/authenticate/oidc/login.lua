@@ -173,7 +173,7 @@ function _M.new(deps)
             { "redirect_uri", origin .. page.CALLBACK },
             { "scope", scopes_of(conf, provider, attempt) },
             -- Encrypt the attempt. The second argument binds it to this policy and host.
-            { "state", seal.close(conf.secret, sessions.associated_data(conf, r, "state"), attempt) },
+            { "state", seal.encrypt(conf.secret, sessions.associated_data(conf, r, "state"), attempt) },
             { "nonce", attempt.nonce }, { "code_challenge_method", "S256" },
             { "code_challenge", base64url.encode(crypto.digest("sha256", attempt.verifier)) },
             { "prompt", prompt }, { "login_hint", login_hint },
@@ -374,7 +374,7 @@ function _M.new(deps)
         local args = ngx.req.get_uri_args()
         if type(args.state) == "string" and page.origin(r) then
             for _, conf in ipairs(confs) do
-                local attempt = seal.open(conf.secret, sessions.associated_data(conf, r, "state"), args.state)
+                local attempt = seal.decrypt(conf.secret, sessions.associated_data(conf, r, "state"), args.state)
                 if attempt then
                     return resume_attempt(conf, r, attempt, args)
                 end

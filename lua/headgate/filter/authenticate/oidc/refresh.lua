@@ -5,7 +5,7 @@
 -- hosts receive a copy.
 --
 -- `conf` is a policy's OIDC configuration, and `r` is the request. To "seal" a value means to encrypt and authenticate it:
--- seal.close encrypts, and seal.open decrypts. Each refresh produces a new "version" of the session, with the same session.id.
+-- Each refresh produces a new "version" of the session, with the same session.id.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
@@ -87,7 +87,7 @@ function _M.new(deps)
                 end
             end)
             local result = refresh_at_provider(conf, provider, r, session)
-            local sealed = type(result) == "table" and seal.close(conf.secret, associated_data, result)
+            local sealed = type(result) == "table" and seal.encrypt(conf.secret, associated_data, result)
             local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
             dict:set(key, sealed or result, ttl)
             unlock()
@@ -106,7 +106,7 @@ function _M.new(deps)
             stored = dict:get(key)
         end
         if type(stored) == "string" then
-            return seal.open(conf.secret, associated_data, stored) or ENDED
+            return seal.decrypt(conf.secret, associated_data, stored) or ENDED
         end
         return stored or POSTPONED -- nothing is stored if the provider is down
     end

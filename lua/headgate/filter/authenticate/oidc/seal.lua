@@ -24,7 +24,7 @@ void ERR_clear_error(void);
 local KEY_BYTES, NONCE_BYTES, TAG_BYTES = 32, 12, 16
 local GET_TAG, SET_TAG = 0x10, 0x11 -- OpenSSL's commands for EVP_CIPHER_CTX_ctrl
 local DECRYPT, ENCRYPT = 0, 1
-local MAX_SEALED = 16384
+local MAX_SEALED_BYTES = 16384
 
 -- Reusable buffers for OpenSSL: the number of bytes written, which is ignored, and the authentication tag.
 local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG_BYTES)
@@ -68,8 +68,8 @@ end
 
 --- Encrypt a table.
 -- @tparam string key 32 bytes
--- @tparam string aad describes the purpose of the value; _M.open needs the same string
-function _M.close(key, aad, value)
+-- @tparam string aad describes the purpose of the value; _M.decrypt needs the same string
+function _M.encrypt(key, aad, value)
     local nonce, text = random_bytes(NONCE_BYTES), assert(cjson.encode(value))
     local out = run_cipher(ENCRYPT, key, nonce, aad, text)
     assert_openssl(C.EVP_CipherFinal_ex(context, out, written) == 1
@@ -77,10 +77,10 @@ function _M.close(key, aad, value)
     return base64url.encode(nonce .. ffi.string(out, #text) .. ffi.string(tag, TAG_BYTES))
 end
 
---- Decrypt a value from _M.close.
+--- Decrypt a value from _M.encrypt.
 -- @treturn table|nil nil if the value was changed, or was sealed with another key or aad
-function _M.open(key, aad, sealed)
-    local bytes = #sealed <= MAX_SEALED and base64url.decode(sealed)
+function _M.decrypt(key, aad, sealed)
+    local bytes = #sealed <= MAX_SEALED_BYTES and base64url.decode(sealed)
     if not bytes or #bytes <= NONCE_BYTES + TAG_BYTES then
         return nil
     end

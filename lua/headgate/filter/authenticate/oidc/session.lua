@@ -89,7 +89,7 @@ end
 local function open_first(conf, r, purpose, is_current)
     for _, jar in ipairs(jars_for_host(conf, r)) do
         for _, value in ipairs(cookies.sent(jar[purpose], r)) do
-            local opened = seal.open(conf.secret, _M.associated_data(conf, r, purpose, jar.domain), value)
+            local opened = seal.decrypt(conf.secret, _M.associated_data(conf, r, purpose, jar.domain), value)
             if opened and is_current(opened, conf) then
                 return opened
             end
@@ -148,7 +148,7 @@ end
 function _M.seal(conf, r, session)
     local associated_data = _M.associated_data(conf, r, "session", session.domain)
     stringify_large_numbers(session.claims)
-    local value = seal.close(conf.secret, associated_data, session) -- encrypt
+    local value = seal.encrypt(conf.secret, associated_data, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.named(conf, r)
         local kept = claims.keep(session.claims, used_claims)
@@ -157,7 +157,7 @@ function _M.seal(conf, r, session)
             info[name] = session.info[claims.outermost(session.claims, name)]
         end
         session.claims, session.info = kept, info
-        value = seal.close(conf.secret, associated_data, session)
+        value = seal.encrypt(conf.secret, associated_data, session)
     end
     if #value > conf.capacity then
         return nil, #value
@@ -203,7 +203,7 @@ end
 -- @tparam string value the sealed session
 function _M.send_hint(conf, r, session, value, id_token)
     local cookie = jar_for_session(conf, session).hint
-    local hint = seal.close(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
+    local hint = seal.encrypt(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
     local in_session = (session.tokens or EMPTY).idToken
     -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
     local room_beside_session = conf.capacity + HINT_EXTRA_BYTES - #value
