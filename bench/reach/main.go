@@ -22,15 +22,17 @@ type options struct {
 
 func main() {
 	opts := options{repeats: 5}
-	if stage.Quick() {
+	if stage.Quick() { // The environment variable QUICK asks for a short run.
 		opts.repeats = 1
 	}
+	// The package stage is the harness of all benchmarks. It fills in opts.headgate, calls measure, and passes the results to report.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-reach", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
+// report prints a table with one row per kind of failure ("event"), then the times for computing routes, and finally a line of JSON.
 func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-reach"), Machine: stage.Machine(),
@@ -48,7 +50,10 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	table.Row("event", "seconds min", "median", "max", "requests", "failed", "slowest ms", "first failure")
 	result := map[string]any{"planning": results.planning}
 	for _, e := range results.events {
-		s, slowest := figure.SpreadOf(e.seconds).Rounded(1), figure.Milliseconds(e.traffic.Latency(1))
+		const decimals = 1
+		const maxQuantile = 1.0
+		s := figure.SpreadOf(e.seconds).Rounded(decimals)
+		slowest := figure.Milliseconds(e.traffic.Latency(maxQuantile))
 		table.Row(e.name, fmt.Sprint(s.Min), fmt.Sprint(s.Median), fmt.Sprint(s.Max),
 			fmt.Sprint(e.traffic.Requests), fmt.Sprint(e.traffic.Failed), fmt.Sprintf("%.0f", slowest), e.traffic.FirstFailure)
 		result[e.key] = map[string]any{"seconds": s, "failed": e.traffic.Failed, "slowestMs": slowest}

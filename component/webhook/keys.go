@@ -82,7 +82,7 @@ func NewKeys(address string, now time.Time) (*Keys, error) {
 	return k, nil
 }
 
-// ParseKeys decodes and validates the JSON that Keys.Secret has stored. Its errors never quote a key or a path.
+// ParseKeys decodes and validates the JSON in the webhook's Kubernetes Secret. Its errors never quote a key or a path.
 func ParseKeys(text []byte) (*Keys, error) {
 	k := &Keys{}
 	if json.Unmarshal(text, k) != nil {

@@ -6,13 +6,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// Settings say how the requests of a path are sent to its backend. The zero value leaves everything to the configuration.
+// Settings say how the requests of a path are sent to its backend. They come from the Kubernetes object that defines the path,
+// for example from an Ingress's annotation proxy-read-timeout. The global configuration decides every field that is not set.
+// As in nginx, a "peer" is one server of a backend.
 type Settings struct {
 	NoAccessLog bool
 	Trace       *model.RouteTrace
 	// PeerHost is the Host header for the backend. It is empty when it is not set.
 	PeerHost PeerHost
-	// FastCGIIndex is "" when it is not set.
+	// FastCGIIndex is nginx's fastcgi_index, such as "index.php". It is "" when it is not set.
 	FastCGIIndex string
 	// FastCGIParams names a ConfigMap of parameters.
 	FastCGIParams Ref
@@ -37,15 +39,15 @@ type Proxying struct {
 	NonIdempotent       bool // also retry methods such as POST; set together with RetryOn
 	Tries               int
 	RetryTotal          *time.Duration // the time after which no further try starts
-	Buffering           *bool          // of responses
-	RequestBuffering    *bool
-	HTTP10              *bool
-	BufferSize          uint16 // KiB
-	Buffers             uint16
-	BusyBuffers         uint16 // KiB
-	MaxTempFile         int32  // MiB; -1 for none at all
-	MaxBody             *int64 // bytes; 0 for no limit
-	BodyBuffer          uint16 // KiB
+	Buffering           *bool          // whether responses are buffered
+	RequestBuffering    *bool          // whether request bodies are buffered
+	HTTP10              *bool          // whether the backend gets HTTP/1.0
+	BufferSize          uint16         // the size of one response buffer, in KiB
+	Buffers             uint16         // the number of response buffers
+	BusyBuffers         uint16         // nginx's proxy_busy_buffers_size, in KiB
+	MaxTempFile         int32          // the size limit of a response's temporary file, in MiB; -1 for no file at all
+	MaxBody             *int64         // the size limit of a request body, in bytes; 0 for no limit
+	BodyBuffer          uint16         // nginx's client_body_buffer_size, in KiB
 }
 
 // Balancing configures load balancing and health checking for the endpoints of a Service. A zero or nil field is not set.
@@ -76,7 +78,7 @@ type Balancing struct {
 // ClusterScope says which of several clusters may serve a Service.
 type ClusterScope string
 
-// HomeCluster is the cluster from which the gateway reads its routes.
+// The values of ClusterScope. The home cluster is the cluster from which the gateway reads its routes.
 const (
 	AllClusters ClusterScope = "all"
 	HomeCluster ClusterScope = "home"
@@ -84,7 +86,7 @@ const (
 
 // PeerTLS configures TLS from the proxy to a backend. As in ingress-nginx, it takes effect only if Secret is set.
 type PeerTLS struct {
-	SecretNamespace string // "" for the namespace of the claim
+	SecretNamespace string // "" for the namespace of the object that has these settings
 	Secret          string
 	Verify          bool
 	Depth           uint8          // the maximum number of intermediate CAs; 0: not set
@@ -92,11 +94,14 @@ type PeerTLS struct {
 	ServerName      bool           // send Name as SNI
 	Protocols       []string
 	Ciphers         string // validated by model.ParseCiphers; "": not set
-	// WithoutSecret makes the settings take effect even without a Secret. NameOfHost replaces Name with the host of each rule.
-	WithoutSecret, NameOfHost bool
+	// WithoutSecret makes the settings take effect even without a Secret.
+	WithoutSecret bool
+	// NameOfHost replaces Name with the hostname of each routing rule, such as shop.example.com.
+	NameOfHost bool
 }
 
-// Subset is the size of the groups of peers that a hash selects, or 0 without HashSubset.
+// Subset returns the group size for subset hashing, in which a request's hash selects a group of endpoints instead of one endpoint.
+// It returns 0 if subset hashing is off.
 func (b *Balancing) Subset() int {
 	switch {
 	case !b.HashSubset || len(b.Hash) == 0:

@@ -19,7 +19,8 @@ type Delta struct {
 	DeletePointers []string
 	// DeleteBodies lists the hashes of the bodies that no pointer references any more.
 	DeleteBodies []string
-	// TooLarge lists the pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies, so they are no change.
+	// TooLarge lists the pointers whose body exceeds luastate.MaxValueBytes. The list is only informational: the proxy keeps
+	// the old bodies of these pointers.
 	TooLarge []string
 }
 
@@ -42,7 +43,11 @@ func (d Delta) Empty() bool {
 // Changes computes the delta that brings a dict to the given state. pointers and bodies describe the dict's current content:
 // the hash of each pointer, and the length of each body by hash.
 //
-// An object that has Keep set, or is too large, leaves its pointer unchanged. If that pointer does not exist, nothing is pushed.
+// Each object of the state is one pointer with its body. For example, if the routes of shop.example have changed, the delta adds the
+// new body, sets "host/shop.example" to the new hash, and deletes the old body.
+//
+// An object's flag Keep asks to retain the body that the proxy already has. Such an object, and an object that is too large, leaves
+// its pointer unchanged. If that pointer does not exist, nothing is pushed.
 func Changes(pointers map[string]string, bodies map[string]int, state luastate.State) Delta {
 	var d Delta
 	objects := state.Objects()
@@ -92,7 +97,7 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 func (d *Delta) sort() {
 	slices.SortFunc(d.AddBodies, func(a, b Body) int { return strings.Compare(a.Hash, b.Hash) })
 	slices.SortFunc(d.SetPointers, func(a, b Pointer) int { return comparePointers(a.Name, b.Name) })
-	slices.SortFunc(d.DeletePointers, func(a, b string) int { return comparePointers(b, a) })
+	slices.SortFunc(d.DeletePointers, func(a, b string) int { return comparePointers(b, a) }) // in reverse order
 	slices.Sort(d.DeleteBodies)
 }
 

@@ -71,6 +71,16 @@ type Problem struct {
 
 // Planner decides how this host reaches the pods of each node: by an existing route, by a route that headgate adds, or through a
 // NodePort. It is not safe for concurrent use.
+//
+// The caller installs the routes and runs the probes of each Plan, and passes the results in with the next Input. For example, the
+// probes of the pods in 10.244.1.0/24 time out. The next plan then asks for the route "10.244.1.0/24 via 192.0.2.11", the node's
+// address. Once a probe succeeds, the plan's Table lists these pods as reachable.
+//
+// The planner uses these terms:
+//   - A destination is a prefix that needs an IP route: a node's pod CIDR, or the address of a pod outside that CIDR.
+//   - A path is a group of destinations on one node that are routed and probed together. A node has two paths per IP family: one for
+//     the destinations to which the host already has exact routes, and a "managed" path, for which headgate may add routes.
+//   - A freeze begins when most nodes are lost at once. That is probably this host's fault, so the nodes keep their last good state.
 type Planner struct {
 	in   Input
 	last Plan
@@ -83,9 +93,9 @@ type Planner struct {
 	hops   prefixMap[hop]   // the host's routing table without headgate's routes
 	blocks prefixMap[*node] // the owner of each pod CIDR
 	guard  *routeGuard      // decides which routes are forbidden
-	routed []netip.Prefix   // see Table.Routed
+	routed []netip.Prefix   // published as Table.Routed
 
-	podNetworks map[string]PodNetwork // see Table.PodNetworks
+	podNetworks map[string]PodNetwork // published as Table.PodNetworks
 
 	home        *cluster     // the main cluster, whose Ingresses and Gateways are served
 	homeServers []netip.Addr // the home cluster's backends that are not pods, sorted
@@ -199,8 +209,9 @@ func (p *Planner) buildTable() *Table {
 	anyProbeUp := false
 	anyProbeDown := false
 	for _, n := range p.nodeList {
-		if s := p.stateToPublish(n); s != n.published && !s.equal(n.published) {
-			n.published = s
+		state := p.stateToPublish(n)
+		if state != n.published && !state.equal(n.published) { // Comparing the pointers first is a shortcut.
+			n.published = state
 			changed = true
 		}
 		if n.cluster.joinedLater { // only the first cluster's probes count for AllProbesFail
@@ -243,7 +254,7 @@ func (p *Planner) buildDesired() *Desired {
 	return new(*d)
 }
 
-// checks returns all probes of a node. Each IP family has two for its pods, and one for its NodePorts.
+// checks returns all probes of a node. Each of the two IP families has three: one for each of its two paths, and one for NodePorts.
 func (n *node) checks() [3 * families]*probeCheck {
 	return [...]*probeCheck{
 		&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6],
@@ -280,7 +291,7 @@ func (p *Planner) problems() []Problem {
 	var problems []Problem
 	for _, n := range p.nodeList {
 		// Problems become Events in the home cluster, so skip the nodes of other clusters. They still appear in the report.
-		if n.cluster.qualifier != "" { // only the home cluster has no qualifier
+		if n.cluster.qualifier != "" { // The qualifier prefixes node names, as in "green/n1". The home cluster has none.
 			continue
 		}
 		problems = append(problems, n.problems...)

@@ -68,10 +68,11 @@ func (f family) loadIP(e packetEnd, register uint32) part {
 }
 
 func loadPort(e packetEnd, register uint32) part {
-	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2 * uint32(e), Len: 2}}
+	const portBytes = 2
+	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: portBytes * uint32(e), Len: portBytes}}
 }
 
-// loadPortKey loads the set key "protocol . port".
+// loadPortKey loads the set key "protocol . port". In nftables, "." concatenates values, which lie in consecutive registers.
 func loadPortKey(e packetEnd, register uint32) part {
 	return append(meta(expr.MetaKeyL4PROTO, register), loadPort(e, register+1)...)
 }
@@ -81,6 +82,7 @@ func (f family) loadServiceKey(e packetEnd) part {
 	return append(f.loadIP(e, regFirst), loadPortKey(e, f.regAfterAddress())...)
 }
 
+// meta loads metadata of the packet, such as its transport protocol.
 func meta(key expr.MetaKey, register uint32) part {
 	return part{&expr.Meta{Key: key, Register: register}}
 }
@@ -92,6 +94,7 @@ func nativeEndian(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil
 
 func bigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
 
+// compare loads a value, and matches if comparing it with the given bytes by op yields true.
 func compare(value part, op expr.CmpOp, with ...byte) part {
 	return slices.Concat(value, part{&expr.Cmp{Op: op, Register: regFirst, Data: with}})
 }
@@ -107,6 +110,7 @@ func masked(value part, mask, xor []byte) part {
 	})
 }
 
+// anyBit matches if value & bits != 0.
 func anyBit(value part, bits uint32) part {
 	return compare(masked(value, nativeEndian(bits), nativeEndian(0)), expr.CmpOpNeq, nativeEndian(0)...)
 }
@@ -138,19 +142,24 @@ func syn(op expr.CmpOp) part { return tcpFlags(synFlag|ackFlag, op, synFlag) }
 
 // tcpFlags matches TCP packets by comparing the flags in mask with a value.
 func tcpFlags(mask byte, op expr.CmpOp, with byte) part {
-	const flagsAt = 13
+	const flagsAt = 13 // in the TCP header
 	flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
 	return append(protocol(unix.IPPROTO_TCP), compare(masked(flags, []byte{mask}, []byte{0}), op, with)...)
 }
 
 func ctState(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }
 
-func isReply() part { return compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 1) }
+// isReply matches the packets that travel towards the side that opened the connection.
+func isReply() part {
+	const replyDirection = 1 // IP_CT_DIR_REPLY
+	return compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, replyDirection)
+}
 
 // destinationNAT is the conntrack status bit IPS_DST_NAT.
 const destinationNAT = 1 << 5
 
-// isServiceFlow matches the connections that these rules have translated to a service's backend.
+// isServiceFlow matches the connections that these rules have translated to a service's backend. They have headgate's bit in their
+// conntrack mark, which tells them apart from connections that other software has translated.
 func isServiceFlow() part {
 	return append(anyBit(ct(expr.CtKeyMARK), conntrack.Mark), anyBit(ct(expr.CtKeySTATUS), destinationNAT)...)
 }
@@ -161,14 +170,16 @@ func unmarkFlow(bit uint32) part { return setFlowMark(bit, 0) }
 
 // setFlowMark replaces the bits in mask of the connection's conntrack mark.
 func setFlowMark(mask, bits uint32) part {
-	return append(masked(ct(expr.CtKeyMARK), nativeEndian(^mask), nativeEndian(bits)),
-		&expr.Ct{Key: expr.CtKeyMARK, Register: regFirst, SourceRegister: true})
+	newMark := masked(ct(expr.CtKeyMARK), nativeEndian(^mask), nativeEndian(bits)) // clears the bits in mask, then sets bits
+	storeMark := &expr.Ct{Key: expr.CtKeyMARK, Register: regFirst, SourceRegister: true}
+	return append(newMark, storeMark)
 }
 
 // isLocal matches if the source or destination is an address of this host when op is CmpOpEq, and if it is not when op is CmpOpNeq.
 func isLocal(e packetEnd, op expr.CmpOp) part {
-	return compare(part{&expr.Fib{Register: regFirst, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op,
-		nativeEndian(unix.RTN_LOCAL)...)
+	// Look up the type of the address in the kernel's routing table (FIB).
+	addressType := part{&expr.Fib{Register: regFirst, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}
+	return compare(addressType, op, nativeEndian(unix.RTN_LOCAL)...)
 }
 
 // bridged matches frames that a bridge passes from port to port, and that br_netfilter also sends through the forward hook. They have
@@ -180,7 +191,7 @@ func bridged() part {
 	leavesByBridge := compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...)
 	ethernet := binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)
 	arrivedByEthernet := compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, ethernet...)
-	isForAnotherHost := notInSet(hardware, hardwareSet)
+	isForAnotherHost := notInSet(hardware, hardwareSet) // The set holds the MAC addresses of this host.
 	return slices.Concat(leavesByBridge, arrivedByEthernet, isForAnotherHost)
 }
 
@@ -197,6 +208,7 @@ func hasSocket() part {
 	return compare(part{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regFirst}}, expr.CmpOpLte, 1)
 }
 
+// count adds the packet to the named counter.
 func count(name string) part {
 	return part{&expr.Objref{Type: int(nftables.ObjTypeCounter), Name: name}}
 }

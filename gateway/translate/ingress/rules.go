@@ -13,6 +13,10 @@ import (
 	"headgate/gateway/problem"
 )
 
+// The parser translates one Ingress (in.src) and its parsed annotations (in.values) into a claim: the hosts and paths that the Ingress
+// asks headgate to serve. The parser embeds that claim, so in.Hosts is the result. The annotations have been read before the methods
+// in this file run. A path whose Backend.Invalid holds a reason still matches requests, but responds with 503.
+
 // maxPathBytes limits the length of a rule's path. By default, nginx accepts request lines of up to 8 KiB.
 const maxPathBytes = 4096
 
@@ -38,6 +42,7 @@ func (in *parser) readRules() {
 		if !known {
 			hostIndex = len(in.Hosts)
 			hostIndexes[name] = hostIndex
+			// A host's key combines its name with the ingress class.
 			in.Hosts = append(in.Hosts, claim.Host{HostKey: name.In(in.Class)})
 		}
 		host := &in.Hosts[hostIndex]
@@ -89,7 +94,8 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 		}
 		in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath,
 			why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
-		// A later stage turns an unreadable regex into a match for every request that begins with its literal prefix.
+		// Reuse the handling of regexes that cannot be parsed (Unreadable): such a path matches every request that begins with its
+		// literal prefix. For example, "/admin" followed by a control character returns 503 for everything that begins with "/admin".
 		p.Value = validPathPrefix(p.Value)
 		p.Regex = true
 		p.Unreadable = why
@@ -121,7 +127,9 @@ func (in *parser) isRegexPath(m *claim.Match) bool {
 }
 
 func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {
-	p.Backend, p.Backend.Invalid = convertBackend(src)
+	backend, invalidReason := convertBackend(src)
+	p.Backend = backend
+	p.Backend.Invalid = invalidReason
 	if p.Backend.Invalid != "" {
 		field := "service"
 		if src.Service == nil && src.Resource != nil {
@@ -176,8 +184,8 @@ func (in *parser) readDefaultBackend() {
 	}
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
 	if hasNoRules {
-		fallback.Filters = forCatchAll(in.filters)
-		in.Root = nil // Drop the special route for "/", which the annotation app-root adds.
+		fallback.Filters = forCatchAll(in.filters) // without redirects and rewrites, as in ingress-nginx
+		in.Root = nil                              // Drop the special route for "/", which the annotation app-root adds.
 	} else {
 		fallback.Regex = in.isRegexPath(&fallback.Match)
 	}

@@ -28,7 +28,8 @@ const (
 // all. A grant is an RBAC permission to read the Secrets of a scope. headgate has no list of its grants. It asks the API server about
 // each namespace in which an object references a Secret, and asks again periodically while access is denied.
 //
-// A scope is either a namespace, written as a key without a name, or a single Secret from Config.Secrets, which a role can grant by name.
+// A scope is a snapshot.Key in one of two forms. {Namespace: "shop"} stands for all Secrets of that namespace.
+// {Namespace: "shop", Name: "tls"} stands for a single Secret that the configuration names, because a role can grant it by name.
 type secretGrants struct {
 	session *session
 	account snapshot.Key // headgate's ServiceAccount, which needs the grants
@@ -36,9 +37,9 @@ type secretGrants struct {
 	unlisted map[string]bool
 	wake     chan struct{} // capacity 1: a new namespace is wanted
 
-	mu        sync.Mutex // guards the fields below
-	wanted    map[snapshot.Key]bool
-	forbidden map[snapshot.Key]bool
+	mu        sync.Mutex              // guards the fields below
+	wanted    map[snapshot.Key]bool   // the scopes that headgate needs to read
+	forbidden map[snapshot.Key]bool   // the scopes to which the API server has denied access
 	watched   map[snapshot.Key]func() // the function stops the informer, and waits for it
 }
 
@@ -58,7 +59,7 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 		return nil
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
-	ctx = context.WithValue(ctx, optionalRequest{}, true)
+	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
 	// Begin with the namespaces in which the previous session had Secrets, the Secrets that are requested now, and the likely ones.
 	g.want(slices.Concat(s.previousSecrets, s.named.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
 	// Check again and again until every scope is either watched or forbidden.
@@ -221,6 +222,7 @@ func (g *secretGrants) allow(ctx context.Context, scope snapshot.Key) (changed b
 	return true, nil
 }
 
+// watch starts an informer for the Secrets of a scope, and waits for its initial list.
 func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func(), err error) {
 	kind := secretKindFor(scope)
 	requests, err := g.session.listWatch(kind, scope.Namespace)
@@ -277,6 +279,7 @@ func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (chang
 
 // forgetSecrets drops the Secrets of a scope, except those that another watch covers. g.mu is held.
 func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
+	// The tables hold the objects from which the session makes its snapshots.
 	g.session.tables.keepSecrets(func(key snapshot.Key) bool {
 		inScope := key == scope || namespaceScope(key) == scope
 		return !inScope || g.watched[key] != nil || g.watched[namespaceScope(key)] != nil

@@ -21,6 +21,13 @@ import (
 	"headgate/gateway/model"
 )
 
+// The relay is the process that forwards TCP and UDP traffic. It can switch to a new binary without dropping a connection: upgrade
+// writes the relay's state as JSON to an in-memory file, and calls execve with all sockets still open. The new binary then reads that
+// file in resumeAfterUpgrade.
+//
+// A Stream is the configuration of one TCP, UDP or TLS route, and a service is the runtime state of that route. The service's field
+// split distributes its connections over its backends.
+
 // StateFormat is the version of the state that the relay passes to its new binary in an upgrade. When a binary is run with the flag
 // FormatFlag, it prints the versions that it can read.
 const (
@@ -32,10 +39,10 @@ const (
 const stateFDEnvVar = "RELAY_STATE_FD"
 
 // state holds everything that the next binary or process needs to keep serving the open sockets. If you add a file descriptor to it,
-// also handle that descriptor in renumber.
+// also handle that descriptor in state.renumber, which translates descriptor numbers when a new process takes over.
 type state struct {
-	Format     string          `json:"Format"` // empty if written by release 0.2
-	Upgrades   int             `json:"Upgrades"`
+	Format     string          `json:"Format"`     // empty if written by release 0.2
+	Upgrades   int             `json:"Upgrades"`   // how often the binary has been replaced
 	Table      []byte          `json:"Table"`      // the relay's configuration, in JSON
 	Folder     runtimeFiles    `json:"Folder"`     // the open files in the runtime directory
 	Deliveries []handoverConn  `json:"Deliveries"` // connections on which nginx hands over client sockets
@@ -47,7 +54,7 @@ type state struct {
 // serviceState is the saved state of one stream (a TCP, UDP or TLS route), with its open connections and UDP sessions.
 type serviceState struct {
 	Stream      Stream                 `json:"Stream"`
-	Removed     time.Time              `json:"Removed"`
+	Removed     time.Time              `json:"Removed"` // when the stream was removed from the configuration, or zero
 	Counters    StreamStatus           `json:"Counters"`
 	Bound       map[netip.Addr]binding `json:"Bound"` // session affinity: the endpoint of each client IP
 	Connections []*connection          `json:"Connections"`
@@ -64,6 +71,7 @@ type serviceState struct {
 func (r *relay) upgrade(ctx context.Context, binary string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+	// Run the new binary once, to ask which state formats it can read.
 	args := slices.Concat(os.Args[1:], []string{"--" + FormatFlag})
 	formats, err := exec.CommandContext(ctx, binary, args...).Output()
 	if err != nil {
@@ -128,22 +136,22 @@ func (r *relay) save() *state {
 		return saved[s]
 	}
 	for _, s := range r.services {
-		stateOf(s)
+		stateOf(s) // Save the service even if it has no open connection.
 	}
 	// descriptors yields each open file descriptor, with the object that handles its events.
-	for fd, w := range r.descriptors() {
-		switch w := w.(type) {
+	for fd, owner := range r.descriptors() {
+		switch owner := owner.(type) {
 		case handoverConn:
-			out.Deliveries = append(out.Deliveries, w)
+			out.Deliveries = append(out.Deliveries, owner)
 		case *listener:
-			out.Listeners[fd] = w.port
+			out.Listeners[fd] = owner.port
 		case *session:
-			s := stateOf(w.service)
-			s.Sessions = append(s.Sessions, w)
+			s := stateOf(owner.service)
+			s.Sessions = append(s.Sessions, owner)
 		case *side:
-			c := w.conn
+			c := owner.conn
 			s := stateOf(c.service)
-			if w != &c.Front {
+			if owner != &c.Front {
 				continue // A connection has two sides, and is saved only for its client side.
 			}
 			peerHandshakePending := c.PeerTLS && !c.Connected
@@ -205,7 +213,9 @@ func (r *relay) restore(previous *state) error {
 		s := r.ensureService(saved.Stream.Key)
 		s.Stream = saved.Stream
 		s.removedAt = saved.Removed
-		s.split.update(s.allBackends(), 0)
+		const maxStickyClients = 0 // a placeholder until loadTable below applies the configuration
+		s.split.update(s.allBackends(), maxStickyClients)
+		// Restore the session affinity.
 		for _, b := range s.split.backends {
 			maps.Copy(b.balancer.bound, saved.Bound)
 			maps.Copy(b.balancer.bound, saved.BoundTo[b.Upstream])
@@ -214,11 +224,11 @@ func (r *relay) restore(previous *state) error {
 		for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
 			c.service = s
 			c.backend = s.split.findOrNew(c.Upstream)
-			s.acquire()
+			s.acquire()                                              // counts the connection as open
 			errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
 		}
 		for _, udpSession := range saved.Sessions {
-			l := r.loopsOf(s.port())[0]
+			l := r.loopsOf(s.port())[0] // A UDP port has exactly one event loop.
 			udpSession.service = s
 			udpSession.backend = s.split.findOrNew(udpSession.Upstream)
 			s.acquire()

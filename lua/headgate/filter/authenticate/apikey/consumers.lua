@@ -15,25 +15,29 @@ local C, WORD_POINTER = ffi.C, ffi.typeof("const int *")
 
 local _M = {}
 
+-- wmemchr is like memchr, but searches for a 32-bit word instead of a byte. pcall tolerates an earlier declaration by another module.
 pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count);")
 
-local DIGEST_BYTES, RECORD_BYTES, RECORD_WORDS = 32, 36, 9
+local DIGEST_BYTES = 32
+local RECORD_BYTES = 36
+local RECORD_WORDS = 9 -- the size of a record in 32-bit words
 
--- Map the first two bytes of the digest at `position` to a bucket, from 0 to buckets - 1.
+-- Map the first two bytes of the digest at `position` to a bucket, from 0 to buckets - 1. The bytes form a number below 65536, which is
+-- scaled to that range, so the buckets have the same order as the digests. With 10 buckets, the bytes 0x80 0x00 give bucket 5.
 local function bucket_of(text, position, buckets)
     local a, b = byte(text, position, position + 1)
     return (floor((a * 256 + b) * buckets / 65536))
 end
 
 --- Index a page that the daemon has pushed. The sorted records are divided into buckets by their first bytes, and starts[b] is the
--- index of the first record in bucket b.
+-- index of the first record in bucket b. For example, buckets with 2, 0, 1 and 0 records give the starts 0, 2, 2, 3, 3.
 function _M.build(decoded)
     local records = assert(ngx.decode_base64(decoded.digests))
     local count = floor(#records / RECORD_BYTES)
     -- Use about one bucket for each record, and at least one bucket.
     local buckets = count + 1
-    local starts = new_array("int[?]", buckets + 1)
+    local starts = new_array("int[?]", buckets + 1) -- a C array of zeros, indexed from 0
     -- Count the records of each bucket in the slot of the following bucket.
     for i = 0, count - 1 do
         local next_bucket = bucket_of(records, i * RECORD_BYTES + 1, buckets) + 1
@@ -48,10 +52,13 @@ end
 
 --- Find a digest among the records with the indexes from..to-1. wmemchr scans for its first 32-bit word, because a Lua loop would split
 -- LuaJIT's compiled trace of the request.
+-- @param words the page's records, as a pointer to 32-bit words
 -- @treturn number|nil the index of the record
 local function search(words, digest, from, to)
-    local found = C.wmemchr(words + from * RECORD_WORDS, cast(WORD_POINTER, digest)[0],
-        (to - from) * RECORD_WORDS)
+    local scan_start = words + from * RECORD_WORDS
+    local first_digest_word = cast(WORD_POINTER, digest)[0]
+    local word_count = (to - from) * RECORD_WORDS
+    local found = C.wmemchr(scan_start, first_digest_word, word_count)
     if found == nil then
         return nil
     end
@@ -75,7 +82,8 @@ function _M.find(page, digest)
     -- Decode the record's last four bytes, the offset of the name. Add 1, because Lua strings are indexed from 1.
     local a, b, c, d = byte(page.records, i * RECORD_BYTES + DIGEST_BYTES + 1, (i + 1) * RECORD_BYTES)
     local start = ((a * 256 + b) * 256 + c) * 256 + d + 1
-    return (sub(page.names, start, find(page.names, " ", start, true) - 1))
+    local next_space = find(page.names, " ", start, true)
+    return (sub(page.names, start, next_space - 1))
 end
 
 return _M
