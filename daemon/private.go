@@ -34,7 +34,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 	return e, err
 }
 
-// WithProxy runs a private gateway without any objects, and lets use validate settings with its nginx.
+// WithProxy runs a private gateway without any objects. The callback can ask its nginx to validate settings, such as regular expressions.
 func WithProxy(ctx context.Context, c config.Config, version string, use func(admission.Proxy)) error {
 	c.Manifests = nil
 	c.Compat = config.Compat{}
@@ -45,8 +45,8 @@ func WithProxy(ctx context.Context, c config.Config, version string, use func(ad
 	})
 }
 
-// WithListeners runs a private gateway that opens the configured TCP listeners, so that use can send real requests.
-// use receives the problems of the objects, and the path of nginx's error log.
+// WithListeners runs a private gateway that opens the configured TCP listeners, so that the callback can send real requests.
+// The callback receives the problems of the objects, and the path of nginx's error log.
 func WithListeners(ctx context.Context, c config.Config, version string, use func(problems []problem.Problem, errorLog string)) error {
 	listen := func(env *environment) {
 		env.opensListeners = true
@@ -54,11 +54,12 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 	}
 	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
 		// Wait for the components, because plugins can only be loaded now that nginx is running.
+		// CatchUp returns descriptions of pending work only if ctx ends first.
 		pending := d.components.all.CatchUp(ctx)
 		if len(pending) > 0 {
 			return fmt.Errorf("%s: %w", pending[0], ctx.Err())
 		}
-		s, _, err := d.syncer.loop.CatchUp(ctx)
+		s, _, err := d.syncer.loop.CatchUp(ctx) // runs one more reconciliation, and returns the status after it
 		if err == nil {
 			use(s.Result.Problems, d.env.paths.ErrorLog)
 		}
@@ -66,7 +67,7 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 	})
 }
 
-// runPrivately starts a private gateway, calls use once the manifests are served, and then stops the gateway.
+// runPrivately starts a private gateway, runs the callback once the manifests are served, and then stops the gateway.
 // adapt can modify the environment before the start, and may be nil.
 func runPrivately(
 	ctx context.Context, c config.Config, version string, adapt func(*environment), use func(context.Context, *daemon) error,
@@ -86,7 +87,7 @@ func runPrivately(
 	c.Status.Enabled = false
 	c.Dashboard.Listen = ""
 	c.Webhook.Listen = ""
-	c.Standalone = len(c.Manifests) == 0
+	c.Standalone = len(c.Manifests) == 0 // lets the daemon run without a cluster and without manifests
 	c.StateDir = filepath.Join(dir, "state")
 	c.RuntimeDir = filepath.Join(dir, "run")
 	c.Proxy.Mode = config.Managed

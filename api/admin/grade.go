@@ -18,10 +18,12 @@ import (
 // Assess computes the host's health grade, which decides which host of a group gets the virtual IP addresses (VIPs).
 // Only faults of the host itself lower the grade. Invalid Kubernetes objects, failing pods and overload do not, because another host
 // would have the same trouble after a failover.
+//
+// The grades are current (the best), impaired, stale and down. A "fact" is the code of a fault that lowers the grade, such as a full disk.
 func (s Status) Assess() grade.Assessment {
 	assessment := grade.Healthy()
 	for _, c := range s.AllConditions() {
-		// GradeFact is the code of a reason for a lower grade. It is empty if the condition does not affect the grade.
+		// GradeFact is empty if the condition does not affect the grade.
 		if c.GradeFact != "" {
 			assessment = assessment.With(grade.Fact(c.GradeFact), OneLine(c.GradeDetail))
 		}
@@ -40,8 +42,8 @@ func (s Source) Failing() bool {
 	return s.Error != "" || failedAfterSync
 }
 
-// overloaded reports whether a resource other than the disk, such as connections, is short. That can keep the proxy from accepting
-// updates.
+// overloaded reports whether a resource other than the disk, such as connections, is running out. That can keep the proxy from
+// accepting updates.
 func (s Status) overloaded() bool {
 	return slices.ContainsFunc(s.Resources, func(r Resource) bool { return r.Kind != "disk" && r.State != ResourceOK })
 }

@@ -15,6 +15,12 @@ import (
 // `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file hashes the
 // access rules of an original, so that headgate notices when a rule is later changed, removed or added. It evaluates no requests.
 // The hashes ignore backends, timeouts, certificates and middlewares that do not restrict access, so users can edit those freely.
+//
+// For example, a Traefik IngressRoute is converted to an HTTPRoute, which records the hashes in an annotation. If somebody later adds a
+// BasicAuth middleware to the IngressRoute, the hashes no longer match, which shows that the copy lacks a restriction.
+//
+// Objects is the index of the other products' policies and filters. Its map byKey has a list for each claim.Key (kind, namespace and
+// name), because Traefik 2 serves its kinds in two API groups.
 
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
@@ -136,7 +142,7 @@ func hostsInMatch(match string) (hosts []string) {
 type Originals struct {
 	*Objects
 	all         *snapshot.Snapshot
-	annotations *Reader
+	annotations *Reader // recognizes the annotations of other products
 	// policies holds, by namespace, the old gateway's policies that restrict access and have targets.
 	policies map[string][]*snapshot.ForeignPolicy
 }
@@ -173,6 +179,7 @@ func isOriginal(kind string) bool {
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
+		// A policy or filter has a hash for itself and for each member of its chain. An original has a hash for each access rule instead.
 		hashes := o.fingerprintParts(key)
 		if isOriginal(key.Kind) {
 			hashes = hashesOf(o.rulesOf(key))
@@ -209,7 +216,7 @@ func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks 
 		// An annotation either references filter objects, or restricts access by itself.
 		if ReferredKind(f.Annotation) != "" {
 			o.addFilters(&checks, Mapper{Objects: o.Objects}.referencedObjects(&f))
-		} else if f.Effect == FailsClosed {
+		} else if f.Effect == FailsClosed { // the annotation may restrict access
 			checks.addCheck(AnnotationFingerprint(key.Namespace, f.Annotation, f.Value))
 		}
 	}
@@ -225,7 +232,7 @@ func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks 
 			}
 			selectedByLabels := t.Name == "" && t.Selects(marks.Labels)
 			if t.Name == key.Name || selectedByLabels {
-				checks.addCheck(p.Digest + "#" + t.Section)
+				checks.addCheck(p.Digest + "#" + t.Section) // Section is the target's sectionName, such as a listener
 			}
 		}
 	}
@@ -250,7 +257,8 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 		rules = append(rules, rule)
 	}
 	if ingress.Spec.DefaultBackend != nil {
-		add("", "")
+		const anyHost, anyPath = "", ""
+		add(anyHost, anyPath)
 	}
 	for _, rule := range ingress.Spec.Rules {
 		if rule.HTTP == nil {
@@ -258,14 +266,15 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 		}
 		for _, path := range rule.HTTP.Paths {
 			exact := path.PathType != nil && *path.PathType == "Exact"
-			add(rule.Host, fmt.Sprint(exact, cmp.Or(path.Path, "/")))
+			pathMatcher := fmt.Sprint(exact, cmp.Or(path.Path, "/")) // for example "false/shop"; it is only hashed
+			add(rule.Host, pathMatcher)
 		}
 	}
 	return rules
 }
 
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
-	routeChecks := o.checksOnObject(key, *route.Marked())
+	routeChecks := o.checksOnObject(key, *route.Marked()) // Marked returns the route's labels and annotations
 	// The outline is a view that is the same for all kinds of routes. Extensions and AuthServers are the objects that a rule's
 	// ExtensionRef and ExternalAuth filters name.
 	outline := snapshot.OutlineOf(route)

@@ -4,7 +4,7 @@ package spelling
 // Distance returns the minimum number of edits that turn a into b. An edit inserts, deletes or replaces a byte, or swaps two adjacent
 // bytes (optimal string alignment). It takes O(len(a) * len(b)), so callers must limit the length of untrusted input.
 func Distance(a, b string) int {
-	// Only the last three rows of the distance matrix are needed.
+	// Cell j in row i of the distance matrix is the distance between a[:i] and b[:j]. Only the last three rows are needed.
 	twoRowsBack := make([]int, len(b)+1)
 	previousRow := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
@@ -12,7 +12,7 @@ func Distance(a, b string) int {
 		row[j] = j
 	}
 	for i := range len(a) {
-		twoRowsBack, previousRow, row = previousRow, row, twoRowsBack
+		twoRowsBack, previousRow, row = previousRow, row, twoRowsBack // the new row reuses the memory of the oldest
 		row[0] = i + 1
 		for j := range len(b) {
 			replaceCost := previousRow[j]

@@ -48,8 +48,9 @@ func dynamicClient(kubeconfig, headgateVersion string) (dynamic.Interface, *rest
 
 // Reader reads the objects of a cluster for a migration.
 //
-// A kind whose CRD is not installed has no objects. But an unreadable kind is never treated as empty. Depending on its framework.Kind,
-// the Reader either fails, or adds a finding to the migration report that the kind could not be assessed ("not judged").
+// A kind whose CRD is not installed has no objects. But an unreadable kind, such as one that RBAC forbids, is never treated as empty.
+// If the migration requires the kind, the Reader fails. Otherwise it adds a finding to the migration report that the kind could not be
+// assessed ("not judged").
 type Reader struct {
 	client dynamic.Interface
 	// versions has the preferred version of each resource that the cluster serves.
@@ -170,7 +171,8 @@ func (r *Reader) continueWithout(k framework.Kind, err error) bool {
 	switch {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
 		finding.Message = "not judged: the kubeconfig may not read them, so " + k.IfUnreadable + "; use one that may"
-	case k.OnlyForNetworkPolicies: // the generated files do not depend on this kind, so any error is tolerable
+	case k.OnlyForNetworkPolicies:
+		// This kind is only read to evaluate network policies. The generated files do not depend on it, so any error is tolerable.
 		finding.Message = fmt.Sprintf("not judged: listing them has failed (%v), so %s; try again once 'kubectl get -A %s' works",
 			err, k.IfUnreadable, finding.Subject)
 		// Cause identifies the finding across runs, so it leaves out the text of the error, which may change.
@@ -186,7 +188,7 @@ func (r *Reader) continueWithout(k framework.Kind, err error) bool {
 }
 
 // subjectOfKind names a kind as kubectl accepts it. The network policies of other products get their API group, as in
-// networkpolicies.crd.antrea.io, because several groups use the same names.
+// networkpolicies.crd.antrea.io, because several groups use the same names. The built-in groups networking.k8s.io and apps are omitted.
 func subjectOfKind(k framework.Kind) string {
 	if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName && k.Group != appsv1.GroupName {
 		return resourceOf(k).String()

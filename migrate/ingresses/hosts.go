@@ -11,8 +11,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// host combines the paths and settings that all Ingresses define for one hostname. A claim.Claim is an Ingress as headgate has parsed
-// it. In the migration report, t.Notes lists small differences, and t.Lost the features that are not converted.
+// This file is a step in converting Ingresses to Gateway API routes. Several Ingresses can share a hostname: for example, one has
+// shop.test/ and the certificate, and another has shop.test/api. So the conversion first merges them by hostname.
+//
+// A claim.Claim is an Ingress as headgate has parsed it. A translation is the state of one conversion. For the migration report, it
+// collects small differences in Notes, and the features that are not converted in Lost.
+
+// host combines the paths and settings that all Ingresses define for one hostname.
 type host struct {
 	name     model.HostName
 	paths    []path // the oldest Ingress first
@@ -50,13 +55,15 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 		if c.Listener.ClientCertificates != nil {
 			h.closedReason = "its host asks for client certificates"
 		}
-		t.addPath(h, path{c.Root, c}) // the redirect of app-root, if any
+		t.addPath(h, path{Path: c.Root, ingress: c}) // the redirect that the annotation app-root asks for, if any
 		for i := range from.Paths {
-			t.addPath(h, path{&from.Paths[i], c})
+			t.addPath(h, path{Path: &from.Paths[i], ingress: c})
 		}
 	})
 	// Default backends come last, because they lose to any explicit path.
-	eachHost(func(c *claim.Claim, from *claim.Host, h *host) { t.addPath(h, path{from.Fallback, c}) })
+	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
+		t.addPath(h, path{Path: from.Fallback, ingress: c})
+	})
 	for _, h := range all {
 		t.applyToHost(h)
 	}
@@ -83,7 +90,8 @@ func (t *translation) addPath(h *host, p path) {
 	case !p.IsFallback():
 		winner := h.paths[duplicateIndex].ingress
 		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
-		// Files rarely have creation times, so it is unknown which Ingress wins in the cluster. If this one restricts access, fail closed.
+		// Manifest files rarely have creation times, and with equal times it is unknown which Ingress wins in the cluster. So fail closed
+		// if the path that was left out restricts access.
 		sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
 		if sameAge && whyRestricted(p.ingress, p.Path) != "" {
 			h.closedReason = "two Ingresses have the same path of its host, and one restricts it"
@@ -107,7 +115,8 @@ func (p path) sameMatch(o path) bool {
 func (h *host) readTLS(c *claim.Claim) {
 	entry := c.Listener.TLSForHost(h.name)
 	for i, s := range c.Listener.TLS {
-		if len(s.Hosts) == 0 || slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) }) {
+		coversHost := slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) })
+		if len(s.Hosts) == 0 || coversHost {
 			entry = cmp.Or(entry, &c.Listener.TLS[i])
 		}
 	}
@@ -117,7 +126,8 @@ func (h *host) readTLS(c *claim.Claim) {
 	}
 }
 
-// applyToHost applies the settings of a path that affect its whole host.
+// applyToHost applies the settings that a single Ingress imposes on its whole host, such as ssl-passthrough.
+// It also reports wildcard hosts, which match more requests in Gateway API, and canaries that cannot be converted.
 func (t *translation) applyToHost(h *host) {
 	hasRegexPath := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {

@@ -85,7 +85,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	if err != nil {
 		return Output{}, err
 	}
-	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot)
+	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot) // adds the plugins in the host's plugin folder
 	// Add the stored ACME certificates. A user who cannot read them gets the output as if none had been issued yet.
 	snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot)
 	// Merge in the settings of an ingress-nginx ConfigMap among the manifests. There are no earlier values to fall back on.
@@ -93,7 +93,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	c = effective.Config
 	options := assemble.BuildOptions(c)
 	hostLayout := detectLayout(ctx, c)
-	options.Firewall = assemble.Firewall(c, hostLayout)
+	options.Firewall = assemble.Firewall(c, hostLayout) // the web application firewall depends on the installed modules
 	builder := compose.New(options)
 	result := builder.Build(snapshot, time.Now())
 	uncheckedRegexes := result.UnknownRegexes
@@ -110,6 +110,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	if err != nil {
 		return Output{}, err
 	}
+	// Redacted and Concealed both find the secrets, and redact.Blank replaces each with a fixed placeholder.
 	output := Output{
 		NginxConf: string(nginxconf.Redacted(conf.Text, redact.Blank)),
 		State:     luastate.Concealed(luastate.NewEncoder().Encode(result.Model), redact.Blank),
@@ -117,11 +118,12 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 		hosts: len(result.Model.Hosts),
 	}
 	for i, pattern := range uncheckedRegexes {
-		output.NotValidated[i] = redact.Pattern(pattern)
+		output.NotValidated[i] = redact.Pattern(pattern) // a pattern for anything but a URL path may contain a token
 	}
 	for _, host := range result.Model.Hosts {
 		output.routes += len(host.Routes)
 	}
+	// Convert the problems of the build and of the ConfigMap to the format of the admin API.
 	for _, problem := range assemble.WithProblems(result, effective.Problems).Problems {
 		output.Problems = append(output.Problems, assemble.Problem(problem))
 	}
@@ -149,6 +151,7 @@ func detectLayout(ctx context.Context, c config.Config) nginxconf.Layout {
 		machine.LuaPath = found.LuaPath
 		machine.LuaCPath = found.LuaCPath
 	}
+	// Find the account under which nginx's workers would run.
 	if worker, err := assemble.LookupWorkerAccount(c); err == nil {
 		machine.Worker = worker
 	}

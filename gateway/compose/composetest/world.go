@@ -18,14 +18,19 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// World is a fake cluster for tests: a set of objects that the test edits, and a Builder that builds them. It starts with the
-// GatewayClass "us". Methods identify an object as "Kind namespace/name", and panic on invalid YAML.
+// World is a fake cluster for tests: a set of objects that the test edits, and a Builder that turns them into the proxy's
+// configuration. It starts with a GatewayClass named "us", which headgate controls. Methods identify an object as "Kind namespace/name",
+// and panic on invalid YAML. For example:
+//
+//	w := NewWorld()
+//	w.Spec("Gateway shop/web", "gatewayClassName: us", "listeners: [{name: http, protocol: HTTP, port: 80}]")
+//	result := w.Build()
 type World struct {
 	Options  compose.Options
 	Snapshot *snapshot.Snapshot
 	// Origin, if set, marks new objects as coming from a manifest file, for example "site.yaml:1".
 	Origin string
-	// ClockOffset is added to Now() to get the time of a build.
+	// ClockOffset is added to Now(), which is a fixed date, to get the time of a build.
 	ClockOffset time.Duration
 
 	builder *compose.Builder
@@ -35,6 +40,7 @@ type World struct {
 // NewWorld returns a World that serves Ingresses on port 80, and assigns addresses to Gateways starting at 192.0.2.10.
 func NewWorld() *World {
 	w := &World{Options: Defaults(), Snapshot: &snapshot.Snapshot{}}
+	// A source translates the objects of one API. Keep the default source for Ingresses at index 0, and put the Gateway API's at index 1.
 	w.Options.Sources = append(w.Options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
 	w.Options.Listeners = []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort("0.0.0.0:80")}}
 	w.Options.Addresses.Pools = []ipam.Pool{
@@ -99,7 +105,7 @@ func (w *World) Put(name string, o snapshot.Object) {
 	list.Patch(w.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
 }
 
-// Build builds incrementally.
+// Build builds the current objects. It reuses the Builder of the previous call with its caches, as the daemon does.
 func (w *World) Build() *compose.Result {
 	if w.builder == nil {
 		w.builder = compose.New(w.Options)
@@ -112,7 +118,8 @@ func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
 	w.builder.ReportTakenUDP(taken)
 }
 
-// FromScratch does a full build without caches, for comparison with the last Build. It keeps state such as last good versions.
+// FromScratch does a full build without caches, for comparison with the last Build. It keeps the Builder's other state,
+// such as the last valid version of an object that has become invalid.
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
 
 // Restart simulates a restart of the daemon: a new Builder gets only the state that is stored on disk. It returns that state.
@@ -135,6 +142,7 @@ func (w *World) buildWith(b *compose.Builder) *compose.Result {
 	if len(r.UnknownRegexes) == 0 {
 		return r
 	}
+	// The build has found regexes that the proxy has not checked yet. Tell the Builder the compile error of each, and build again.
 	verdicts := map[string]string{}
 	for _, pattern := range r.UnknownRegexes {
 		verdicts[pattern] = "" // The pattern is valid.

@@ -34,6 +34,7 @@ func InvalidatesRule(reason string) bool {
 
 // MayPrevent reports whether a problem in a field of a route, Gateway or ListenerSet could explain why a host name is not served
 // on a port. For example, a problem in spec.listeners[1] matters only if that listener has the port and matches the name.
+// object and field say where the problem is. `headgate explain` uses the result to show only the problems that concern a request.
 func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model.HostName, port uint16) bool {
 	covers := func(h gatewayv1.Hostname) bool {
 		return hostnameCovers(model.HostName(strings.ToLower(string(h))), name)
@@ -52,8 +53,12 @@ func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model
 		listeners = listenersOfSet(set)
 	}
 	for i, l := range listeners {
-		isAboutOtherListener := strings.HasPrefix(field, "spec.listeners[") && !strings.HasPrefix(field, fmt.Sprintf("spec.listeners[%d]", i))
-		if !isAboutOtherListener && l.Port == int32(port) && covers(valueOr(l.Hostname, "")) {
+		isListenerProblem := strings.HasPrefix(field, "spec.listeners[")
+		if isListenerProblem && !strings.HasPrefix(field, fmt.Sprintf("spec.listeners[%d]", i)) {
+			continue // the problem is in another listener
+		}
+		// A listener without a hostname matches every name.
+		if l.Port == int32(port) && covers(valueOr(l.Hostname, "")) {
 			return true
 		}
 	}

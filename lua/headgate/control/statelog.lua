@@ -3,13 +3,14 @@
 --
 -- The file starts with "HGSTATE1". Batches follow, each of the form "HGB1" flags:u32 revision:u64 length:u32 crc:u32 payload.
 -- A push consists of one or more batches, and its last batch has flag 1. Only complete pushes are applied.
+-- A payload is a sequence of records, each with an operation, a key and a value, such as "store this route" or "commit revision 7".
 -- Reading stops at the first damaged batch.
 local apply = require "headgate.control.apply"
 local record = require "headgate.control.record"
 local schema = require "headgate.control.schema"
 
 local sub = string.sub
-local u32 = record.u32
+local u32 = record.u32 -- u32(text, position) reads a big-endian 32-bit number
 
 local _M = { MAGIC = "HGSTATE1", BATCH_MAGIC = "HGB1" }
 
@@ -50,7 +51,7 @@ end
 
 -- Check that the first record of a push states the format version ("schema") that this code reads.
 local function starts_with_schema(payload)
-    local op, key, value = record.parse(payload, 1)
+    local op, key, value = record.parse(payload, 1) -- the record at byte 1; the operation BODY stores a value
     if op ~= record.BODY or key ~= record.SCHEMA_KEY then
         return nil, "a push does not start with its schema"
     end
@@ -61,17 +62,17 @@ local function starts_with_schema(payload)
 end
 
 -- Write the batches of one push to the dicts. The push must contain a commit record, which makes its revision current.
-local function apply_push(dicts, batches)
+local function apply_push(deps, batches)
     local ok, err = starts_with_schema(batches[1])
     if not ok then
         return nil, err
     end
-    local applier = apply.new({ dict = dicts.dict, meta = dicts.meta, crc32 = dicts.crc32 })
+    local applier = apply.new({ dict = deps.dict, meta = deps.meta, crc32 = deps.crc32 })
     for _, payload in ipairs(batches) do
-        local applied, kind, message = applier:all(payload)
+        local applied, error_kind, message = applier:all(payload) -- applies all records of the payload
         if not applied then
             applier:undo()
-            return nil, kind == "memory" and "no memory" or message
+            return nil, error_kind == "memory" and "no memory" or message
         end
     end
     if not applier.committed then
@@ -81,10 +82,10 @@ local function apply_push(dicts, batches)
 end
 
 -- Apply all complete pushes. Return their number, and an error if reading stopped early.
-local function replay_pushes(file, dicts, crc32)
+local function replay_pushes(file, deps)
     local pushes, batches = 0, {}
     while true do
-        local batch, err = read_batch(file, crc32)
+        local batch, err = read_batch(file, deps.crc32)
         if not batch then
             if not err and #batches > 0 then
                 err = "the last push is not complete"
@@ -93,7 +94,7 @@ local function replay_pushes(file, dicts, crc32)
         end
         batches[#batches + 1] = batch.payload
         if batch.last then
-            local ok, message = apply_push(dicts, batches)
+            local ok, message = apply_push(deps, batches)
             if not ok then
                 return pushes, message
             end
@@ -109,7 +110,10 @@ end
 --   dict, meta: the shared dicts for the configuration and for its metadata
 --   open: io.open
 --   crc32: the checksum function
--- @treturn table from ("log" or "empty"), revision, error (string or nil)
+-- @treturn table
+--   from: "log" if at least one push was loaded, and otherwise "empty"
+--   revision: the revision of the loaded state, or 0
+--   error: why loading stopped early, or nil
 function _M.load(deps)
     if not deps.path then
         return { from = "empty", revision = 0 }
@@ -123,7 +127,7 @@ function _M.load(deps)
     end
     local pushes, err = 0, "not a state log"
     if file:read(#_M.MAGIC) == _M.MAGIC then
-        pushes, err = replay_pushes(file, deps, deps.crc32)
+        pushes, err = replay_pushes(file, deps)
     end
     file:close()
     if pushes == 0 then

@@ -10,10 +10,13 @@ local _M = {}
 local STRING = 4
 local SAFE_SET = 4
 local SAFE_ADD = 5
--- Output parameters of the C functions, which all calls reuse.
-local value_type, unused = ffi.new("int[1]"), ffi.new("int[1]")
-local buffer, length = ffi.new("unsigned char *[1]"), ffi.new("size_t[1]")
-local number, message = ffi.new("double[1]"), ffi.new("char *[1]")
+-- Output parameters of the C functions, which all calls reuse. Each is an array of one element, which C receives as a pointer.
+local value_type = ffi.new("int[1]")
+local buffer = ffi.new("unsigned char *[1]") -- before a read, where the value should go; afterwards, where it is
+local length = ffi.new("size_t[1]") -- before a read, the available space; afterwards, the size of the value
+local number = ffi.new("double[1]") -- receives a numeric value, which this module ignores
+local message = ffi.new("char *[1]") -- receives the error message
+local unused = ffi.new("int[1]") -- receives the flags that this module ignores
 local BYTES = ffi.typeof("unsigned char *")
 
 --- Return the shared memory zone of a dict, or nil if it is not a real nginx dict, such as a fake in a test.
@@ -62,7 +65,7 @@ function _M.append(dict, key, out)
         return text ~= nil
     end
     -- Read directly into the buffer's free space. If the value does not fit, copy it from the memory that nginx has allocated.
-    local destination, size = out:reserve(1)
+    local destination, size = out:reserve(1) -- asks for at least 1 byte, and returns all the free space
     local value_size = read(zone, key, destination, size)
     if value_size and value_size > size then
         out:putcdata(buffer[0], value_size)

@@ -1,13 +1,13 @@
---- Finds the hosts to which browsers may send the session cookie of a login. A browser sends it
--- with every path and to every port of a host name, so it also arrives at routes without the login,
--- which may belong to another namespace. The daemon pushes the names (gateway/luastate/logins.go).
+--- Finds the virtual hosts to which browsers may send the session cookie of a login.
+--
+-- A browser sends a cookie with every path and to every port of a host name. For example, if shop.test/admin requires a login, its
+-- cookie also arrives at shop.test/blog, which may belong to another Kubernetes namespace. The daemon lists the host names that have a
+-- login in the setting loginHosts (gateway/luastate/logins.go).
 local _M = {}
 
-local NONE = {}
-
---- Call visit with each wildcard that covers a name. For "a.b.c", those are "*.b.c", "*.c" and "".
+--- Call visit with each wildcard that covers a name. For "a.b.c", those are "*.b.c", "*.c" and "", which stands for any host.
 local function each_wildcard(name, visit)
-    for dot in name:gmatch("()%.") do
+    for dot in name:gmatch("()%.") do -- the empty capture yields the position of each dot
         visit("*" .. name:sub(dot))
     end
     visit("")
@@ -23,17 +23,18 @@ local function build_index(names)
     return index
 end
 
---- Can a host get requests for a name that has a login? Either side may be a wildcard.
--- @tparam table|nil settings the pushed object "global"
--- @tparam string name of the host
+--- Report whether a virtual host can get requests for a name that has a login. Both names may be wildcards.
+-- @tparam table|nil settings the global settings from the daemon; the index is cached in this table
+-- @tparam string name the name of the virtual host
 function _M.includes(settings, name)
-    if not (settings or NONE).loginHosts then
+    if not settings or not settings.loginHosts then
         return false
     end
     settings.login_index = settings.login_index or build_index(settings.loginHosts)
     local index = settings.login_index
-    -- The host is a login's name or a wildcard that covers one. Or, in the next line, a login's wildcard covers the host.
+    -- The host has a login itself, or is a wildcard that covers one: the host "*.test" with a login on "shop.test".
     local found = index.names[name] or index.wildcards_above[name]
+    -- Or a login's wildcard covers the host: the host "shop.test" with a login on "*.test".
     each_wildcard(name, function(wildcard) found = found or index.names[wildcard] end)
     return found == true
 end

@@ -1,18 +1,24 @@
---- The runtime state of an upstream with several clusters: which clusters are healthy, and which of them get new requests.
--- Such a runtime has the list `clusters`, each of its peers (endpoints) has the field `cluster`, and the methods below override
+--- Decides which Kubernetes clusters get the requests of an upstream that has endpoints in several clusters. For example, "blue" has
+-- the weight 100 and "green" is a standby: green gets requests only while blue has no healthy endpoint.
+--
+-- A "runtime" is a worker's state for one upstream (runtime.lua), and a "peer" is one of its endpoints. A peer is "ejected" for a while
+-- after failed requests, and "blocked" if the balancer must not pick it. A "push" is a configuration update from the daemon.
+--
+-- With several clusters, the runtime has the list `clusters`, each peer has the field `cluster`, and the methods below override
 -- the methods of runtime.lua. A cluster has these fields:
 --
 --   name, weight, standby  as the daemon pushed them
---   ready, draining, size  its peers, and their total number
+--   ready, draining, size  the lists of its ready and of its draining peers, and their total number
 --   in_use                 its weight is above 0, or it is a standby
 --   healthy                it has a ready peer that is neither ejected (peer.ejected_until) nor down
 --   reserve                its draining peers are a backup for its ready peers
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
--- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers. With has_backup, it may block all of
--- them. It adds the peers that accept new requests to the set `available`, unless that is false. It returns whether the list is in
--- panic mode, and the number of such peers.
+-- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers.
+--   has_backup  other peers can take over, so all peers of this list may be blocked
+--   available   a set that receives the peers that accept new requests, or false to collect none
+-- It returns whether the list is in panic mode (see update_blocked below), and how many of its peers accept new requests.
 local update_blocked_in_list = base.update_blocked_in_list
 
 local _M = {}
@@ -58,7 +64,8 @@ end
 -- cluster. Otherwise a dead cluster that has most of the pods would trigger panic mode, and get requests again.
 function methods:update_blocked()
     local some_healthy = choose_serving(self.clusters)
-    local available = self.admission ~= base.UNLIMITED_ADMISSION and {} -- the set is only needed with concurrency limits
+    local has_concurrency_limits = self.admission ~= base.UNLIMITED_ADMISSION
+    local available = has_concurrency_limits and {} -- false without limits, because only the limits need this set
     local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
         local others_take_over = some_healthy and not cluster.healthy
@@ -67,7 +74,7 @@ function methods:update_blocked()
         local panic, available_count = update_blocked_in_list(cluster.ready, others_take_over or cluster.reserve, available_if_serving)
         if available_count == 0 then -- the draining peers take over
             panic, available_count = update_blocked_in_list(cluster.draining, others_take_over, available_if_serving)
-        else
+        else -- the draining peers are updated too, but do not count as available
             update_blocked_in_list(cluster.draining, others_take_over, false)
         end
         if cluster.serving then
@@ -90,10 +97,11 @@ end
 
 --- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget.
 -- A try that sent nothing has put no load on any pod, so its retry does not count against the budget.
-function methods:retry(free)
-    -- The variable has one number per try. The pattern extracts the last one.
+-- @tparam boolean|nil exempt_from_budget true if the caller already knows that this retry does not count
+function methods:retry(exempt_from_budget)
+    -- nginx's variable $upstream_bytes_sent has one number per try, as in "412, 0". The pattern extracts the last number.
     local last_sent = (self.registry.get("upstream_bytes_sent") or ""):match("(%d+)%D*$")
-    return base.class.retry(self, free or last_sent == "0")
+    return base.class.retry(self, exempt_from_budget or last_sent == "0") -- the overridden method
 end
 
 -- Build the list of clusters, and put each peer of the runtime into its cluster. Each pushed cluster lists its peers' addresses.
@@ -124,7 +132,7 @@ local function group_peers(runtime, pushed_clusters)
 end
 
 --- Apply a push, after the runtime has got its new peers.
--- @tparam table|nil pushed the field clusters of the upstream; nil if it no longer has one
+-- @tparam table|nil pushed the upstream's cluster settings, whose list `shares` has one entry per cluster; nil if they were removed
 function _M.update(runtime, pushed)
     for _, peer in pairs(base.peers_by_address(runtime)) do
         peer.cluster = nil
