@@ -28,7 +28,8 @@ type Options struct {
 	Load func() (config.Config, error)
 	// File is the configuration file that Load reads; "" if there is none.
 	File string
-	// ConfigErr is set if File is invalid, and the caller passes the last accepted configuration to Run instead.
+	// ConfigErr is set if File is invalid, and the caller passes the last accepted configuration to Run instead. That is the
+	// copy that the daemon has saved of the most recent configuration that worked.
 	ConfigErr error
 	// LoadAccepted loads the last accepted configuration, as a fallback for mistakes that only show during startup. It may be nil.
 	LoadAccepted func() (config.Config, error)
@@ -44,13 +45,14 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 	if err != nil {
 		return err
 	}
-	c = d.env.config
+	c = d.env.config // the configuration in use, which may be the fallback
 	d.reloader.recordValidation(configErr)
 	if configErr == nil {
 		d.reloader.saveAcceptedConfig(c)
 	}
-	d.reloader.passwords.Store(hashPasswordFiles(c))
-	// The first address pool may have been added while the daemon was not running. If so, the VIP process must start over.
+	d.reloader.passwords.Store(hashPasswordFiles(c)) // lets a reload notice a changed BGP password
+	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If so, the separate
+	// process that manages the virtual IPs (VIPs) must reinitialize itself. nil means that no changed settings wait for its restart.
 	enablePoolsInVIPProcess(ctx, c, nil)
 	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
@@ -94,6 +96,7 @@ func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daem
 	return d, configErr, nil
 }
 
+// openWith creates the daemon. It rejects a configuration that omits the address pools while Services still use addresses from them.
 func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, error) {
 	env := newEnvironment(c, opts.Version, opts.Log)
 	if err := acceptedconfig.CheckPools(opts.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
@@ -106,13 +109,15 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 //
 //  1. The reconcile loop, so that nginx gets no more changes. systemd is told that the daemon is stopping.
 //  2. The status writer. It may remove the addresses from the Ingresses, so it still needs the cluster connection.
-//  3. The loop's inputs and storage: the source, the loss guard, DNS, health checks, the state log and the last good versions.
+//  3. The loop's inputs and storage: the source of the Kubernetes objects, the guard against their mass deletion, DNS, health
+//     checks, the state log, and the store for the last valid versions of objects.
 //  4. The supervision of nginx. nginx itself keeps serving, unless it is configured to stop with the daemon.
 //  5. The admin socket and the dashboard, so that an administrator can inspect a shutdown that hangs.
 //
 // An error in one of these parts stops all of them in the same order. Optional components choose their stage, and never stop the daemon.
 func (d *daemon) run(ctx context.Context) error {
 	d.components.all.Start(ctx)
+	// Each stage has a context, and stops when it is cancelled. Only the first one is cancelled by ctx or by an error.
 	g, first := errgroup.WithContext(ctx)
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
@@ -120,6 +125,7 @@ func (d *daemon) run(ctx context.Context) error {
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
 	// Each call runs its functions with one stage's context, and cancels the next stage once they have all returned.
+	// Runner returns a function that runs the optional components which have chosen that stage.
 	shutdown.StartStage(first, g, endSecond, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))

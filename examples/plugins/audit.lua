@@ -8,7 +8,8 @@ return {
             default = { "POST", "PUT", "PATCH", "DELETE" }, doc = "the requests to report" },
     },
 
-    -- The log hook runs after the response has been sent. `r` is the request.
+    -- The log hook runs after the response has been sent. `r` is the request, and `config` holds the
+    -- settings that the schema describes. headgate provides the global `json` to all plugins.
     log = function(r, config)
         for _, method in ipairs(config.methods) do
             if r.method == method then

@@ -29,6 +29,7 @@ func (c conf) declareVerdictVariables(w *writer) {
 	} else {
 		w.lines(`map "" $headgate_user { default $remote_user; }`)
 	}
+	// $headgate_verdict exists only to reference the other two variables, because a custom log format might not use them.
 	w.lines(
 		`map "" $headgate_refusal { default ""; }`,
 		`# Lua can only set what nginx.conf reads somewhere.`,
@@ -48,8 +49,11 @@ func (c conf) writeAccessLogFile(w *writer) {
 	w.directive("access_log", c.accessLog, literal("headgate buffer=64k flush=1s if=$headgate_log"))
 }
 
-// writeCombinedFormat starts like nginx's combined format, with "-" for missing values. A map turns a missing value into an empty
-// string, so the maps write the "-" themselves. A request line that is not HTTP is not logged: it may be the rest of a body.
+// writeCombinedFormat declares ingress-nginx's log format, which extends nginx's "combined" format. The maps remove the query from the
+// request and the referer: "GET /a?token=x HTTP/1.1" is logged as "GET /a HTTP/1.1".
+//
+// nginx does not write "-" for an empty map result, so the map entries `"" -;` do. A request line that is not HTTP is also logged as
+// "-", because it may be the rest of a request body.
 //
 // The patterns run for every request, so they must read a path only once. One that backtracks, such as "[^?]*.* $", takes time that
 // grows with the square of the path's length.

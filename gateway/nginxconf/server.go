@@ -6,14 +6,20 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file writes the server blocks of nginx.conf. conf holds all inputs of that file, and writer collects its text. For example,
+// w.block(body, "location", name) writes "location <name> { ... }", and calls body for the lines between the braces. A literal is
+// constant text that needs no escaping.
+
 // writeServer writes the default server block of a listener. It serves all virtual hosts, because Lua does the routing.
 func (c conf) writeServer(w *writer, l model.Listener) {
 	w.block(func() {
 		c.listen(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
-			// Name the hosts that keep the default TLS settings, although they match a wildcard host that has its own server block.
-			writeServerNames(w, c.hostTLS.hosts[serverKey{class: c.classOf(l)}])
+			// A host with special TLS settings, such as *.example.com, has its own server block. If shop.example.com uses the default
+			// settings, it must be named here, or nginx would pick the block of the wildcard.
+			defaultServer := serverKey{class: c.classOf(l)} // An Ingress class with its own addresses has its own default server.
+			writeServerNames(w, c.hostTLS.hosts[defaultServer])
 		}
 		c.writeServerBody(w, l)
 	}, "server")
@@ -34,7 +40,8 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	if c.logPhase {
 		w.lines(`log_by_lua_block { headgate.log() }`)
 	}
-	c.writeHeaderFilter(w, "")
+	const noExtraLuaCalls = ""
+	c.writeHeaderFilter(w, noExtraLuaCalls)
 	// Lua sets global response headers. Keep the Lua module from changing their names or adding a Content-Type.
 	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
@@ -45,8 +52,8 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 		c.writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.includeInServer(w)
-	// Write "location /" and one named location per profile (set of proxy settings). They have copies for large uploads and for Services
-	// with concurrency limits.
+	// Write "location /" and one named location per profile (set of proxy settings). These locations also have variants ("copies")
+	// for large uploads, and for Services with concurrency limits.
 	c.writeDefaultLocation(w, "/")
 	c.writeDefaultCopies(w)
 	for _, p := range c.profiles {
@@ -63,7 +70,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 func (c conf) writeDefaultLocation(w *writer, name literal) {
 	w.block(func() {
 		c.writeBufferingPhase(w, c.defaultProfile)
-		c.writeFullDiskPage(w, c.defaultProfile)
+		c.writeFullDiskPage(w, c.defaultProfile) // an error_page that lets Lua find out whether a 500 was caused by a full disk
 		c.writeLocationBody(w, c.defaultProfile)
 	}, "location", name)
 }
@@ -109,7 +116,8 @@ func (c conf) writeCertificates(w *writer) {
 }
 
 // routerDirective returns the directive that runs the Lua router, which is the only Lua phase that every request enters.
-// With server_rewrite or access, a request costs 1.07 times as much as in a static nginx; with rewrite or set, 1.09 times.
+// The phase server_rewrite is among the cheapest: there, or in the access phase, a request costs 1.07 times as much as in an nginx
+// without Lua. With rewrite_by_lua or set_by_lua, it costs 1.09 times as much.
 // server_rewrite also runs before nginx picks a location, so most requests simply continue in "location /".
 func (c conf) routerDirective(luaFunction literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
@@ -160,11 +168,12 @@ func (c conf) writeHSTSHeader(w *writer) {
 
 // declareHSTSValue declares $headgate_hsts. It is empty, which omits the header, unless the router sets $headgate_secure to 1.
 func (c conf) declareHSTSValue(w *writer) {
-	w.lines(`map "" $headgate_secure { default ""; }`)
+	w.lines(`map "" $headgate_secure { default ""; }`) // A map is the way to declare a variable outside a server block.
 	h := c.settings.HSTS
 	if !h.Enabled || !slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }) {
 		return
 	}
+	// A join concatenates its parts, here to a quoted value such as "max-age=31536000; preload".
 	v := join{literal(`"max-age=`), seconds(h.MaxAge)}
 	if h.IncludeSubdomains {
 		v = append(v, literal("; includeSubDomains"))
@@ -174,6 +183,6 @@ func (c conf) declareHSTSValue(w *writer) {
 	}
 	w.block(func() {
 		w.lines(`default "";`)
-		w.directive("1", append(v, literal(`"`)))
+		w.directive("1", append(v, literal(`"`))) // the map entry for $headgate_secure = 1, with the closing quote
 	}, "map $headgate_secure $headgate_hsts")
 }

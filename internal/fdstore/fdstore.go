@@ -74,7 +74,10 @@ func fillCarrier(socket int, keys []int, fds map[int]int) ([]int, error) {
 
 // Take empties the store, and returns the descriptors that the previous process passed to Put, by key.
 // The descriptors have new numbers. The caller must close them.
-func Take() (map[int]int, error) { return unloadCarriers(activation.Files(true)) }
+func Take() (map[int]int, error) {
+	const unsetEnv = true // Remove LISTEN_FDS and the related variables, so that child processes do not inherit them.
+	return unloadCarriers(activation.Files(unsetEnv))
+}
 
 func unloadCarriers(carriers []*os.File) (map[int]int, error) {
 	fds := map[int]int{}
@@ -98,7 +101,7 @@ func drainCarrier(socket int, into map[int]int) error {
 		if err != nil {
 			return fmt.Errorf("receive descriptors: %w", err)
 		}
-		if n == 0 {
+		if n == 0 { // All messages have been read, and the sending end is closed.
 			return nil
 		}
 		var descriptors []int

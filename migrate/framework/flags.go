@@ -11,7 +11,8 @@ import (
 // reads, so that ListUnknown can report the rest.
 type Settings map[string]Setting
 
-// Setting is one value of Settings. From is the zero Field for a setting that is not given.
+// Setting is one value of Settings. From is its place in the input manifest, to which findings for the migration report are attached.
+// It is the zero Field for a setting that is not given.
 type Setting struct {
 	Value string
 	From  Field
@@ -22,12 +23,14 @@ type Setting struct {
 func Flags(args Field) Settings {
 	flags := Settings{}
 	words := args.Items()
+	// peekText reads an argument without marking it as converted.
 	for i, word := range words {
 		if !strings.HasPrefix(word.peekText(), "-") {
 			continue
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word.peekText(), "-"), "=")
-		name, _, _ = strings.Cut(name, " ") // "--name value" may be a single argument. Names appear in the report, and values must not.
+		// "--token abc" may be written as a single argument. Cut the value off, because the name is printed in the report.
+		name, _, _ = strings.Cut(name, " ")
 		if !hasValue {
 			value = "true"
 			if i+1 < len(words) && !strings.HasPrefix(words[i+1].peekText(), "-") {

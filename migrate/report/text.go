@@ -8,6 +8,10 @@ import (
 	"headgate/internal/textfile"
 )
 
+// This file renders the report of `headgate migrate` as plain text. The report consists of findings about the old gateway's settings.
+// The Level of a finding says what happens to the affected routes in headgate: they behave as before (Alike), behave differently
+// (Different), are not served (NotServed), or reject all requests, because a setting could not be converted safely (Closed).
+
 const rollbackHeading = "The way back, from the step that you have reached"
 
 // displayName returns the level as it is shown in a report.
@@ -46,11 +50,12 @@ func (t *textWriter) writeHeading(title string) {
 func (t *textWriter) writeFindings(indent string, all []Finding) {
 	for i, f := range all {
 		t.writeLine("%s%-11s %s", indent, f.label(), f.fullMessage())
-		if hint := f.acceptHint(); hint != "" {
+		if hint := f.acceptHint(); hint != "" { // names the --accept flag that dismisses the finding
 			t.writeLine("%s%-11s %s", indent, "", hint)
 		}
-		if i+1 == len(all) || fmt.Sprint(all[i+1].Lines) != fmt.Sprint(f.Lines) {
-			t.writeCommands(indent+strings.Repeat(" ", 14), f.Lines) // two columns further in than the message
+		nextHasSameCommands := i+1 < len(all) && fmt.Sprint(all[i+1].Lines) == fmt.Sprint(f.Lines)
+		if !nextHasSameCommands {
+			t.writeCommands(indent+strings.Repeat(" ", 14), f.Lines) // 12 columns for the label and its space, and 2 to indent
 		}
 	}
 }

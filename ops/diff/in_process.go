@@ -11,22 +11,23 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Compare reports what would change if the daemon served the given objects, and also returns the result of building them. Unlike the
-// package-level Compare, it runs inside the daemon and reads the current state from memory.
+// Compare reports what would change if the daemon served the given Kubernetes objects, and also returns the routing configuration
+// built from them. Unlike the package-level Compare, it runs inside the daemon and reads the current state from memory.
 func (s DaemonState) Compare(
 	ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client,
 ) (diffreport.Report, *compose.Result, error) {
-	return compareObjects(ctx, s.Answer, objects, inProcessDaemon{proxy, s.State}, time.Now())
+	daemon := inProcessDaemon{Client: proxy, state: s.State}
+	return compareObjects(ctx, s.Answer, objects, daemon, time.Now())
 }
 
 // inProcessDaemon implements Daemon inside the daemon's own process. It looks objects up in state, and uses the embedded client to
 // have nginx check regular expressions.
 type inProcessDaemon struct {
 	*luapush.Client
-	state luastate.State
+	state luastate.State // the hosts, upstreams and certificates that the daemon pushes to nginx as JSON objects
 }
 
-// Object implements Daemon.
+// Object returns the JSON of the pushed object with the given name, such as "host/shop.test", with its secrets redacted.
 func (i inProcessDaemon) Object(_ context.Context, pointer string) ([]byte, error) {
 	return luastate.Redacted(selectObject(i.state, pointer)), nil
 }

@@ -21,12 +21,13 @@ type Password struct {
 	// Namespace lets the proxy share its capacity for slow password hashes fairly between namespaces.
 	Namespace string `json:"namespace" show:"plain"`
 
-	// Secret holds the users. If Map is set, each entry of the Secret is one user. Otherwise the entry Key
-	// ("auth" by default) is a file with one line per user.
-	Secret  claim.Ref     `json:"-"`
+	// Secret references the Kubernetes Secret with the users.
+	Secret claim.Ref `json:"-"`
+	// Setting is the annotation or field that names the Secret. Errors are reported for it.
 	Setting claim.Setting `json:"-"`
-	Map     bool          `json:"-"`
-	Key     string        `json:"-"`
+	// If Map is set, each entry of the Secret is one user. Otherwise the entry Key ("auth" by default) is a file with one line per user.
+	Map bool   `json:"-"`
+	Key string `json:"-"`
 }
 
 const usersPrefix = "users-"
@@ -37,6 +38,8 @@ type Users struct {
 	Lines filter.Secret `json:"users"`
 }
 
+// Describe returns the users as one secret setting, whose value is never shown. The prefix "sha256:" (HashPrefix) marks the value as
+// safe to compare, so that a changed password is detected.
 func (u Users) Describe() filter.Settings {
 	return filter.Settings{}.Secret("users of auth-secret", filter.HashPrefix+string(u.Lines))
 }
@@ -65,7 +68,7 @@ func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error
 // Resolve reads the users from the Secret and pushes them. If the Secret is unusable, it fails closed instead of using
 // the last good version, which could admit a removed user.
 func (p Password) Resolve(env *filter.Env) (*Password, error) {
-	secret, err := env.Secret(p.Secret, p.Setting, "the users")
+	secret, err := env.Secret(p.Secret, p.Setting, "the users") // The text describes the expected content in error messages.
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +84,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	if file.skipped != nil {
 		env.Warn(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v; the valid entries are used", secret.Key, file.skipped))
 	}
-	env.Share(file.name, func() any { return file.users })
+	env.Share(file.name, func() any { return file.users }) // Push the list to the proxy once, however many routes use it.
 	p.Users = file.name
 	p.Namespace = secret.Namespace
 	return &p, nil

@@ -9,6 +9,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file collects the references to EdgePolicies, headgate's resource for settings such as authentication and rate limits. A
+// policy is attached by an annotation on the object, or by an entry in the configuration file headgate.yaml. The references are stored
+// in the object's claim, which is its translated form, and are resolved later.
+
 // annotatedPolicies lists the EdgePolicies that an object references in its annotation. If the reference was put into the labels or into
 // spec.infrastructure by mistake, the list gets an entry that marks it as misplaced, so that it is not silently ignored.
 func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
@@ -39,8 +43,9 @@ func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 // attachListenerPolicies sets the EdgePolicies of each listener.
 // The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
 // Within the first two groups, policies from headgate.yaml come before policies from annotations.
+// The Gateway's policies begin with those of its GatewayClass. l gives access to the configuration and to other objects.
 func (g *gateway) attachListenerPolicies(l *lookup) {
-	classPolicies := l.configuredPolicies(classKey(g.gateway), nil)
+	classPolicies := l.configuredPolicies(classKey(g.gateway), nil) // nil, because a GatewayClass has no listener names
 	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gateway))
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, member := range g.members {

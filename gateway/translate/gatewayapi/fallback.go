@@ -48,7 +48,8 @@ func ServedRules(o snapshot.Object) string {
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
-	// The route has one binding for each parent. Take the broken reference and the invalid rules from the first binding.
+	// A binding holds the route's status for one of its parentRefs. Read the errors of the rules from the first binding: unresolved is
+	// a broken reference, such as a missing Service, and invalid lists the invalid rules.
 	unresolved := rt.bindings[0].unresolved
 	regexFaults, rejected := r.validateRegexes(rt, newest, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
@@ -125,7 +126,7 @@ func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) 
 				rejected = append(rejected, c.Problem(field, problem.InvalidRegex, why))
 			} else {
 				c.Unchecked = append(c.Unchecked, pattern)
-				rt.lookup.dependOn(regexVerdicts, snapshot.Key{})
+				rt.lookup.dependOn(regexVerdicts, snapshot.Key{}) // Translate the route again when new validation results arrive.
 			}
 			faults = append(faults, newFault(field, gatewayv1.RouteReasonUnsupportedValue, why))
 		}
@@ -136,8 +137,11 @@ func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) 
 // UseRegexVerdicts sets the function that looks up the proxy's validation results, and re-evaluates the routes that wait for one.
 func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 	r.regexVerdict = verdict
-	r.markChanged(regexVerdicts, snapshot.Key{})
+	r.markChanged(regexVerdicts, snapshot.Key{}) // The key is empty, because all results together count as one dependency.
 }
+
+// The remaining exported methods belong to the interface claim.Reader, which the translators of all kinds of objects implement.
+// Its method Read translates the objects that have changed or are marked as stale.
 
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {

@@ -16,7 +16,8 @@ for _, filter in ipairs(filter_list) do
     SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable
 end
 
---- @treturn string|nil why the route cannot take the request
+--- Check whether a subrequest for `path` may go directly to the backend of `route`. `r` is the client's request.
+-- @treturn string|nil why the route cannot take the request
 local function why_unusable(route, r, path)
     -- route.steps holds the route's filters. If the Service is missing, the error_pages filter sends requests to the default backend,
     -- whose 200 must not count as successful authentication.
@@ -35,6 +36,7 @@ local function why_unusable(route, r, path)
             return "has the step " .. name .. " itself"
         end
     end
+    -- route.pool names the pool of backend connections, which depends on the protocol and the TLS settings.
     -- Subrequests support only plain HTTP/1.1 (no pool) and HTTPS with the default TLS settings.
     if route.pool and route.pool ~= "_https" then
         return "needs another protocol or TLS identity"
@@ -69,6 +71,7 @@ function _M.find(deps, name, request, r, class)
     if class == "" then
         class = nil
     end
+    -- r.stamp identifies the version of the routing state that the client's request uses.
     local host = deps.router:in_class(class):host(name, r.stamp)
     local route, captures
     -- Use the catch-all host (name "") only for the client's own hostname. Its backend may respond with 200 to everything.
@@ -93,7 +96,8 @@ function _M.find(deps, name, request, r, class)
     if route.peerHost then -- the Host header that is configured for the backend
         request.host = gsub(route.peerHost, "%$host", function() return name end)
     end
-    request.tls = route.pool ~= nil
+    request.tls = route.pool ~= nil -- why_unusable has rejected all pools except "_https"
+    -- A route has one backend, or several, of which one is picked at random. route.bounds holds their cumulative weights.
     return route.backend or split.pick(route.backends, route.bounds, deps.random)
 end
 

@@ -37,7 +37,7 @@ func Parse(name string, content []byte) Set { return ParseIn("", name, content) 
 func ParseIn(namespace, name string, content []byte) Set {
 	result := parseIn(namespace, name, content)
 	set := Set{Faults: result.faults, texts: result.texts}
-	definedAt := map[objectID]string{}
+	definedAt := map[objectID]string{} // the place in the file where each object is first defined
 	for _, o := range result.objects {
 		if firstOrigin, taken := definedAt[o.id]; taken {
 			fault := o.duplicateOf(firstOrigin)
@@ -48,11 +48,13 @@ func ParseIn(namespace, name string, content []byte) Set {
 		definedAt[o.id] = o.meta().Origin
 		set.Objects = append(set.Objects, Object{o.id.kind, o.value})
 	}
+	// The user may have applied the output of Redacted, in which Secrets are invalid.
 	for i, f := range set.Faults {
 		if f.Kind == "Secret" && bytes.Contains(content, []byte(redacted)) {
 			set.Faults[i].Message += "; write the real values in place of " + redacted
 		}
 	}
+	// Add one warning for all objects of kinds that headgate does not read, such as Deployments.
 	if fault := result.ignored.fault(); fault != nil {
 		fault.Origin = name
 		set.Faults = append(set.Faults, *fault)

@@ -64,7 +64,7 @@ func (m *Managed) spawn(ctx context.Context) error {
 	defer func() { _ = out.Close() }() // the child has its own copy of the descriptor
 	// Use /proc/self/exe, because the RunAs user may have no access to the directory of the binary.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "/proc/self/exe", m.Args...)
-	cmd.Args[0] = os.Args[0]
+	cmd.Args[0] = os.Args[0] // Show the real program name in ps.
 	cmd.Dir = "/"
 	cmd.Env = []string{}
 	cmd.Stdout = out
@@ -95,7 +95,8 @@ func (m *Managed) createAccessLog(path string) {
 		return
 	}
 	if f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640); err == nil {
-		_ = f.Chown(int(m.RunAs.Uid), -1)
+		const keepGroup = -1
+		_ = f.Chown(int(m.RunAs.Uid), keepGroup)
 		_ = f.Close()
 	}
 }

@@ -14,6 +14,13 @@ import (
 	"headgate/gateway/problem"
 )
 
+// This file decides where a stream (a forwarded TCP or UDP port) listens, whether that port is free, and whether it fits the quota
+// of its namespace. In all functions, entry is the Kubernetes object that asks for the port, entry.Served is its version in use, and
+// requested is the port as the object describes it. streamBuild holds the streams that have been accepted so far, oldest first.
+//
+// The kernel forwards a simple stream by itself (InKernel). A stream with features such as PROXY protocol needs the stream process,
+// headgate's proxy in user space.
+
 // addressesOf returns the addresses and ports on which a TCP or UDP stream listens.
 func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
@@ -40,7 +47,8 @@ func (s *streamBuild) listenersOf(class model.ClassName) []model.Listener {
 	if class != "" {
 		return core.SortedListeners(classes.Named(class).Listeners(s.Options.Listeners))
 	}
-	return slices.DeleteFunc(slices.Clone(s.Options.Listeners), func(l model.Listener) bool { return classes.At(l.Address.Addr()) != "" })
+	isDedicatedToAClass := func(l model.Listener) bool { return classes.At(l.Address.Addr()) != "" }
+	return slices.DeleteFunc(slices.Clone(s.Options.Listeners), isDedicatedToAClass)
 }
 
 func (s *streamBuild) httpsListeners(class model.ClassName) []netip.AddrPort {
@@ -58,13 +66,13 @@ func (s *streamBuild) httpsListeners(class model.ClassName) []netip.AddrPort {
 func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stream) []netip.Addr {
 	var addresses []netip.Addr
 	for _, l := range s.listenersOf(requested.Class) {
-		addresses = collection.AppendChanged(addresses, l.Address.Addr())
+		addresses = collection.AppendChanged(addresses, l.Address.Addr()) // skips an address that equals the previous one
 	}
 	at := slices.IndexFunc(s.Options.HostPorts, func(p core.HostPort) bool { return p.Port == requested.Port })
 	if at < 0 {
 		return addresses
 	}
-	// Keep the VIPs that one of the listeners covers, or none if the hosts need the port on the VIPs too.
+	// Keep the VIPs that one of the listeners covers (0.0.0.0 covers all of IPv4), or none if the hosts need the port on the VIPs too.
 	vips := slices.DeleteFunc(slices.Clone(s.Options.VIPs), func(vip netip.Addr) bool {
 		covered := slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
 		return s.Options.HostPorts[at].OnVIPs || !covered
@@ -159,7 +167,8 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	}
 	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)
-	if !stream.InKernel() && stream.ServerName == "" { // The stream process must open a listening socket for it.
+	// The stream process needs a listening socket, except for TLS passthrough (ServerName), which shares the HTTPS port.
+	if !stream.InKernel() && stream.ServerName == "" {
 		used.sockets++
 	}
 	portsFit := used.streams <= maxStreams && used.sockets <= maxSockets
@@ -170,7 +179,7 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	}
 	s.overQuota = entry // Skip the object's remaining ports.
 	routeLimits := ""
-	if stream.Listener != "" {
+	if stream.Listener != "" { // The stream comes from a Gateway API route, to which further limits apply.
 		routeLimits = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, multiBackendCost)
 	}
 	s.problems = append(s.problems, entry.Served.Problem(entry.Served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
