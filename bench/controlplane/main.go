@@ -23,7 +23,7 @@ type options struct {
 
 func main() {
 	opts := options{servers: 3, rounds: 3}
-	if stage.Quick() {
+	if stage.Quick() { // the environment variable QUICK asks for a short run
 		opts = options{servers: 2, rounds: 1}
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
@@ -33,6 +33,8 @@ func main() {
 	}.Main())
 }
 
+// measure causes the failures, and returns both pairs of load balancers with their results: first headgate, then HAProxy.
+// kubelab, which runs the API servers, is a test library, so RunWithTB gives it a testing.TB and turns its failures into an error.
 func measure(ctx context.Context, _ *stage.Stage, opts options) (pairs []*pair, err error) {
 	//nolint:contextcheck // the lab takes its context from the test
 	err = stage.RunWithTB(ctx, func(t testing.TB) { pairs = runEvents(t, opts) })
@@ -53,11 +55,13 @@ func report(ctx context.Context, out io.Writer, opts options, pairs []*pair) err
 		return err
 	}
 	var table figure.Table
-	// budget is the target that headgate should meet.
+	headgate, haproxy := pairs[0], pairs[1]
+	// budget is the target that headgate should meet, such as "0" failed requests, or "3" seconds until a dead server no longer affects
+	// requests. "returns" only requires that the service comes back, and "" means that there is no target.
 	addRow := func(title, budget string, cell func(result) string) {
-		table.Row(title, cell(pairs[0].result), cell(pairs[1].result), budget)
+		table.Row(title, cell(headgate.result), cell(haproxy.result), budget)
 	}
-	table.Row("event", pairs[0].name, pairs[1].name, "budget")
+	table.Row("event", headgate.name, haproxy.name, "budget")
 	addRow("an edge host dies: watches that survive", "all", func(r result) string {
 		return fmt.Sprint(r.WatchesSurvived, " of ", opts.rounds)
 	})
@@ -71,5 +75,5 @@ func report(ctx context.Context, out io.Writer, opts options, pairs []*pair) err
 	if err := table.Write(out); err != nil {
 		return err
 	}
-	return figure.Result(out, map[string]result{pairs[0].name: pairs[0].result, pairs[1].name: pairs[1].result})
+	return figure.Result(out, map[string]result{headgate.name: headgate.result, haproxy.name: haproxy.result}) // as JSON
 }

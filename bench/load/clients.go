@@ -42,7 +42,8 @@ func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
 		case <-tick.C:
 			response := Get(context.WithoutCancel(ctx), client, g.config.URL(n))
 			response.Fresh = transport.DisableKeepAlives
-			g.record(response, response.Sent)
+			due := response.Sent // these clients have no fixed schedule, so a request is never late
+			g.record(response, due)
 		}
 	}
 }

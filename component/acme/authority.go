@@ -64,6 +64,7 @@ func newAuthority(cfg Config) *authority {
 		PollInterval: orderPollPeriod,
 		Logger:       slog.New(debugOnly{cfg.Log.Handler()}), // lowers the library's messages to the debug level
 	}
+	// errStarting holds orders back until the first successful probe. The status does not show this error as a fault.
 	return &authority{Client: client, transport: transport, hostClock: cfg.Now, probeNow: make(chan struct{}, 1), err: errStarting}
 }
 
@@ -88,7 +89,7 @@ func (a *authority) loadRoots(caFile string) error {
 func ReadRoots(path string) (*x509.CertPool, error) {
 	text, err := os.ReadFile(path)
 	if err == nil {
-		text, err = textfile.PEM(text)
+		text, err = textfile.PEM(text) // removes comments, indentation and byte order marks
 	}
 	roots := x509.NewCertPool()
 	if err != nil || !roots.AppendCertsFromPEM(text) {
@@ -126,7 +127,8 @@ func (a *authority) suspendUntilProbed() {
 func (a *authority) monitor(ctx context.Context, changed func()) {
 	defer a.HTTPClient.CloseIdleConnections()
 	backoff := retry.Backoff{Initial: time.Second, Max: maxProbeBackoff}
-	for wait := backoff.Initial; ; {
+	wait := backoff.Initial
+	for {
 		probeCtx, hints := withRetryHints(ctx)
 		date, err := a.probe(probeCtx)
 		a.mu.Lock()
@@ -186,7 +188,7 @@ func innermost(err error) error {
 // retryHints holds details of the CA's responses that the errors of the acmez library lack: the last Retry-After, and whether the last
 // response had a 5xx status. A caller attaches it to the context of its requests with withRetryHints.
 type retryHints struct {
-	retryAfter  atomic.Int64
+	retryAfter  atomic.Int64 // a time.Duration
 	serverError atomic.Bool
 }
 
@@ -216,7 +218,7 @@ func (t observingTransport) RoundTrip(request *http.Request) (*http.Response, er
 	if response.StatusCode < http.StatusBadRequest {
 		return response, nil
 	}
-	const maxSeconds = 7 * 24 * 60 * 60
+	const maxSeconds = 7 * 24 * 60 * 60 // one week
 	// Retry-After is either a number of seconds or a date. A date is measured against the CA's own clock.
 	header := response.Header.Get("Retry-After")
 	seconds, _ := strconv.ParseFloat(header, 64)

@@ -14,6 +14,9 @@ const (
 
 // limitFamily declares the Service annotations that protect endpoints ("peers") from overload: concurrency limits,
 // the request queue, and slow start.
+//
+// Doc, Values, Default and Example are documentation. Risk rates the harm that an annotation could do to other tenants. Parse checks the
+// range and stores the value. NoEffectReason explains why an annotation is useless without another one, or returns "".
 func limitFamily() []Annotation {
 	return []Annotation{{
 		Name: "max-requests-per-peer",

@@ -10,7 +10,8 @@ import (
 	"sync"
 )
 
-// Encode returns the JSON that is pushed to the proxy for a Filter, a shared value, or a part of either.
+// Encode returns the JSON that is pushed to the proxy for a Filter (a request-processing step of a route, such as a redirect),
+// for a value that several routes share, or for a part of either.
 // It supports the struct tag "json" with the options omitzero and string. It differs from encoding/json in three ways:
 //   - Fields without the tag are omitted.
 //   - A nil slice becomes [], because a decoded null is truthy in Lua.
@@ -52,7 +53,7 @@ func appendStruct(buf []byte, v reflect.Value) []byte {
 	buf = append(buf, '{')
 	// A large struct is pushed to the proxy separately, under a name (see StoreIfLarge). Here it becomes a reference such as
 	// {"stored":"NAME"}, followed only by the fields that are marked as inReference.
-	stored := storedName(v)
+	stored := storedName(v) // "" for a struct that is written in full
 	if stored != "" {
 		buf = append(buf, `"stored":`...)
 		buf = AppendText(buf, stored)
@@ -127,7 +128,7 @@ func AppendText(buf []byte, s string) []byte {
 			buf = append(buf, s[written:i]...)
 			buf = append(buf, '\\', c)
 			written = i + 1
-		case c < 0x20 || c == 0x7f: // a control character
+		case c < 0x20 || c == 0x7f: // a control character becomes an escape such as \u001f
 			buf = append(buf, s[written:i]...)
 			buf = append(buf, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf])
 			written = i + 1

@@ -25,9 +25,16 @@ type Mappings struct {
 
 // Mapper applies Mappings to findings, which are the foreign annotations and policies that headgate does not enforce.
 // It only decides whether a mapping exists. gateway/compose later calls Objects.Verify to check that the foreign object has not changed.
+//
+// A Finding has one of two forms:
+//   - An annotation: On is the annotated object, such as an Ingress, and Annotation and Value are set.
+//   - A foreign policy or filter: Object identifies it, and On is the object that it applies to. Policy is the "Kind/name" of a policy.
+//
+// Section limits a finding to one listener or rule. A claim.Key is the kind, namespace and name of an object. A claim.Replaced is one
+// item under "replaces" in an entry: a foreign object or annotation, with the hash (fingerprint) that the administrator has confirmed.
 type Mapper struct {
 	Mappings
-	Objects *Objects
+	Objects *Objects // the foreign objects that headgate has read
 }
 
 // TargetAliases holds additional names by which the targets of an entry can select a finding's object. For example, an entry that
@@ -144,7 +151,7 @@ func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {
 		replaces = fmt.Sprintf("annotation: %s, fingerprint: %s", problem.Quote(first.Annotation), first.Fingerprint)
 	case !ValidObject(name):
 		return "correct the name " + problem.Quote(first.Object.Name)
-	case m.Objects.byKey[first.Object] == nil && Readable(first.Object):
+	case m.Objects.byKey[first.Object] == nil && Readable(first.Object): // headgate knows this kind of object, but does not have the object
 		// The object may exist without having been loaded. Once the entry is added, the next error message shows the fingerprint.
 		replaces = "object: " + name
 	default:

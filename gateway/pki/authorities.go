@@ -23,6 +23,8 @@ func ParseLenientCABundle(data []byte) ([]byte, error) {
 	return parseCABundle(data, certListRules{anyLabel: true})
 }
 
+// parseCABundle validates the certificates according to rules, and re-encodes them. The advice texts in rules complete the sentence
+// "write ..." at the end of an error message.
 func parseCABundle(data []byte, rules certListRules) ([]byte, error) {
 	rules.adviceIfEmpty = "the authorities in PEM"
 	list, err := rules.parse(data)
@@ -37,6 +39,7 @@ func ParseRevocationLists(data []byte) (string, error) {
 	const derSequenceTag = 0x30 // the ASN.1 SEQUENCE tag, with which a CRL in DER begins
 	blocks, err := pemBlocks(data)
 	// Data that is not PEM is accepted if it looks like DER, and is then treated as a single block.
+	// Empty data causes no error, so data[0] exists.
 	if err != nil && data[0] != derSequenceTag {
 		return "", fmt.Errorf("ca.crl %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 //
 // For example, a root HTTPProxy has the virtual host shop.example.com, and includes the HTTPProxy cart at /cart. That is one host with
 // two members, each of which gets its own HTTPRoute.
+
 // host is a root HTTPProxy together with all HTTPProxies that it includes.
 type host struct {
 	*converter
@@ -34,6 +35,7 @@ type host struct {
 type member struct {
 	proxy *framework.Object
 	// via lists the includes that lead to this HTTPProxy, and conditions combines their conditions.
+	// "Conditions" is Contour's term for matches on the path, headers and query parameters.
 	conditions conditions
 	via        []framework.Field
 	routes     []*route
@@ -130,17 +132,19 @@ func (h *host) convert() {
 	if strings.HasPrefix(h.name, "*") {
 		h.virtualHost.Get("fqdn").Note("the wildcard also matches names with further labels")
 	}
-	tlsListener := h.secureListener() // nil if the host has no TLS
-	h.include(&member{proxy: h.root}, nil)
+	tlsListener := h.secureListener()      // nil if the host has no TLS
+	h.include(&member{proxy: h.root}, nil) // the root has no ancestors
 	h.resolveRouteOverlaps()
-	h.keepBarePaths() // In Gateway API, the prefix /a/ would also capture /a.
+	// In Gateway API, the prefix /a/ also matches /a, but in Contour it does not. Where that would change the access checks for /a,
+	// give its original route an exact match.
+	h.keepBarePaths()
 	if h.root.Get("spec.tcpproxy").Exists() {
 		h.convertTCP(tlsListener)
 	}
 	for _, m := range h.members {
 		h.addRoutes(m, tlsListener)
 	}
-	h.noteOverridden()
+	h.noteOverridden() // a root's access check that no route uses must not be reported as unconverted
 }
 
 // include adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
@@ -161,7 +165,7 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 		case key != m.conditions.key() && slices.Contains(includedKeys, key):
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
-		case combined.kind != m.conditions.kind:
+		case combined.kind != m.conditions.kind: // kind is the type of the path match: prefix, exact or regex
 			include.Close("an include may have no exact or regex condition, so Contour ignores it")
 		case child == nil:
 			include.Close("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
@@ -214,6 +218,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 		}
 	}
 	name := "" // the empty name stands for the name of the HTTPProxy
+	// On lists the listeners that the route attaches to. From lists the input fields that it depends on: closing one closes the route.
 	add := func(rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules,
@@ -224,7 +229,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	case redirected == nil: // there is nothing to redirect
 	case len(listeners) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
 		for _, rule := range redirected {
-			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus))
+			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus)) // replaces all other filters
 			rule.BackendRefs = nil
 			rule.Policies = nil
 		}

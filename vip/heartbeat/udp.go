@@ -15,7 +15,7 @@ import (
 // listen opens a TCP and a UDP socket on the same port. Both receive heartbeats from the other hosts of the group (the members).
 func (d *Detector) listen() error {
 	lc := net.ListenConfig{}
-	lc.SetMultipathTCP(false)   // crash detection relies on a session being a single TCP connection
+	lc.SetMultipathTCP(false)   // crash detection needs each session between two members to be one plain TCP connection
 	ctx := context.Background() //nolint:forbidigo // listening on an IP address does not block
 	address := d.cfg.Listen
 	tcp, err := lc.Listen(ctx, "tcp", address.String())
@@ -23,7 +23,7 @@ func (d *Detector) listen() error {
 		return explainListenError(fmt.Errorf("listen for sessions on %s: %w", address, err))
 	}
 	d.listener = tcp.(*net.TCPListener)
-	udp, err := lc.ListenPacket(ctx, "udp", d.Address().String())
+	udp, err := lc.ListenPacket(ctx, "udp", d.Address().String()) // the address that the TCP listener is bound to
 	if err != nil {
 		err = fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err)
 		return explainListenError(errors.Join(err, tcp.Close()))
@@ -48,7 +48,7 @@ func explainListenError(err error) error {
 }
 
 func (d *Detector) receiveUDP(ctx context.Context) error {
-	buffer := make([]byte, maxPacketBytes+1) // a valid packet is never longer than maxPacketBytes
+	buffer := make([]byte, maxPacketBytes+1) // with the extra byte, an oversized packet is not truncated to a valid length
 	for {
 		n, from, err := d.datagrams.ReadFrom(buffer)
 		switch {
@@ -74,6 +74,7 @@ func isTemporary(err error) bool {
 	return errors.As(err, &netErr) && netErr.Timeout()
 }
 
+// sendUDP encodes and signs (seals) a message, and sends it as one datagram.
 func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
 	_ = d.datagrams.SendTo(d.seal(message, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
 }
@@ -81,6 +82,7 @@ func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
 // receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender. via names
 // the path on which the packet arrived, and receivedOn is the code for that path in the wire format.
 func (d *Detector) receive(via Via, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
+	// open decodes the packet and verifies its signature. If only the verification fails, p still has the name that the sender claims.
 	p, err := d.keys.Load().open(data, receivedOn)
 	if err != nil {
 		d.rejected.record(RejectedSender{Detector: via, From: from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())

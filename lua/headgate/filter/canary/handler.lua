@@ -4,6 +4,7 @@
 --
 -- conf.session names the main backend's sticky cookie. Each canary in conf.list has these fields:
 --   upstream        the ID of its backend; r:upstream(id) is nil while that has no endpoints
+--   source          its Kubernetes object, as an array that begins with kind, namespace and name
 --   weight, total   its share of the traffic is weight / total
 --   header, cookie  the names of the header and the cookie with which a client can choose it
 --   value, pattern  the exact value or the regex that the header must match; without them, OVERRIDES applies
@@ -50,7 +51,7 @@ end
 
 --- Match a header against a regex. A regex error fails the request, because it is then unknown which backend should get it.
 local function matches(r, header, pattern)
-    local found, _, err = r.re.find(header, pattern, "jo")
+    local found, _, err = r.re.find(header, pattern, "jo") -- j uses the PCRE JIT, and o caches the compiled regex
     if err then
         r:fail("regex-failed", "canary-by-header-pattern cannot be run: " .. err)
     end
@@ -58,15 +59,19 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
+    local read = pdk.get
     -- cookie_mark(value) returns the canary marker in a sticky cookie, if it has one.
-    local read, cookie_mark, cookie_is_for = pdk.get, pdk.builtin.cookie_mark, pdk.builtin.cookie_is_for
+    local cookie_mark = pdk.builtin.cookie_mark
+    -- cookie_is_for(upstream, value) reports whether a sticky cookie from ingress-nginx contains the hash of that upstream.
+    local cookie_is_for = pdk.builtin.cookie_is_for
 
     -- Read an nginx variable without copying a long value.
     local function get(name)
         return read(name, in_place)
     end
 
-    --- @treturn boolean|nil true selects the canary, false excludes it, nil leaves it to the weight
+    --- Check whether the client has opted in to or out of a canary. The header takes precedence over the cookie.
+    -- @treturn boolean|nil true selects the canary, false excludes it, nil leaves it to the weight
     -- @treturn string|nil "header" or "cookie"
     local function client_choice(canary, r)
         local header = canary.header_variable and get(canary.header_variable)
@@ -105,8 +110,8 @@ function _M.new(pdk)
         if session == "" or cookie_mark(session) then
             return false
         end
-        -- A cookie from ingress-nginx has no marker, but may still belong to a canary. Only a cookie with "|" can contain its backend
-        -- hash.
+        -- A cookie from ingress-nginx has no marker, but may still belong to a canary. Such a cookie separates the hash of
+        -- its backend with "|", so a cookie without that character needs no further check.
         if session:find("|", 1, true) then
             for i = 1, #conf.list do
                 if session_began_on(conf.list[i], r, session) then
@@ -144,6 +149,7 @@ function _M.new(pdk)
         return requested or drawn, reason or "chance"
     end
 
+    -- The hook that runs before the backend is chosen. r.explaining is true for a simulated request of `headgate explain`.
     local function choose(conf, r)
         local canary, reason = pick_canary(conf, r)
         if r.explaining then
