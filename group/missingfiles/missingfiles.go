@@ -36,7 +36,7 @@ type Config struct {
 	File string
 	// IsNew is true at the first start of a host that belongs to a group.
 	IsNew   bool
-	Channel group.Channel
+	Channel group.Channel // sends requests to the other hosts
 	// Installed returns the names of this host's files, such as "plugin tenant.lua". known is false while the daemon is starting.
 	Installed func() (names []string, known bool)
 	Log       *slog.Logger
@@ -72,7 +72,7 @@ func (c *Checker) Start(context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expected = stored
-	if c.cfg.IsNew && stored.isMet() {
+	if c.cfg.IsNew && stored.isMet() { // The empty expectation, which a host without a state file has, counts as met.
 		c.store(expectation{AwaitsList: true})
 	}
 	return nil

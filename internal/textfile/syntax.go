@@ -56,10 +56,11 @@ var (
 // YAMLError converts an error of a YAML library into a line number and a message that reveals no values from text.
 func YAMLError(err error, text []byte) *Error {
 	// Split the error into the library's prefix, which may have a line number, and the message itself. The pattern matches any text.
-	prefix := yamlPrefix.FindStringSubmatch(err.Error())
-	message := err.Error()[len(prefix[0]):]
+	match := yamlPrefix.FindStringSubmatch(err.Error())
+	prefix, lineDigits := match[0], match[1]
+	message := strings.TrimPrefix(err.Error(), prefix)
 	reason, offset := explainYAML(message, text)
-	line, err := strconv.Atoi(prefix[1])
+	line, err := strconv.Atoi(lineDigits)
 	lastLine := bytes.Count(bytes.TrimSpace(text), []byte("\n")) + 1
 	switch {
 	case err != nil: // the library gave no line number
@@ -69,7 +70,7 @@ func YAMLError(err error, text []byte) *Error {
 		// An error at the end of the text is not adjusted, so that it stays on the last line.
 		line++
 	}
-	return &Error{line, reason + whitespaceHint(text, line)}
+	return &Error{Line: line, Reason: reason + whitespaceHint(text, line)}
 }
 
 var (
@@ -175,11 +176,11 @@ func JSONError(err error, text []byte, start int) *Error {
 	switch {
 	case errors.As(err, &syntax):
 		offset := min(start+int(syntax.Offset), len(text))
-		return &Error{lineAt(text, offset), "invalid character" + jsonContext.FindString(err.Error())}
+		return &Error{Line: lineAt(text, offset), Reason: "invalid character" + jsonContext.FindString(err.Error())}
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return &Error{lineAt(text, len(text)), "unexpected EOF"}
+		return &Error{Line: lineAt(text, len(text)), Reason: "unexpected EOF"}
 	}
-	return &Error{lineAt(text, start), "a value cannot be read"}
+	return &Error{Line: lineAt(text, start), Reason: "a value cannot be read"}
 }
 
 // ValueError returns a message for a value that a Kubernetes decoder has rejected, such as invalid base64, without quoting the value.

@@ -122,7 +122,7 @@ func summarize(u *model.Upstream) Upstream {
 }
 
 // resolveName returns the ID of the upstream that equals name, or of the only one that starts with it. For example, "shop/web" can
-// stand for "shop/web/80#0a1b2c3d".
+// stand for "shop/web/80#0a1b2c3d". An ID is namespace/service/port, plus "#" and a hash if the upstream has non-default settings.
 func resolveName(known []*model.Upstream, name string) (string, error) {
 	var matches []string
 	for _, u := range known {

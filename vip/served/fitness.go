@@ -14,9 +14,10 @@ import (
 //   - Established is set once the host has served the routes of its group. Lacking is set while it is known to lack most of them.
 //   - MostRoutes is the highest number of routes that it has ever served.
 //
-// t.live reports whether this process has read its source yet. t.observed.ChangingHome is set during a deliberate move to another
-// cluster, when differences are expected.
-//
+// A host reads its routes from a main source: a Kubernetes cluster, called its home, or folders of manifests.
+// t.observed.ChangingHome is set during a deliberate move to another home cluster, when differences between hosts are expected.
+// t.partners holds the latest report of each partner that has sent one.
+
 // establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
 
@@ -72,7 +73,7 @@ func (t *Tracker) allReadOurCluster() bool {
 	if t.memory.Group.Identity == "" {
 		return agreeing > 0 // one partner suffices at first, because older releases report no cluster
 	}
-	// Replacing a confirmed cluster needs all other hosts, both the configured (expected) and the live ones (members). t.checked is false
+	// To replace a confirmed cluster, all other hosts must agree, whether they are configured or merely alive. t.checked is false
 	// right after a start, until a partner has reported or the wait for that has ended.
 	return agreeing >= max(t.expected, len(t.members)) && t.checked
 }
@@ -87,7 +88,7 @@ func (t *Tracker) updateFitness(now time.Time) {
 	}
 	found := t.findFault()
 	if found.Fault != t.unfit.Fault {
-		t.unfitSince = t.Clock(now)
+		t.unfitSince = t.Clock(now) // the time on the clock that the group shares
 	}
 	t.unfit = found
 	// Lacking stays set until the routes have arrived, even if the partner that revealed the fault disappears.
@@ -128,8 +129,10 @@ func (t *Tracker) isReference(p *partner) bool {
 }
 
 // lacksRoutesOf reports whether this host lacks most of a partner's routes. It uses the highest number of routes that this host has
-// ever served. If the host once had the routes, their deletion has passed its loss guard (the protection against suspicious mass
-// deletions), so it is the partner that has missed a deliberate change.
+// ever served, not the current number.
+//
+// The reason is the loss guard, which keeps serving routes after a suspicious mass deletion. If this host went from 200 routes to 3,
+// its loss guard has let the deletion through. A partner that still has 200 routes is then outdated, and this host is not at fault.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
@@ -139,11 +142,12 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 		return true
 	case memory.Lacking: // The fault is already known.
 		return true
-	case memory.Established:
+	case memory.Established: // A host that has served the group's routes before stays fit.
 		return false
 	}
 	// This host is new. It ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
-	isCurrent := p.Live && p.Unread&HomeBit == 0 // the partner has read its main source, and still can
+	canReadMainSource := p.Unread&HomeBit == 0 // Unread has one bit for each source that the partner cannot read.
+	isCurrent := p.Live && canReadMainSource   // Live is false while the partner reports a state from before its restart.
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
 	return isCurrent || !sameCluster
 }
@@ -162,7 +166,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 		if isLessThanHalf(t.memory.MostRoutes, p.State.Routes) {
 			return false
 		}
-		// A partner without routes proves something only if all live hosts have reported.
+		// A partner without routes counts only if all live hosts have reported. Otherwise a host that is still silent may have the routes.
 		if p.State.Routes > 0 || len(t.partners) >= len(t.members) {
 			compared = true
 		}

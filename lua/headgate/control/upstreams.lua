@@ -15,7 +15,7 @@ local UPSTREAMS_PER_YIELD = 32
 --   state: committed() returns the revision, and stamp() returns a number that grows with each configuration change
 --   upstreams: get(id, stamp) loads an upstream into this worker's cache, while read(id) only returns its configuration
 --   peers: the runtime state of the upstreams; runtimes[id] exists if this worker has loaded the upstream
---   exposition: the sources of the metrics
+--   exposition: the sources of the metrics; see get_metrics below
 --   siblings: returns a function(pid) that reports whether a worker is alive
 --   yield: lets other requests run
 -- @tparam table reply answer() sends a JSON response, and refuse() sends an error
@@ -42,13 +42,15 @@ function _M.new(deps, reply)
         for _, peer in ipairs(runtime.draining) do
             list[#list + 1] = runtime:describe_peer(peer, true)
         end
-        -- `pool` names the keepalive pool. `panic` means that ejections are ignored, because too many endpoints are ejected.
-        -- json.with() appends the member "peers" to the encoded object, so that an empty list is written as [].
-        return send_json(200, json.with(encode({
+        -- `pool` names the keepalive pool. An endpoint is ejected (gets no requests for a while) after failures.
+        -- `panic` means that ejections are ignored, because too many endpoints are ejected.
+        local encoded_summary = encode({
             upstream = id, revision = deps.state:committed(), pool = upstream.pool,
             algorithm = upstream.kind, panic = summary.panic, queued = summary.queued,
             clusters = runtime:describe_clusters(),
-        }), "peers", json.list(list, encode)))
+        })
+        -- json.with() appends the member "peers" to the encoded object, so that an empty list is written as [].
+        return send_json(200, json.with(encoded_summary, "peers", json.list(list, encode)))
     end
 
     --- Describe an upstream without loading it into this worker, which may never serve it.
@@ -93,7 +95,9 @@ function _M.new(deps, reply)
 
     local function get_metrics()
         local sources = {
-            dict = deps.exposition.dict, dicts = deps.exposition.dicts, get = deps.exposition.get,
+            dict = deps.exposition.dict, -- the shared dict with the metrics
+            dicts = deps.exposition.dicts, -- the shared dicts whose sizes are reported
+            get = deps.exposition.get, -- reads an nginx variable
             counted = deps.exposition.connections(), -- the numbers of accepted and dropped connections
             each_used = each_used, revision = meta:get("revision") or 0,
             alive = deps.siblings(),

@@ -26,7 +26,7 @@ type folder struct {
 	everRead  bool   // at least one scan has succeeded
 	files     map[string]*file
 	fault     *snapshot.Fault // why the last scan failed, or nil
-	reason    string          // the same including the folder's path, for the log and Health
+	reason    string          // the message of fault with the folder's path in it, for the log and Health
 	id        identityOnDisk  // detects that the folder was replaced
 	suspicion string          // why deletions in the last scan may be accidental, or ""
 	saved     *lastGood       // the last good objects of each file, saved across restarts
@@ -40,6 +40,11 @@ type folder struct {
 }
 
 // file is one file and the objects that are served for it, which may be older than its content.
+//
+// A half-written file must not delete routes, for example during `helm template > app.yaml`. There are two cases:
+//   - A program is known to be writing the file. The content is then ignored for now, and the previous objects stay in service.
+//   - At startup, it can be unknown whether a recently modified file is complete. Its objects then take effect, but the previous
+//     objects that are missing from it also stay in service for a grace period.
 type file struct {
 	stamp   fileStamp
 	stable  bool // the stamp is old enough that an equal stamp proves equal content
@@ -47,15 +52,15 @@ type file struct {
 	parsed
 
 	writtenSince time.Time       // since when another program has been writing the file, or zero
-	keptUntil    time.Time       // a file that may be half written keeps its missing objects until then; otherwise zero
-	waiting      *snapshot.Fault // the warning about either of these two states
+	keptUntil    time.Time       // the end of the grace period for missing objects, or zero
+	waiting      *snapshot.Fault // the warning about either of the two cases, or nil
 }
 
 // fileContent is the result of reading a file.
 type fileContent struct {
 	text   []byte // nil when the file is known to be the same as before
 	stamp  fileStamp
-	writer writerState
+	writer writerState // whether another program has the file open for writing
 }
 
 // parsed holds the objects and errors of a file. drafts are best-effort readings of its invalid objects.
@@ -63,7 +68,7 @@ type parsed struct {
 	objects []*object
 	drafts  []*draft
 	faults  []snapshot.Fault
-	ignored kindCount
+	ignored kindCount // the number of objects of each unsupported kind
 }
 
 // fileStamp is the metadata by which a change of a file is detected. It includes the ctime, which touch(1) cannot set back.
@@ -189,7 +194,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		known = &file{}
 		f.files[name] = known
 	}
-	// The time to serve objects that the file lacks is over. Clear the stamp, so that the file is parsed again.
+	// If the grace period for missing objects is over, clear the stamp. The file is then parsed again, which drops those objects.
 	if !known.keptUntil.IsZero() && !now.Before(known.keptUntil) {
 		known.stamp = fileStamp{}
 		known.stable = false
@@ -208,7 +213,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		if isNew {
 			known.parsed = f.saved.restore(path, f.origin(name))
 		}
-		f.postpone(name, known, now)
+		f.postpone(name, known, now) // Keep the previous objects, and scan again later.
 	default:
 		f.applyContent(name, known, read, now)
 		// A file that changed a moment ago could change again within one tick of the clock of the file system.
@@ -224,8 +229,9 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	path := filepath.Join(f.path, name)
 	keepsMissing := !known.keptUntil.IsZero()
 	if keepsMissing && read.stamp == known.stamp {
-		return
+		return // The grace period continues as long as the file does not change.
 	}
+	// A file has no stamp if it is new, but also if the stamp was cleared to force another parse.
 	hasStamp := known.stamp != fileStamp{}
 	isNew := !hasStamp && known.content == nil && len(known.objects)+len(known.drafts) == 0
 	unchanged := hasStamp && bytes.Equal(known.content, read.text) && !keepsMissing
@@ -246,12 +252,13 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 		known.parsed = f.saved.restore(path, f.origin(name))
 	}
 	if mayBeIncomplete {
-		f.keepMissing(name, known, result)
+		f.keepMissing(name, known, result) // starts the grace period if previous objects are missing
 	}
 	known.parsed = result.mergeWith(known.parsed)
 	f.saved.enqueue(path, result)
 }
 
+// origin returns the name by which messages refer to a file.
 func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }
 
 // sorted gives the files in the order of their names.

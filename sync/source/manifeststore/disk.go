@@ -26,6 +26,7 @@ func newDiskStore(stateDir string) diskStore {
 
 // record is the content of a file.
 type record struct {
+	// Version is the metadata, such as Name, Deleted and Damaged. Its own field Version is the version number.
 	Version
 	// Created holds the creation times of the objects that existed before this version, by "KIND NAMESPACE/NAME".
 	Created map[string]time.Time `json:"created,omitempty"`
@@ -109,7 +110,8 @@ func (d diskStore) write(r record) error {
 	return nil
 }
 
-// prune deletes all but the newest keep versions. It deletes the oldest first, so that a crash never makes an old version current.
+// prune deletes old versions until at most `keep` are left.
+// It deletes the oldest first, so that a crash never makes an old version current.
 func (d diskStore) prune(name string, keep int) error {
 	numbers, err := d.versions(name)
 	if err != nil {

@@ -92,7 +92,7 @@ func (r *relay) loopsOf(p port) []*loop {
 	return r.loops
 }
 
-// openListener binds the socket, unless it was inherited, and adds it to the event loops.
+// openListener binds the socket, unless it was inherited from the previous relay process, and adds it to the event loops.
 func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
 		var siblings []int
@@ -123,7 +123,7 @@ func (r *relay) closeListener(li *listener) {
 		return
 	}
 	for _, l := range r.loopsOf(li.port) {
-		for _, s := range li.sessions {
+		for _, s := range li.sessions { // A UDP port has only one loop, so each session ends once.
 			s.end(l, served)
 		}
 		l.unwatch(li.fd)
@@ -142,7 +142,7 @@ func (li *listener) ready(l *loop, _ uint32) {
 	if errno != 0 {
 		return // another loop accepted it first; the connection limit rules out a lack of descriptors
 	}
-	c := newConnection(fd, flow{from, li.Address}, l.now)
+	c := newConnection(fd, flow{Client: from, Local: li.Address}, l.now)
 	if li.Address.Addr().IsUnspecified() {
 		c.Local = localAddress(fd)
 	}
@@ -153,5 +153,6 @@ func (li *listener) ready(l *loop, _ uint32) {
 		c.NeedsName = true
 	}
 	c.NeedsHeader = s.AcceptProxy // The connection must begin with a PROXY protocol header.
-	l.startBalanced(func(l *loop) { c.start(l, s) })
+	// Serve the connection on this event loop, or on another loop that has far fewer connections.
+	l.startBalanced(func(chosen *loop) { c.start(chosen, s) })
 }

@@ -16,7 +16,7 @@ local mt = { __index = _M }
 local EMPTY = {}
 local MAX_BYTES = 16 * 1024
 -- How long a worker reuses a result without reading the shared dict again.
-local WORKER_CACHE_TTL = 1
+local WORKER_CACHE_TTL = 1 -- seconds
 
 -- These headers are left out of the key, because they vary between one client's requests and do not identify a user. Any other header
 -- may hold a credential.
@@ -37,9 +37,12 @@ for name in gmatch([[
     IGNORED_HEADERS[name] = true
 end
 
+-- The functions below build a cache key part by part in `out`, a LuaJIT string buffer. Each part is followed by its length, so the
+-- scheme and the host give "https:5shop.example:12".
+
 --- Append the length of the last part, so that "ab", "c" and "a", "bc" give different keys.
 -- @tparam number from the length of the key before the part
-local function end_part(out, from)
+local function append_part_length(out, from)
     out:put(":", #out - from)
 end
 
@@ -51,7 +54,7 @@ end
 local function write_variable(out, r, name)
     local from = #out
     r.append(out, name, math.huge)
-    end_part(out, from)
+    append_part_length(out, from)
 end
 
 local client_cert_status = template.reader("ssl_client_verify")
@@ -69,8 +72,8 @@ local function write_fixed_parts(out, r)
     write_text(out, client_cert_fingerprint(r))
 end
 
--- Scratch tables for write_headers. They link the positions of repeated headers. For example, the headers a, b, a give last_position.a
--- = 3 and previous_position[3] = 1.
+-- Scratch tables for write_headers. last_position maps a header name to the position of its last occurrence, and previous_position
+-- leads from one occurrence to the one before it. For example, the headers a, b, a give last_position.a = 3 and previous_position[3] = 1.
 local names, last_position, previous_position = {}, {}, {}
 
 --- Write the headers sorted by name, because some clients shuffle them. `headers` is a C array of n entries that is indexed from 0,
@@ -87,7 +90,7 @@ local function write_headers(out, headers, n)
         end
     end
     sort(names)
-    -- A repeated header is in `names` several times. Each visit writes one value, going from the last to the first.
+    -- A repeated header is in `names` several lifetimes_by_status. Each visit writes one value, going from the last to the first.
     for _, name in ipairs(names) do
         local position = last_position[name]
         local value = headers[position - 1].value
@@ -106,43 +109,46 @@ local function identifies_user(name)
     return is_request_field or name == "remote_user" or find(name, "^ssl_client_")
 end
 
---- Return a function that writes a request's cache key. Requests share a key only if they have the same credentials; the template can
--- only make keys more specific. Different paths share a key only if the template contains a credential and does not contain the path.
+--- Return a function that writes a request's cache key. The key always has the request's headers, so requests with different
+-- credentials never share a key. The user's template adds further variables, and decides whether one result covers several paths:
+--   "${http_authorization}"        one result for all paths
+--   "${http_authorization}${uri}"  one result for each path
+--   "${remote_addr}"               one result for each URL, because the template has no credential
 -- @tparam table settings
 --   key: the template, such as "${http_authorization}"
---   scope: a hash that also covers the template's literal text
+--   scope: a hash with which every key starts. It covers the template's literal text, so only the variables are written here.
 -- @tparam function write_target writes the path and query of the auth-url
 -- @treturn function function(buffer, r). It returns false if the request must not be cached: it has none of the template's
 -- credentials, or it selects a cluster for testing with the Headgate-Cluster header.
 function _M.key_writer(settings, write_target)
-    -- parts[i] writes the template's i-th variable, and is_credential[i] says whether that variable identifies the user.
-    local parts, is_credential = {}, {}
+    -- part_writers[i] writes the template's i-th variable, and is_credential[i] says whether that variable identifies the user.
+    local part_writers, is_credential = {}, {}
     for name in gmatch(settings.key, "%${([%w_]+)}") do
-        parts[#parts + 1] = template.writer("${" .. name .. "}")
+        part_writers[#part_writers + 1] = template.writer("${" .. name .. "}")
         if identifies_user(name) then
-            is_credential[#parts] = true
+            is_credential[#part_writers] = true
         end
     end
     -- If the template has no credential, every request is cacheable, but only for its own URL.
     local anonymous = next(is_credential) == nil
     if anonymous then
-        parts[#parts + 1] = template.writer("${request_uri}")
+        part_writers[#part_writers + 1] = template.writer("${request_uri}")
     end
     return function(out, r)
         local cacheable = anonymous
         out:put(settings.scope, " ")
         local from = #out
         write_target(out, r)
-        end_part(out, from)
+        append_part_length(out, from)
         write_fixed_parts(out, r)
-        for i = 1, #parts do
+        for i = 1, #part_writers do
             from = #out
-            parts[i](out, r)
+            part_writers[i](out, r)
             -- One credential that is not empty makes the request cacheable.
             if is_credential[i] and #out > from then
                 cacheable = true
             end
-            end_part(out, from)
+            append_part_length(out, from)
         end
         write_headers(out, r.header_list())
         -- write_headers has left an entry in last_position for each header that it wrote.
@@ -151,10 +157,10 @@ function _M.key_writer(settings, write_target)
 end
 
 --- Return how long a response may be cached. Its headers can shorten the configured time.
--- @tparam table times pairs of a status (0 matches any) and milliseconds
+-- @tparam table lifetimes_by_status pairs of a status (0 matches any) and milliseconds, such as { { 200, 60000 } }
 -- @tparam table response the server's status and headers
 -- @treturn number seconds; 0 if the response must not be cached
-function _M.lifetime(times, response)
+function _M.lifetime(lifetimes_by_status, response)
     local headers = response.headers
     local control = lower(concat(headers["cache-control"] or EMPTY, ","))
     if headers["set-cookie"] then
@@ -170,7 +176,7 @@ function _M.lifetime(times, response)
         end
     end
     local max_age = match(control, "s%-maxage=(%d+)") or match(control, "max%-age=(%d+)")
-    for _, time in ipairs(times) do
+    for _, time in ipairs(lifetimes_by_status) do
         local status, milliseconds = time[1], time[2]
         if status == response.status or status == 0 then
             return min(milliseconds / 1000, tonumber(max_age) or math.huge)
