@@ -47,7 +47,7 @@ func pathsIn(value reflect.Value, key string) []NamedPaths {
 		}
 	case value.Kind() == reflect.Pointer && !value.IsNil():
 		return pathsIn(value.Elem(), key)
-	case isSection(value.Type()):
+	case isSection(value.Type()): // a struct of this package, such as the section acme
 		for f := range value.Type().Fields() {
 			fieldKey := strings.TrimPrefix(key+"."+f.Tag.Get("mapstructure"), ".")
 			fieldValue := value.FieldByIndex(f.Index)

@@ -65,7 +65,7 @@ Exit codes:
 		Example: `  headgate vip run --config /etc/headgate/headgate.yaml
   headgate vip run --set vip.interface=eth0 --set vip.addresses=192.0.2.10`,
 		Args: cobra.NoArgs,
-		RunE: serveAs(vipUnit(), runVIP),
+		RunE: serveAs(vipUnit(), runVIP), // if root starts the command, it switches to the user of the systemd unit headgate-vip
 	}
 	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
@@ -73,7 +73,7 @@ Exit codes:
 
 // loadVIPConfig loads the configuration for the VIP process. If the configuration file is invalid, fileErr says why, and c is the last
 // configuration that the daemon accepted. The daemon has fewer privileges than the VIP process, so some keys of its copy are not
-// trusted. The message in fault names the keys that were ignored for this reason.
+// trusted. The message in fault names the keys that were ignored for this reason. err is set if there is no usable configuration.
 func loadVIPConfig(cmd *cobra.Command) (c config.Config, fault string, fileErr, err error) {
 	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
 	if fileErr != nil {
@@ -95,7 +95,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	acceptedconfig.LogRefused(log, fileErr)
+	acceptedconfig.LogRefused(log, fileErr) // logs why the file was invalid, if it was
 	// Only a host that has VIPs, or may get some from an address pool, needs the real-time scheduler to send its heartbeats on time.
 	if c.VIP.Realtime && c.SharesAddresses() {
 		if err := vipd.EnableRealtime(); err != nil {
@@ -165,6 +165,7 @@ Exit codes:
 				status.Conditions = append(status.AllConditions(), restartNeeded)
 				status.Degraded = status.Conditions.Messages()
 			}
+			// Degraded has one message for each fault. The exit code is 1 if there is any.
 			return printWithFaults(cmd, format, status, text.VIPStatus, len(status.Degraded))
 		},
 	}
@@ -305,16 +306,16 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 			if err != nil {
 				return usageError(err)
 			}
-			var text string
+			var summary string
 			if removeRoutes {
-				text, err = vipd.RemoveAll(c)
+				summary, err = vipd.RemoveAll(c)
 			} else {
-				text, err = vipd.Cleanup(c, log)
+				summary, err = vipd.Cleanup(c, log)
 			}
 			if err != nil {
 				return failed(err)
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), text)
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), summary)
 			return err
 		}),
 	}

@@ -78,4 +78,5 @@ func (j *jsonWriter) paths(name string, m map[string]int) {
 	})
 }
 
+// text writes s as a JSON string, with quotes and escapes.
 func (j *jsonWriter) text(s string) { j.buf = filter.AppendText(j.buf, s) }

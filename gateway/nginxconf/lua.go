@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// This file writes the part of nginx.conf that starts headgate's Lua code. To keep unchecked text out of nginx.conf, every value has
+// one of these types: literal (a constant), name (a validated word), path (a validated path, written in quotes) or number.
+
 // The sizes of the shared dicts, apart from the configurable state dict. Each used endpoint (peer) takes about 250 bytes, so 10,000 fit
 // into a quarter of peersBytes. The metrics of a used route take 1.5 KiB, so metricsBytes holds 40,000 routes.
 // An entry that does not fit is counted as dropped, and never fails a request.
@@ -14,14 +17,15 @@ const (
 	// clientsBytes holds 60,000 sticky sessions by client IP.
 	clientsBytes = literal("16m")
 	// storeBytes and storeIndexBytes hold the 900,000 entries that lua/headgate/shared/store.lua allows, at 128 and 64 bytes each,
-	// and 2,250 texts of plugins at 4 KiB each. The kernel only provides the pages that are used.
+	// and 2,250 strings that plugins may save, at 4 KiB each. The entries are, for example, the counters of rate limits.
+	// Unused pages of these dicts take no memory.
 	storeBytes      = literal("128m")
 	storeIndexBytes = literal("64m")
 	// limitsBytes is where release 0.3 kept counters and bans. The store takes them over after an upgrade. The size must not
 	// change, because nginx empties a dict that is resized.
 	limitsBytes = literal("32m")
-	// These two are caches, and evict the least recently used entry. The first holds refreshed login sessions, and the second about
-	// 60,000 responses of authentication servers and digest nonces.
+	// The last two dicts are caches, and evict the least recently used entry. loginsBytes holds refreshed login sessions.
+	// verdictsBytes holds about 60,000 responses of authentication servers and digest nonces.
 	loginsBytes   = literal("8m")
 	verdictsBytes = literal("16m")
 )
@@ -53,7 +57,8 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 		"lua_regex_cache_max_entries 65536;",
 	)
 	c.declareOutboxes(w) // dicts in which workers queue data for the daemon
-	// This writes: init_by_lua_block { require("headgate.load") { key = value, ... } }. Each block's name follows its body.
+	// This writes: init_by_lua_block { require("headgate.load") { key = value, ... } }.
+	// w.block takes the function that writes the body first, and the text before the opening brace last.
 	w.block(func() {
 		w.block(func() {
 			w.lines("schema = 1,") // the format version of the data that the daemon pushes
@@ -91,7 +96,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 				c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
 			}
 			c.writeCacheSettings(w)
-			c.writeLimitedSettings(w)
+			c.writeLimitedSettings(w) // for the locations that serve upstreams with a concurrency limit
 			c.writeUploadSettings(w)
 			// Tell Lua if the administrator has configured the retry conditions, even if they equal the defaults.
 			if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
@@ -119,7 +124,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 					ownHeaders = append(ownHeaders, name(p.Name()))
 				}
 			}
-			c.writePlainFilterProfile(w)
+			c.writePlainFilterProfile(w) // names the profile that differs from the default only by running filters
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
 			assignNames(w, "gateway_ports", c.gatewayPorts())
@@ -137,7 +142,8 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 	w.lines(`init_worker_by_lua_block { headgate.start() }`, "")
 }
 
-// writeCAPaths passes Layout.CAPaths to Lua. It leaves out a path that cannot be written safely, such as a relative one.
+// writeCAPaths tells Lua where to find trusted CA certificates, as a colon-separated list. It leaves out a path that cannot be written
+// safely, such as a relative one.
 func (c conf) writeCAPaths(w *writer) {
 	var usable []string
 	for text := range strings.SplitSeq(c.caPaths, ":") {
@@ -150,7 +156,8 @@ func (c conf) writeCAPaths(w *writer) {
 	}
 }
 
-// writeReservedHost tells Lua which hostname only one namespace may serve. It skips an IPv6 address, which no wildcard can match anyway.
+// writeReservedHost tells Lua that only the namespace ReservedFor may serve the hostname ReservedHost. It writes nothing if that host
+// is an IPv6 address, which parseName rejects. That is safe, because no wildcard host of another namespace can match such an address.
 func (c conf) writeReservedHost(w *writer) {
 	host, hostErr := parseName(string(c.settings.ReservedHost))
 	namespace, namespaceErr := parseName(c.settings.ReservedFor)

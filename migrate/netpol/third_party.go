@@ -65,7 +65,9 @@ func (s thirdPartySpec) concernsIngress() bool {
 	if len(s.Types) > 0 {
 		return slices.Contains(s.Types, "Ingress")
 	}
-	return len(s.Ingress)+len(s.IngressDeny) > 0 || len(s.Egress)+len(s.EgressDeny) == 0
+	hasIngressRules := len(s.Ingress) > 0 || len(s.IngressDeny) > 0
+	hasEgressRules := len(s.Egress) > 0 || len(s.EgressDeny) > 0
+	return hasIngressRules || !hasEgressRules
 }
 
 // maySelect reports whether the policy might select the target pods. It returns false only if the pods have one of the selector's

@@ -14,8 +14,10 @@ import (
 // checkCARotation reports whether headgate would follow a rotation of the cluster's CA without a new kubeconfig. It can do so if it
 // may read the ConfigMap in which Kubernetes publishes that CA. Only `headgate doctor` runs this check.
 func (r *checker) checkCARotation(ctx context.Context, config *rest.Config, client *http.Client) {
+	// The ConfigMap is read in the namespace of headgate's ServiceAccount. The namespace is "" if a rotation cannot be followed at all,
+	// because the kubeconfig has no CA or connects through a proxy.
 	namespace := kubewatch.OwnNamespace(config)
-	if namespace == "" || !r.isDoctor { // The namespace is "" if the kubeconfig has no CA, or names a proxy.
+	if namespace == "" || !r.isDoctor {
 		return
 	}
 	const notFollowed = "a rotation of the cluster's CA will need a new kubeconfig, because the ConfigMap %s/%s cannot be used: %v"
@@ -24,8 +26,10 @@ func (r *checker) checkCARotation(ctx context.Context, config *rest.Config, clie
 		r.ok("a rotation of the cluster's CA is followed through the ConfigMap %s/%s", namespace, rbac.RootCAConfigMap)
 	case errors.Is(err, kubewatch.ErrAuthoritiesForbidden): // checkPermissions already warns about this
 	case errors.Is(err, kubewatch.ErrAuthoritiesMissing), errors.Is(err, kubewatch.ErrAuthoritiesUnrelated):
-		r.ok(notFollowed, namespace, rbac.RootCAConfigMap, err) // this is a property of the cluster, not a fault
+		// The ConfigMap does not exist, or its CA has not issued the API server's certificate. Some clusters are set up that way.
+		r.ok(notFollowed, namespace, rbac.RootCAConfigMap, err)
 	default:
-		r.warn("check the health of the API server", notFollowed, namespace, rbac.RootCAConfigMap, err)
+		const advice = "check the health of the API server"
+		r.warn(advice, notFollowed, namespace, rbac.RootCAConfigMap, err)
 	}
 }

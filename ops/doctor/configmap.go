@@ -15,22 +15,27 @@ import (
 )
 
 // checkConfigMaps reports problems in the ingress-nginx ConfigMaps from which headgate takes settings. If nginx is installed, it also
-// has nginx verify the resulting TLS settings.
+// has nginx verify the resulting TLS settings. r.ok, r.warn and r.fail add a finding to the report, under the heading r.area. The
+// first argument of warn and fail tells the user how to fix the problem.
 func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapshot) {
 	if len(r.Config.SettingsConfigMaps()) == 0 {
 		return
 	}
-	defer func(area string) { r.area = area }(r.area) // Restore the area of the report on return.
+	previousArea := r.area
+	defer func() { r.area = previousArea }()
 	r.area = "configmap"
-	lastGood, _ := configmap.Load(r.Config) // the caller may lack access to the stored values; invalid keys are reported anyway
-	result := configmap.Apply(r.Config, objects, lastGood, configmap.VerifyTLS(r.Config.TLS, func(c config.Config) error {
-		if r.installed == nil {
+	// The daemon stores the last valid value of each key. This user may lack access to that file, but invalid keys are reported anyway.
+	lastGood, _ := configmap.Load(r.Config)
+	testWithNginx := func(c config.Config) error {
+		if r.installed == nil { // nginx is not installed
 			return nil
 		}
 		trial := *r
 		trial.Config = c
 		return trial.testNginxConf(ctx, *r.installed)
-	}))
+	}
+	// VerifyTLS runs the test only if the ConfigMaps change the ciphers or curves.
+	result := configmap.Apply(r.Config, objects, lastGood, configmap.VerifyTLS(r.Config.TLS, testWithNginx))
 	if r.installed != nil {
 		assemble.WarnOfMissingFeatures(&result, r.installed.Features)
 	}
@@ -56,7 +61,8 @@ func (r *checker) readConfigMaps(ctx context.Context, client kubernetes.Interfac
 	s := &snapshot.Snapshot{}
 	for range 2 { // the second pass fetches the ConfigMaps that the first ones refer to
 		_, wanted := configmap.Inputs(r.Config, s)
-		for _, key := range slices.DeleteFunc(wanted, func(key snapshot.Key) bool { return s.ConfigMap(key) != nil }) {
+		notFetchedYet := slices.DeleteFunc(wanted, func(key snapshot.Key) bool { return s.ConfigMap(key) != nil })
+		for _, key := range notFetchedYet {
 			list, err := client.CoreV1().ConfigMaps(key.Namespace).List(ctx, metav1.ListOptions{
 				FieldSelector: fields.OneTermEqualSelector("metadata.name", key.Name).String(),
 			})

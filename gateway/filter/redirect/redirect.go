@@ -16,12 +16,14 @@ import (
 
 const movedPermanently, movedTemporarily = 301, 302
 
-// Kind describes the filter.
+// Kind tells the gateway how to read this filter from an Ingress or an HTTPRoute, and how to run it.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "redirect.handler",
+		Zero:        Filter{},           // identifies the Go type
+		Access:      filter.Open,        // a redirect is not an access check
+		Module:      "redirect.handler", // the Lua module that runs the filter
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
-		// For the manual: the tests that show the annotations' compatibility with ingress-nginx.
+		// For the manual: the tests that show the annotations' compatibility with ingress-nginx. "*" matches any annotation.
 		Proofs: []filter.Proof{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
 	}
 }
@@ -36,8 +38,8 @@ type Filter struct {
 	// Relative sends a path as it is, without the scheme and host of the request.
 	Relative bool `json:"relative"`
 	URL      *URL `json:"url,omitzero"`
-	// HidesChecks is set if app-root has replaced a protected rule for "/". The proxy then refuses requests for other rules that a
-	// backend could read as "/", such as "/public/..;/".
+	// HidesChecks is set if this is the redirect of the annotation app-root, and it has replaced a rule for "/" that had access checks.
+	// The proxy then refuses a request such as "/public/..;/", which matches another rule but which a backend could read as "/".
 	HidesChecks bool `json:"hidesChecks,omitzero"`
 }
 
@@ -58,7 +60,8 @@ func (Filter) Kind() string { return "redirect" }
 // AnswersAll reports that the filter responds to every request, so the route needs no backend.
 func (Filter) AnswersAll() bool { return true }
 
-// Behind implements filter.Merger. If a route has several redirects, the first one applies.
+// Behind implements filter.Merger. It returns the filter that is in effect when f follows the filters in before. If a route has
+// several redirects, the first one applies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	if first, found := model.FilterOf[Filter](before); found {
 		return first

@@ -24,8 +24,8 @@ const (
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// Routes may read only the fields from id to policies. Routes are translated again only when one of these changes,
-	// so they can hold an older copy of the listener whose other fields are outdated.
+	// The code that translates routes may read only this first group of fields. A route is translated again only when one of them
+	// changes, so it can hold an older copy of the listener in which the second group is outdated.
 	id         model.ListenerID
 	spec       gatewayv1.Listener
 	host       model.HostName
@@ -39,8 +39,11 @@ type listener struct {
 	field string // such as "spec.listeners[0]"
 	// translated is nil if the listener is invalid or conflicts with another listener.
 	translated *claim.PortListener
-	// The errors for the conditions Accepted, ResolvedRefs, Conflicted and OverlappingTLSConfig.
-	refused, unresolved, conflict, overlap *fault
+	// A fault is an error with the field, reason and message for a status condition. Each of these is nil if there is no error.
+	refused    *fault // makes the condition Accepted false
+	unresolved *fault // makes ResolvedRefs false
+	conflict   *fault // makes Conflicted true
+	overlap    *fault // makes OverlappingTLSConfig true
 	// waitsForACME is set until the listener has its first certificate. It does not count as programmed until then.
 	waitsForACME bool
 }
@@ -65,7 +68,7 @@ func (l *listener) possibleKinds() []string {
 
 // readListeners translates the listeners of p, which is the Gateway itself or one of its ListenerSets.
 func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Listener) {
-	parentClaim := p.claim
+	parentClaim := p.claim // the translated form of p, which also collects its problems
 	// Only the Gateway's own annotation decides about automatic certificates (ACME). Its ListenerSets inherit that.
 	if p == g.parent {
 		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gateway.Annotations)
@@ -93,6 +96,7 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 	}
 }
 
+// unsupported returns a fault with the reason UnsupportedValue. field is relative to the listener, such as ".port".
 func (l *listener) unsupported(field, message string) *fault {
 	return newFault(l.field+field, gatewayv1.ListenerReasonUnsupportedValue, message)
 }
@@ -127,14 +131,15 @@ func (l *listener) validateIdentity(earlier []*listener) *fault {
 	return nil
 }
 
+// readAllowedRoutes sets l.namespaces and l.kinds from allowedRoutes. c is the translated Gateway or ListenerSet of the listener.
 func (l *listener) readAllowedRoutes(c *claim.Claim) {
 	allowed := valueOr(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
 	possible := l.possibleKinds()
-	from := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
-	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, valueOr(from.From, gatewayv1.NamespacesFromSame),
-		from.Selector)
+	namespaces := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
+	from := valueOr(namespaces.From, gatewayv1.NamespacesFromSame)
+	filter, filterFault := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, from, namespaces.Selector)
 	l.namespaces = filter
-	l.refused = cmp.Or(l.refused, f)
+	l.refused = cmp.Or(l.refused, filterFault) // an earlier fault takes precedence
 	if len(allowed.Kinds) == 0 {
 		l.kinds = possible
 	}

@@ -2,8 +2,8 @@
 local find, sub = string.find, string.sub
 
 local _M = {
-    --- The name of every session cookie of a login begins with this, after "__Host-" or
-    -- "__Secure-" if it was set over TLS.
+    --- The name prefix of the cookies that hold login sessions, such as "headgate-session-0123456789ab". A cookie that was set over
+    -- TLS also has "__Host-" or "__Secure-" in front.
     SESSION = "headgate-session-",
 }
 
@@ -49,7 +49,8 @@ function _M.values(header, name)
     return values or NONE
 end
 
---- @treturn string|nil the header without the session cookies of all policies; nil if none is left
+--- Remove all login session cookies from a Cookie header.
+-- @treturn string|nil the new header; nil if no cookie is left
 function _M.without_sessions(header)
     local kept = {}
     for cookie in _M.each(header) do

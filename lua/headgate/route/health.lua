@@ -11,9 +11,11 @@ local PATH = "/healthz"
 local function has_rule(router, host, path)
     local paths = host.paths
     if paths.regex then
+        -- Only the router can evaluate regex paths. A failed regex counts as a rule, so that normal routing handles the error.
         local route, _, err = router:match(host, path)
         return route or err
     end
+    -- Both tables map a path to its route. The prefix "/healthz" also covers "/healthz/".
     return (paths.exact or NONE)[path] or (paths.prefix or NONE)[PATH]
 end
 
@@ -22,7 +24,8 @@ end
 --   router  matches a path against a host's rules
 --   path    returns the path of the current request
 --   note    adds a line to the output of `headgate explain`; nil for real requests
--- @treturn function takes the catch-all host, or nil. If the request is a health check, it responds and returns true.
+-- @treturn function takes the catch-all host, which has the Ingress rules without a hostname, or nil. If the request is a health
+--   check, the function responds and returns true.
 function _M.new(deps)
     local ngx = deps.ngx
     return function(host)

@@ -4,7 +4,12 @@
 -- a "reading". We route every reading, and reject the request if one of them needs an access check that the request's own route lacks.
 -- The check_* functions return the reason for rejecting, or a false value. See design page 0026 in docs/design.
 --
--- A "ban" is a check that depends on the path, such as a deny prefix. `r` is the request object. These fields come from the router:
+-- checks.of(route) is the set of a route's access checks, such as a login or an IP allow-list. checks.cover(passed, required) is true
+-- if the first set includes the second. It ignores "bans": checks that depend on the path, such as a deny prefix. Bans are
+-- therefore evaluated again for each reading.
+--
+-- `r` is the request object. `stamp` is the version of the configuration, which host lookups need. A "snippet" is an Ingress
+-- annotation with nginx directives, such as `rewrite`. These fields come from the router:
 --   host.listener      set if the host belongs to a Gateway API listener instead of an Ingress
 --   host.single_route  set if every request of the host goes to that one route
 --   rule.route         the route of a rule; a rule that splits traffic has the list rule.variants instead
@@ -36,7 +41,8 @@ local function get_check_sets(host)
         local sets = {}
         -- A Gateway API host is a list of rules, and an Ingress host is a list of routes.
         for _, entry in ipairs(host) do
-            for _, route in ipairs(entry.variants or { entry.route or entry }) do
+            local routes = entry.variants or { entry.route or entry }
+            for _, route in ipairs(routes) do
                 local set = checks.of(route)
                 if next(set) then
                     sets[set] = true
@@ -49,14 +55,14 @@ local function get_check_sets(host)
 end
 
 --- Is a rule the redirect of an Ingress, such as that of app-root?
-local function redirects(rule)
+local function is_ingress_redirect(rule)
     local steps = rule and rule.route and rule.route.steps
     return steps and steps.redirect and steps.redirect.to
 end
 
--- Write the reason for a rejection. A source is { kind, namespace, name }. Unprintable bytes of the path are escaped.
+-- Write the reason for a rejection. Unprintable bytes of the path are escaped.
 local function describe_rejection(reading, route)
-    local source = route.source or route.made_by
+    local source = route.source or route.made_by -- either field has { kind, namespace, name } of the route's Kubernetes object
     local name = reading.name or reading.host.name
     local shown_path = gsub(reading.path, "[^!-~]", escape)
     local shown_name = name == "" and "*" or name
@@ -137,19 +143,20 @@ function _M.new(deps)
         return not has_open_route and closed_route
     end
 
-    --- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
+    --- Route one reading, and return a reason to reject the request if a matching rule would block that reading.
+    -- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
     -- @tparam boolean is_routed_path true if the router used this reading, so that its checks run anyway
     local function check_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
         local loose_rules = NONE
         if find_loose_rules then
-            loose_rules = find_loose_rules(reading.host, reading.path, rule)
+            loose_rules = find_loose_rules(reading.host, reading.path, rule) -- nil if a regex fails
         end
         if err or not loose_rules then
             return UNDECIDED
         end
         local route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
-        if not route and reading.path == "/" and redirects(rule) then
+        if not route and reading.path == "/" and is_ingress_redirect(rule) then
             -- The backend does not know about the app-root redirect, so "/" needs the checks of the rule that covers all other paths.
             local fallback_rule, failed = router:rule(reading.host, ANY_PATH)
             if failed then
@@ -168,7 +175,8 @@ function _M.new(deps)
     --- Check the readings in which an escape such as "%20" stays encoded, but only against rules whose own path has that escape.
     -- Otherwise "/my%20files" would miss the public rule "/my files", match a protected "/", and be rejected.
     local function check_raw_readings(r, host, target, name)
-        local paths = readings.of_path(target, true)
+        local keep_escapes = true
+        local paths = readings.of_path(target, keep_escapes) -- nil if there are too many readings
         if not paths then
             return UNDECIDED
         end
@@ -181,6 +189,7 @@ function _M.new(deps)
                 if err then
                     return UNDECIDED
                 end
+                -- Compare the routes of the two rules. A rule that splits traffic has no single route, and stands for itself.
                 local other_match = rule_without_escapes.route or rule_without_escapes
                 local rule_has_escape = rule and (rule.route or rule) ~= other_match
                 local reason = rule_has_escape and check_reading(r, { host = host, path = path, name = name })
@@ -222,11 +231,13 @@ function _M.new(deps)
             return "the host name is too long, and has characters that no name may have"
         end
         -- A backend that joins Host and target into one URL reads the end of a name such as "a.example\admin" as the start of the path.
+        -- With the target "/x", that gives "/admin/x". The gsub drops the leading backslash.
         local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
         local reason = joined_target and check_all_readings(r, r.host, joined_target, name)
         for _, other in ipairs(names) do
-            local host, broken, refusal = router:host(other, r.stamp)
-            if not reason and (broken or refusal) then
+            -- reject_status is set if the gateway refuses requests for this hostname.
+            local host, broken, reject_status = router:host(other, r.stamp)
+            if not reason and (broken or reject_status) then
                 reason = format('a backend may read the host name as "%s", which is refused', other)
             elseif not reason and host then
                 reason = check_all_readings(r, host, target, other)
@@ -242,6 +253,7 @@ function _M.new(deps)
     local function check_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
         local has_rewrite_filter = route.steps and route.steps.rewrite
+        -- snippet.internal is set after a rewrite. snippet.scope.target is the path of a proxy_pass directive.
         local rewritten_by_snippet = snippet and (snippet.internal or snippet.scope.target)
         -- The annotation rewrite-target is applied later, so compute its result here, unless a snippet overrides it (r.keeps_path).
         if route.rewrite and not r.keeps_path then
@@ -255,7 +267,7 @@ function _M.new(deps)
         end
     end
 
-    --- Can any path of a host need other checks than a route has? This is cheap.
+    --- self.possible(host, route) is a cheap first test. If it is false, no reading of a path can bypass a check on that host.
     self.possible = has_stricter_path
 
     --- Could the host of another name refuse a request that has passed the checks of a route?
@@ -264,9 +276,9 @@ function _M.new(deps)
         if name == true then
             return true
         end
-        local other, broken, refusal = router:host(name, stamp)
-        if broken or refusal then
-            return broken or refusal
+        local other, broken, reject_status = router:host(name, stamp)
+        if broken or reject_status then
+            return broken or reject_status
         end
         -- Another name of the same host matters only with deny prefixes, because they can depend on the hostname.
         local may_differ = other ~= host or route.closings
@@ -282,7 +294,7 @@ function _M.new(deps)
         if r.carried and r.carried.page then
             return r -- the path of an error page comes from the configuration, not from the client
         end
-        local get = r.phase.get
+        local get = r.phase.get -- reads an nginx variable
         local name, target = get("host") or "", get("request_uri")
         -- In two cases, the backend gets the normalized path instead of the client's target: after an internal redirect, and after
         -- request.lua has resolved the dot segments for a Gateway API host.
@@ -309,7 +321,8 @@ function _M.new(deps)
         if not reason and r.rerouted and not r.is_page then
             reason = check_all_readings(r, r.host, escape(r.rerouted))
         end
-        -- The snippet filter has set r.evades if it has examined another reading.
+        -- The snippet filter adds the method r:evades() when it examines a reading. The method is true if a rewrite or a limit
+        -- applies to that reading, but not to the real request.
         if not reason and r.evades and r:evades() then
             reason = "a backend may read the path as one that a snippet limits or rewrites"
         end
