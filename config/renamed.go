@@ -5,10 +5,16 @@ import (
 	"strings"
 )
 
+// keyRename holds the former and the current name of a configuration key.
+type keyRename struct{ former, key string }
+
 // renamedKeys lists the configuration keys that have been renamed. The former names still work. headgate also uses them in the files
 // that it writes, so that release 0.2 can read these files after a rollback.
-func renamedKeys() []struct{ former, key string } {
-	return []struct{ former, key string }{{"gossip.cluster", "gossip.group"}, {"gossip.peers", "gossip.members"}}
+func renamedKeys() []keyRename {
+	return []keyRename{
+		{former: "gossip.cluster", key: "gossip.group"},
+		{former: "gossip.peers", key: "gossip.members"},
+	}
 }
 
 // FormerName returns the old name of a renamed key, and any other key unchanged. Use it for generated files and for output that
@@ -23,10 +29,11 @@ func FormerName(key string) string {
 }
 
 // moveRenamed moves each value from its former key to its new key. It reports an error if both keys are set to different values.
+// Config has a field for each of the two names, and fieldByKey returns such a field as a reflect.Value.
 func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 	for _, r := range renamedKeys() {
 		switch {
-		case !l.isSet(r.former):
+		case !l.isSet(r.former): // there is nothing to move
 		case !l.isSet(r.key):
 			fieldByKey(c, r.key).Set(fieldByKey(c, r.former))
 		case !reflect.DeepEqual(c.Value(r.key), c.Value(r.former)):
@@ -38,7 +45,8 @@ func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 	return errs
 }
 
-// asWritten returns a key under the name that the administrator used for it.
+// asWritten returns a key under the name that the administrator used for it. For example, "gossip.members[1]" becomes
+// "gossip.peers[1]" if the configuration sets gossip.peers.
 func (l *loader) asWritten(key string) string {
 	for _, r := range renamedKeys() {
 		if index, ok := strings.CutPrefix(key, r.key); ok && l.isSet(r.former) { // the rest is a list index such as "[1]", or ""

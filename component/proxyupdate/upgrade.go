@@ -101,7 +101,8 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 	if err != nil {
 		return err
 	}
-	// An nginx with the http2 directive needs a different nginx.conf for cleartext HTTP/2 (h2c), so the running file's workaround is lost.
+	// The upgrade keeps the running nginx.conf. If that file was written for an nginx without the "http2" directive, it serves cleartext
+	// HTTP/2 (h2c) through a Lua workaround, which does not work on an nginx that has the directive.
 	if found.Features.HTTP2Directive {
 		lacking["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
 	}
@@ -116,6 +117,7 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 }
 
 // lostFeatures describes the features that only the new proxy lacks, and that the running nginx.conf uses.
+// Both maps go from the name of a missing feature, such as "cache", to an explanation.
 func lostFeatures(before, after MissingFeatures, conf []byte) []string {
 	// nginx.conf contains these words only while it uses the feature. All other features, such as overload protection, are always in use.
 	markers := map[string]string{"cache": "cache_folder = ", "h2c": "headgate.switch_to_h2c(", "challenges": "headgate.end_steps()"}

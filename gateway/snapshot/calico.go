@@ -48,7 +48,7 @@ type rawBlockAffinity struct {
 }
 
 // fromBlockAffinity returns nil for a block that no node holds. Blocks of type "virtual" hold the addresses of
-// load balancers. Affinities written before Calico had states have none, and count as confirmed.
+// load balancers. Old Calico releases wrote no spec.state, so an empty state counts as confirmed.
 func fromBlockAffinity(in *rawBlockAffinity) *BlockAffinity {
 	spec := &in.Spec
 	blocks := parsePrefixes([]string{spec.CIDR})

@@ -20,10 +20,16 @@ func isForCertManager(annotation string) bool {
 }
 
 // planCertificates adds steps to the migration plan that keep cert-manager renewing certificates once the old gateway is gone.
+// Two things would stop the renewals: deleting an Ingress also deletes its Certificates, and an issuer's HTTP-01 solver may still send
+// its challenges through the old gateway, for example with "ingressClassName: traefik".
+//
+// This file reads fields with peekText, which returns their text without marking them as converted for the migration report.
 func (c *Conversion) planCertificates() {
 	for _, o := range c.sources { // the input objects that define routes
 		// If headgate serves the class unchanged, its Ingresses are not deleted, and its ACME solvers keep working.
-		if o.Kind == "Ingress" && !c.Adoption.servesClass(ClassOf(o)) && slices.ContainsFunc(o.Annotations(""), isForCertManager) {
+		isReplacedIngress := o.Kind == "Ingress" && !c.Adoption.servesClass(ClassOf(o))
+		const anyPrefix = ""
+		if isReplacedIngress && slices.ContainsFunc(o.Annotations(anyPrefix), isForCertManager) {
 			c.detachCertificates(o)
 			c.planMissingIssuer(o)
 		}
@@ -98,7 +104,8 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 		namespace := cmp.Or(ref.Key("namespace").peekText(), issuer.Namespace)
 		for _, in := range c.installations {
 			for _, g := range in.Gateways {
-				// If the solver names the original Gateway (g.Source), point it to the copy, which has another name.
+				// g is a Gateway that the migration creates, and g.Source is the old Gateway that it was copied from.
+				// If the solver names the old Gateway, point it to the copy, which has another name.
 				namespaceMatches := namespace == "" || namespace == g.Namespace
 				if namespaceMatches && g.Source != nil && g.Source.Name == ref.Key("name").peekText() {
 					in.addIssuer(issuer)
@@ -109,6 +116,7 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 	}
 }
 
+// addIssuer records that this installation (a deployment of the old gateway) serves the HTTP-01 challenges of an issuer.
 func (in *Installation) addIssuer(issuer *Object) {
 	if !slices.Contains(in.Issuers, issuer) {
 		in.Issuers = append(in.Issuers, issuer)

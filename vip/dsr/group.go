@@ -26,6 +26,8 @@ const (
 	pageBytes = 28 << 10
 	listBytes = 256 // an upper bound for the JSON size of an empty pinList
 	pinBytes  = 18  // an upper bound for the JSON size of one pin
+	// fingerprintBytes is the size of a port's ID in offer.Able.
+	fingerprintBytes = 4
 	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to obstacleBytes.
 	maxObstacles  = 32
 	obstacleBytes = 400
@@ -64,10 +66,10 @@ type pinList struct {
 // offer lists the ports that a host can serve with DSR (Able). For a limited number of other ports, it gives the reason why the host
 // cannot (Obstacles). Ports are identified by their fingerprints.
 type offer struct {
-	Able      []byte            `json:"able,omitempty"` // 4 bytes each
+	Able      []byte            `json:"able,omitempty"` // the concatenated fingerprints, big-endian
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
-	// Faults lists the nodes that fail the host's probes. They are not sent as obstacles, because a host of release 0.3 would then set
-	// the Service's ipMode to Proxy, which would stop the probes.
+	// Faults lists the nodes that fail the host's probes. They are not sent as obstacles, because a host of release 0.3 would then turn
+	// DSR off for the whole Service (ipMode: Proxy in its status). That would stop the probes that detect a node's recovery.
 	Faults []fault `json:"faults,omitempty"`
 	// Draining lists the ports for which DSR was turned off, but to which the host still has open DSR connections.
 	Draining []uint32 `json:"draining,omitempty"`
@@ -99,6 +101,8 @@ func (manager *Manager) Metadata() string {
 	return manager.marker()
 }
 
+// marker returns the checksum that this host publishes, such as "direct=3fa91c", or "" if it has no DSR state.
+// The caller must hold the lock.
 func (manager *Manager) marker() string {
 	if len(manager.ports)+len(manager.pinStore.ports) == 0 {
 		return ""
@@ -110,7 +114,8 @@ func (manager *Manager) marker() string {
 }
 
 func (manager *Manager) buildOffer() offer {
-	o := offer{Obstacles: map[uint32]string{}, Faults: manager.checks.faults[:min(len(manager.checks.faults), maxFaults)]}
+	faults := manager.checks.faults
+	o := offer{Obstacles: map[uint32]string{}, Faults: faults[:min(len(faults), maxFaults)]}
 	for _, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
 		if manager.ports[key].draining() && len(o.Draining) < maxDraining {
 			o.Draining = append(o.Draining, fingerprint(key))
@@ -180,7 +185,7 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
 // must hold the lock.
 func (manager *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
-	// Mark the hosts that have left, and forget them after a while. Setting manager.changed makes the Manager reevaluate its ports.
+	// Mark the hosts that have left, and forget them after a while. After each such change, the ports must be reevaluated.
 	for name, m := range manager.members {
 		if _, present := metadata[name]; present {
 			continue
@@ -294,7 +299,7 @@ func (manager *Manager) syncWith(ctx context.Context, name string) {
 	m.faults = response.Offer.Faults
 	m.draining = response.Offer.Draining
 	manager.changed = true
-	for b := response.Offer.Able; len(b) >= 4; b = b[4:] {
+	for b := response.Offer.Able; len(b) >= fingerprintBytes; b = b[fingerprintBytes:] {
 		m.able[binary.BigEndian.Uint32(b)] = true
 	}
 	manager.Wake()
@@ -349,15 +354,17 @@ func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 		switch {
 		case m.obstacles[id] != "":
 			return blocker{message: m.obstacles[id], explicit: true, confirmed: true}
-		case found.confirmed || m.able[id] || leftWhileUsingDSR:
+		case m.able[id] || leftWhileUsingDSR: // this host does not block the port
 			continue
-		case !usesDSR || offerIsKnown:
+		case found.confirmed: // only an explicit obstacle is more definite than the blocker found so far
+			continue
+		case !usesDSR || offerIsKnown: // the host certainly does not offer the port
 			found = blocker{
 				message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
 					"and see 'headgate services' there", name),
 				confirmed: true,
 			}
-		default:
+		default: // the host's offer has not been fetched
 			found = blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
 		}
 	}

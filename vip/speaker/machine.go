@@ -41,6 +41,8 @@ type machine struct {
 	published         []byte           // the last published message without its number, to detect changes
 	recentTransitions []Transition
 
+	// The fields below track the VIPs' addresses in the kernel. Kernel.Apply installs them with a limited lifetime and must refresh them
+	// regularly, so that they disappear by themselves if this process dies or stalls (does not get to run).
 	nothingApplied          bool          // the kernel may still have the addresses of the previous process
 	lifetime                time.Duration // the address lifetime in the last successful Kernel.Apply
 	appliedAt               time.Time
@@ -65,7 +67,8 @@ func newMachine(c Config, boot uint64) *machine {
 		Config: c, bootID: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
-	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // an unset grade means healthy
+	// The assessment's Grade field rates the host's health. If it is unset, use Current, which is the grade of a healthy host.
+	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current)
 	for _, v := range c.VIPs {
 		vip := newVIPState(v)
 		vip.drainUntil = c.DrainDeadlines[v.Name]        // the previous process may have left connections to drain
@@ -94,7 +97,11 @@ func (m *machine) setHealth(h Health) {
 	m.proxyHealth = h
 }
 
-func (m *machine) kernelChanged() { m.addressesMayHaveChanged, m.linksStale = true, true }
+// kernelChanged makes the next step check the kernel's addresses and interfaces again.
+func (m *machine) kernelChanged() {
+	m.addressesMayHaveChanged = true
+	m.linksStale = true
+}
 
 // step decides the state of each VIP, applies the result to the routers and the kernel, and publishes it to the members. It returns
 // the time by which it must be called again.
@@ -110,7 +117,9 @@ func (m *machine) step(now time.Time) time.Time {
 	}
 	m.endStartupWaitIfDue(now)
 	for _, vip := range m.vipStates {
-		m.updateRing(vip, now) // set up forwarding for other hosts' connections first, so that it works as soon as the VIP is taken
+		// The ring forwards the packets of open connections to the VIP's previous owners, which still have those connections.
+		// Update it first, so that it works as soon as this host takes the VIP.
+		m.updateRing(vip, now)
 		m.decide(vip, now)
 		m.probePending(vip, now) // check that newly added addresses are free
 	}
@@ -139,7 +148,7 @@ func (m *machine) readLinks() {
 		} else if m.Routers != nil {
 			m.readARPPaths(vip) // a VIP that uses ARP may be announced by BGP as well
 		}
-		m.updateImpeded(vip)
+		m.updateImpeded(vip) // the state of its BGP sessions may keep this host from fully serving the VIP
 		for _, name := range vip.interfaces {
 			m.links[name] = Link{} // only registers the name for the loop below
 		}

@@ -1,5 +1,7 @@
 --- Preserves the client's percent-encoding when a path is rewritten. nginx matches and rewrites the decoded path, so it would send
 -- "%2F" as "/" and "%3B" as ";". For many backends, that names a different resource (RFC 3986 section 2.2).
+-- For example, rewriting "/api/(.*)" to "/$1" must turn "/api/a%2Fb" into "/a%2Fb", not into "/a/b".
+-- The "spelling" of a byte is the text that the client sent for it, such as "%2F" or "/".
 local decode_at = require("headgate.http.text").decode_at
 local encode = require("headgate.http.text").encode
 local rewrite = require "headgate.http.rewrite"
@@ -35,7 +37,8 @@ local function encodes_reserved(target)
     end
     local path_end = target:find("?", 1, true) or #target
     while at and at < path_end do
-        if IS_RESERVED[decode_at(target, at)] then
+        local decoded_byte = decode_at(target, at) -- for example, 47 for "%2F"
+        if IS_RESERVED[decoded_byte] then
             return true
         end
         at = target:find("%", at + 1, true)
@@ -96,6 +99,7 @@ local function encoded_groups(parts, pattern, spellings, re_find)
     local groups = {}
     for _, part in ipairs(parts) do
         if type(part) == "number" and not groups[part] then
+            -- The last argument makes ngx.re.find return the position of that group, instead of the whole match.
             local from, to = re_find(spellings.text, pattern, rewrite.REGEX_OPTIONS, nil, part)
             -- Positions in the decoded text are also indexes into the list of spellings.
             groups[part] = from and concat(spellings, "", from, to) or ""
@@ -125,11 +129,11 @@ end
 --- Return the rewritten path in the client's original encoding.
 -- @tparam table parts the rewrite as literals and group numbers, such as { "/api/", 1 }
 -- @tparam table captures the groups that the route's regex has captured, and the regex itself under the key rewrite.PATTERN
--- @param target $request_uri, as a string or a span (span.lua)
+-- @param target $request_uri, as a string or a span (a pointer and a length with string methods, which avoids a copy)
 -- @param path $uri, as a string or a span
 -- @tparam function re_find ngx.re.find
 -- @treturn string|nil nil if the encoding can be left to nginx
-function _M.keep(parts, captures, target, path, re_find)
+function _M.rewrite_keeping_encoding(parts, captures, target, path, re_find)
     if not encodes_reserved(target) then
         return nil
     end
@@ -139,9 +143,9 @@ function _M.keep(parts, captures, target, path, re_find)
     return groups and join(parts, groups)
 end
 
---- Like keep(), but always returns an encoded path. This is for a Location header, which nginx does not encode for us.
-function _M.write(parts, captures, target, path, re_find)
-    local kept = _M.keep(parts, captures, target, path, re_find)
+--- Like rewrite_keeping_encoding(), but always returns an encoded path. This is for a Location header, which nginx does not encode.
+function _M.rewrite_for_redirect(parts, captures, target, path, re_find)
+    local kept = _M.rewrite_keeping_encoding(parts, captures, target, path, re_find)
     if kept then
         return kept
     end

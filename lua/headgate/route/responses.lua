@@ -110,7 +110,7 @@ function _M.new(deps)
         local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", get("args"))
         -- Build the path with the percent-encoding that the client has used.
-        local new_path = spelling.write(route.rewrite, captures, get("request_uri"), path, deps.re_find)
+        local new_path = spelling.rewrite_for_redirect(route.rewrite, captures, get("request_uri"), path, deps.re_find)
         local location = route.origin .. new_path
         if query ~= "" then
             location = location .. "?" .. query

@@ -43,7 +43,7 @@ function _M.new(deps)
         end
         local target = get("request_uri", as_span)
         -- Build the new path with the client's percent-encoding. The result is nil if nginx's own encoding will do.
-        local encoded_target = spelling.keep(route.rewrite, captures, target, path, deps.re_find)
+        local encoded_target = spelling.rewrite_keeping_encoding(route.rewrite, captures, target, path, deps.re_find)
         if not encoded_target then
             return nil
         end

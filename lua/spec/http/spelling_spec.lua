@@ -33,7 +33,7 @@ describe("the path of a rewrite", function()
     -- Rewrite a request, given its raw target and nginx's decoded path. The result is nil if nginx's own encoding can be used.
     local function rewrite_path(target, path, parts)
         local captures = { [rewrite.PATTERN] = "/mq(/|$)(.*)" }
-        return spelling.keep(parts or { "/", 2 }, captures, target, path, re_find)
+        return spelling.rewrite_keeping_encoding(parts or { "/", 2 }, captures, target, path, re_find)
     end
 
     it("preserves the client's percent-encoding", function()
@@ -74,7 +74,7 @@ describe("the path of a rewrite", function()
     it("can also be encoded for a Location header", function()
         local function write(target, path)
             local captures = { [rewrite.PATTERN] = "/(.*)", path:sub(2) }
-            return spelling.write({ "/", 1 }, captures, target, path, re_find)
+            return spelling.rewrite_for_redirect({ "/", 1 }, captures, target, path, re_find)
         end
         assert.equal("/x", write("/x", "/x"))
         assert.equal("/a%20b%0D%0A", write("/a%20b%0d%0a", "/a b\r\n"))

@@ -131,17 +131,19 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	defer cancel()
 	c.mu.Lock()
 	desired := c.desired
-	if desired == s.sent { // only a GET may be interrupted: a cancelled PUT could still be applied after the next one
+	alreadySent := desired == s.sent // Set stores a new pointer for each new state
+	if alreadySent {                 // only a GET may be interrupted: a cancelled PUT could still be applied after the next one
 		c.interrupt = cancel
 	}
 	c.mu.Unlock()
 	method := http.MethodGet
 	query := "?after=" + url.QueryEscape(s.version)
 	body := new(bytes.Buffer)
-	if desired != s.sent {
+	if !alreadySent {
 		method = http.MethodPut
 		query = ""
-		if err := writeDesired(body, *desired, func() {}); err != nil {
+		noYield := func() {} // the encoder need not pause for other goroutines
+		if err := writeDesired(body, *desired, noYield); err != nil {
 			return err
 		}
 	}
@@ -149,10 +151,11 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	switch {
 	case err != nil:
 		return errors.Join(err, ctx.Err())
-	case desired != nil && header.Get(inheritedHeader) == "true": // the VIP process has restarted, so send the state again
+	case desired != nil && header.Get(inheritedHeader) == "true":
+		// The VIP process has restarted: it has received no desired state, and only has its predecessor's routes. Send the state again.
 		*s = session{}
 	default:
-		*s = session{desired, header.Get(versionHeader)}
+		*s = session{sent: desired, version: header.Get(versionHeader)}
 		c.publish(observed)
 	}
 	return nil
@@ -195,8 +198,11 @@ func (c *Client) publishUnavailable(failure error) {
 	})
 }
 
+// readInstalledRoutes reads the routes to pods directly from the kernel, which needs no privileges.
 func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
-	k, err := openKernel(nil, func() {})
+	var noVIPs []netip.Addr
+	noYield := func() {} // the reader need not pause for other goroutines
+	k, err := openKernel(noVIPs, noYield)
 	if err != nil {
 		return nil, err
 	}
@@ -205,6 +211,7 @@ func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
 	return current.routes(), err
 }
 
+// publish stores the state that Observed returns, and runs the callback if it has changed.
 func (c *Client) publish(o reach.Observed) {
 	c.mu.Lock()
 	old := c.observed

@@ -1,5 +1,7 @@
 --- The phases after routing: running a route's filters, picking an endpoint, retrying, and the
 -- accounting at the end of a request.
+-- nginx.conf calls each field of this module by name, as in `balancer_by_lua_block { headgate.balance() }`. The objects that do
+-- the work are created once, in init/parts/, and this module connects them to those handlers.
 local ngx_balancer = require "ngx.balancer"
 
 local balancer = require "headgate.upstream.balancer"
@@ -16,20 +18,20 @@ local telemetry = require "headgate.init.parts.telemetry"
 local was_connection_reused = require("headgate.ffi.peer").used_keepalive
 
 local ngx = ngx
-local state = core.state
+local state = core.state -- the configuration that the daemon has pushed
 local get_variable = core.get
 local handover = core.handover -- holds the router's results for the current request, such as its upstream
 local cleanups = core.cleanups -- callbacks that must run when a request ends
 local response_status = core.status
-local peer_registry = balancing.peers
+local peer_registry = balancing.peers -- tracks the state of each backend endpoint (peer)
 local upstreams = balancing.upstreams
 local retries = balancing.tries
 local response_cache = balancing.cache
 local spare_try = balancing.spare_try
 local metrics = telemetry.metrics
-local failures = telemetry.failures
+local failures = telemetry.failures -- determines and records why a request failed
 local tracer = telemetry.tracer
-local body_space = filtering.bodies
+local body_space = filtering.bodies -- limits the disk space for buffered request and response bodies; may be nil
 local filters = filtering.filters
 
 local _M = {}
@@ -42,7 +44,7 @@ _M.retry = retries.retry
 _M.balance_retry = spare_try.balance
 
 -- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
-local timeout_is_final
+local timeout_is_final -- a function that reports whether the current request must not be retried after a timeout, or nil
 if not config.custom_retries then
     timeout_is_final = handover.is_gateway_route
 end
@@ -76,7 +78,7 @@ function _M.log(has_reason)
         metrics:count(status, reason)
     end
     if body_space then
-        body_space:leave()
+        body_space:leave() -- release the disk space that the request has reserved
     end
     if tracer then
         tracer.finish(status)
@@ -143,7 +145,7 @@ function _M.log_steps()
     filters.log()
 end
 
---- The optional header_filter_by_lua handler that checks the framing of a backend's response (upstream/framing.lua).
+--- The optional header_filter_by_lua handler that rejects backend responses whose end a client could not detect, such as HTTP/0.9.
 _M.check_answer = framing.new({
     ngx = ngx, status = response_status, get = get_variable, handover = handover,
 })

@@ -1,8 +1,10 @@
 --- Session affinity by a sticky cookie, in the mode "persistent". The cookie holds an opaque name of a peer (endpoint),
 -- and the session stays with that peer as long as the peer exists. directory.lua maps between names and peers.
+-- There are two directories, because a name has one of two formats: headgate's keyed hash of the peer's address, or the MD5 hash that
+-- ingress-nginx uses. Both are accepted, so that sessions survive a migration from ingress-nginx.
 local directory = require "headgate.upstream.affinity.directory"
 local hashed = require "headgate.upstream.affinity.hashed"
-local resumable = require "headgate.upstream.affinity.resumable"
+local can_resume_session = require "headgate.upstream.affinity.resumable"
 
 local _M = {}
 local mt = { __index = _M }
@@ -37,7 +39,7 @@ end
 --- @tparam boolean|nil is_ingress_nginx_format true if the name is in the format of ingress-nginx
 -- @treturn table|nil the peer that a cookie names
 function _M:find(name, is_ingress_nginx_format)
-    -- The directories take `self` for its lists ready and draining.
+    -- A directory reads the current peers from self.ready and self.draining. Its method peers() returns them by name.
     if is_ingress_nginx_format then
         return self.ingress_nginx_directory:peers(self)[name]
     end
@@ -65,12 +67,13 @@ end
 -- @tparam table|nil bound_peer the peer that the request's cookie names
 function _M:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
     if bound_peer then
-        ctx.any = false -- do not pick blocked peers
+        ctx.any = false -- true would let the algorithm pick blocked peers, such as ejected ones, as a last resort
         -- Use the bound peer unless it is ejected, down or at its concurrency limit, or has already failed this request.
-        if resumable(bound_peer, ctx.tried) then
+        if can_resume_session(bound_peer, ctx.tried) then
             return bound_peer
         end
     end
+    -- Let the load balancing algorithm choose. hashed.pick first gives it the request's hash key (self.key), if there is one.
     local peer = hashed.pick(self, upstream, ctx, pick_by_algorithm)
     -- An existing session is only moved with changeOnFailure, and never because its peer is merely at its concurrency limit.
     local may_bind = true

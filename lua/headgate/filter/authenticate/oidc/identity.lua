@@ -30,7 +30,7 @@ local OPTIONAL_IN_ACCESS_TOKEN = { sub = true }
 
 --- Report whether every claim that the policies use is present.
 local function has_required_claims(conf, claims, r)
-    for name in pairs(sessions.named(conf, r)) do -- the keys are the claim names that the host's policies use
+    for name in pairs(sessions.used_claims(conf, r)) do -- the keys are the claim names that the host's policies use
         if find_claim(claims, name) == nil then
             return false
         end

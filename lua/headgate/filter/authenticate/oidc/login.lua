@@ -265,7 +265,7 @@ function _M.new(deps)
         end
         -- Warn about an unverified address only if some policy of the host uses the email claim.
         if claims.verified(session.claims) == false and not conf.trustEmail
-            and sessions.named(conf, r).email then
+            and sessions.used_claims(conf, r).email then
             warn(conf, "email", "the provider says that a user's email address is not verified, ",
                 "so it matches no rule and is not forwarded; verify the address at the provider, ",
                 "or set trustEmail if users cannot choose their own address")

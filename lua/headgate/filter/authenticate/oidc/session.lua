@@ -108,8 +108,8 @@ function _M.read(conf, r)
 end
 
 --- Return the claims that policies use, merged over all routes of the host that share this session. The result maps a claim name to
--- true if the whole claim is needed, or else to the set of needed values.
-function _M.named(conf, r)
+-- true if the whole claim is needed, or else to the set of needed values, for example { email = true, groups = { admins = true } }.
+function _M.used_claims(conf, r)
     local used = {}
     -- Visit the host's routes that have a login. route.claims_from has an entry for each policy that authenticates on the route.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
@@ -150,10 +150,11 @@ function _M.seal(conf, r, session)
     stringify_large_numbers(session.claims)
     local value = seal.encrypt(conf.secret, associated_data, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
-        local used_claims = _M.named(conf, r)
+        local used_claims = _M.used_claims(conf, r)
         local kept = claims.keep(session.claims, used_claims)
+        -- Rebuild session.info for the remaining claims. A nested claim "a.b" came from userinfo if its outer object "a" did.
         local info = {}
-        for name in pairs(kept) do -- a nested claim "a.b" has the same origin as its object "a"
+        for name in pairs(kept) do
             info[name] = session.info[claims.outermost(session.claims, name)]
         end
         session.claims, session.info = kept, info
@@ -169,7 +170,8 @@ end
 -- all its claims. The user then gets a session for each host, as without cookieDomain.
 -- @return as seal()
 function _M.seal_new(conf, r, session)
-    session.domain = jars_for_host(conf, r)[1].domain
+    local preferred_jar = jars_for_host(conf, r)[1]
+    session.domain = preferred_jar.domain -- nil for the jar of a single host
     local value, length = _M.seal(conf, r, session)
     if value or not session.domain then
         return value, length
@@ -195,7 +197,8 @@ end
 --- Give the browser a sealed session.
 function _M.send(conf, r, session, value)
     local jar = jar_for_session(conf, session)
-    cookies.set(jar.session, r, value, math.max(0, session.began + conf.lifetime - ngx.now()))
+    local remaining_seconds = math.max(0, session.began + conf.lifetime - ngx.now())
+    cookies.set(jar.session, r, value, remaining_seconds)
     _M.delete(conf, r, "session", jar) -- an older session may be in the other jar
 end
 
