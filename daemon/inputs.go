@@ -57,7 +57,8 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 }
 
 // prepareGuardFile returns the path of the file in which the loss guard records how many objects were served.
-// If the state log is empty, there are no previous routes to keep serving, so it deletes that file.
+// The state log is the copy on disk of the configuration that nginx has received. If that log is empty, there are no previous routes to
+// keep serving, so prepareGuardFile deletes the loss guard's file.
 func prepareGuardFile(env *environment, stateLog *statelog.Log) string {
 	if stateLog.Revision() == 0 {
 		if err := statefile.Remove(env.paths.LossGuardCounts); err != nil {

@@ -10,8 +10,9 @@
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
 //	#upstream|3|1|0|0||shop/cart/80
 //
-// Durations are the sum in milliseconds, followed by the count of each bucket up to the last one that is not empty. The kind Ingress
-// is left out. To an older daemon, these lines are comments.
+// Durations are the sum in milliseconds, followed by the count of each bucket up to the last one that is not empty. So "27 2 0 1" is
+// three requests that took 27 ms in total: two in the first bucket, and one in the third. The last field of a route is left out if the
+// kind is Ingress. The lines start with "#", so a daemon of an older release treats them as comments.
 package proxymetrics
 
 import (
@@ -109,10 +110,26 @@ type parser struct {
 // addRoute parses a #route line. It adds up lines with equal keys, because Prometheus rejects duplicate series. For example, the proxy
 // has one line for requests that matched no host, and one for requests that matched no path of the catch-all host.
 func (p *parser) addRoute(line string) {
-	// The package comment lists the fields in order.
-	var fields [11]string
+	// The positions of the fields in the line.
+	const (
+		receivedField = iota
+		sentField
+		requestDurationField
+		upstreamDurationField
+		requestsField
+		failuresField
+		hostField
+		ingressField
+		serviceField
+		portField
+		kindField
+		fieldCount
+	)
+	var fields [fieldCount]string
 	splitInto(fields[:], line)
-	key := RouteKey{Host: fields[6], Ingress: fields[7], Service: fields[8], Port: fields[9], Kind: fields[10]}
+	key := RouteKey{
+		Host: fields[hostField], Ingress: fields[ingressField], Service: fields[serviceField], Port: fields[portField], Kind: fields[kindField],
+	}
 	if key.Ingress != "" {
 		key.Kind = cmp.Or(key.Kind, "Ingress")
 	}
@@ -122,12 +139,12 @@ func (p *parser) addRoute(line string) {
 		p.routes[key] = route
 		p.report.Routes = append(p.report.Routes, route)
 	}
-	route.received += p.parseNumber(fields[0])
-	route.sent += p.parseNumber(fields[1])
-	p.addHistogram(&route.requestDuration, fields[2])
-	p.addHistogram(&route.upstreamDuration, fields[3])
-	route.requests = p.addCounts(route.requests, fields[4])
-	route.failures = p.addCounts(route.failures, fields[5])
+	route.received += p.parseNumber(fields[receivedField])
+	route.sent += p.parseNumber(fields[sentField])
+	p.addHistogram(&route.requestDuration, fields[requestDurationField])
+	p.addHistogram(&route.upstreamDuration, fields[upstreamDurationField])
+	route.requests = p.addCounts(route.requests, fields[requestsField])
+	route.failures = p.addCounts(route.failures, fields[failuresField])
 }
 
 func (p *parser) addHistogram(h *histogram, field string) {

@@ -14,7 +14,7 @@ type row struct {
 	// base starts the baseline proxy, and candidate starts the proxy under test.
 	base, candidate proxyStarter
 	load            loadPattern
-	// budget is the highest acceptable median of candidate/base. 0 means no target.
+	// budget is the highest acceptable median of candidate/base. For example, 1.10 allows the candidate 10 % more. 0 means no target.
 	budget float64
 	// referenceRow is the key of another row. If it is set, the target is that row's median plus budget.
 	referenceRow string
@@ -45,22 +45,25 @@ const latencyRow = "metrics_1"
 // haproxy3Row is the key of the row for which Debian 13's HAProxy must be downloaded.
 const haproxy3Row = "site_haproxy3"
 
-// defaultRows returns the comparisons of `make bench-cpu`.
+// defaultRows returns the comparisons of `make bench-cpu`. id is the certificate of the sites that use TLS.
+// "Static nginx" is plain nginx with headgate's default settings. "Bare" headgate has request metrics and passive health checks turned off.
 func defaultRows(id *tlsIdentity) []row {
 	oneHost := siteWithOneUpstream(1)
 	oneHostTLS := siteWithOneUpstream(1)
 	oneHostTLS.tls = id
 	keepAlive := keepAliveLoad()
+	// The budgets of the web site rows.
+	const noTarget, atMostEqual, atMost40Percent = 0, 1.00, 0.4
 	rows := []row{
 		{
 			key: "control", title: "static nginx / a copy of itself", site: oneHost, base: startStaticNginx,
 			candidate: startStaticNginx, load: keepAlive,
 		},
-		webSiteRow(id, "site_haproxy", "tuned HAProxy", startTunedHAProxy, 1.00),
-		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, 1.00),
-		webSiteRow(id, "site_nginx", "tuned nginx", startTunedNginx, 0),
-		webSiteRow(id, "site_traefik", "tuned Traefik", startTraefik, 0.4).requireProgram("traefik"),
-		webSiteRow(id, "site_caddy", "tuned Caddy", startCaddy, 0).requireProgram("caddy"),
+		webSiteRow(id, "site_haproxy", "tuned HAProxy", startTunedHAProxy, atMostEqual),
+		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, atMostEqual),
+		webSiteRow(id, "site_nginx", "tuned nginx", startTunedNginx, noTarget),
+		webSiteRow(id, "site_traefik", "tuned Traefik", startTraefik, atMost40Percent).requireProgram("traefik"),
+		webSiteRow(id, "site_caddy", "tuned Caddy", startCaddy, noTarget).requireProgram("caddy"),
 		mixedRow(id),
 		protectedRow(id),
 		{
@@ -159,7 +162,8 @@ func largeResponseRows() (rows []row) {
 
 // selectedRows returns the rows that the flags select and that can run on this machine.
 func (o options) selectedRows() ([]row, error) {
-	id, err := newTLSIdentity(site{}.host(0))
+	firstHostName := site{}.host(0) // "h0.test" in every site
+	id, err := newTLSIdentity(firstHostName)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +177,8 @@ func (o options) selectedRows() ([]row, error) {
 	all = slices.DeleteFunc(all, func(r row) bool {
 		needsProgram := r.requiredProgram != ""
 		if o.instructions {
-			// Instructions are not counted for the optional programs. They are counted by callgrind, which can only watch a single process.
+			// When counting instructions, skip the optional proxies, such as Traefik. Also skip the rows with several workers, because
+			// callgrind can only watch a single process.
 			return needsProgram || r.site.workers > 1
 		}
 		return needsProgram && !installed(r.requiredProgram)
@@ -198,7 +203,7 @@ func (o options) selectedRows() ([]row, error) {
 	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
 }
 
-// runsRow reports whether the row with this key will run.
+// runsRow reports whether the row with this key will run. No row runs if the flags select a scenario, which is a separate benchmark.
 func (o options) runsRow(key string) bool {
 	rows, _ := o.selectedRows() // Invalid flags are reported later, by measure.
 	return o.scenario == "" && slices.Contains(keysOf(rows), key)

@@ -55,7 +55,7 @@ Exit codes:
 				printMessage = linePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)
 			case accepted.Endpoints > 0:
 				printMessage = linePrinter("accepted: the quarantine of endpoints has ended (%d)", accepted.Endpoints)
-			case accepted.Group != "": // The change concerns all edge hosts.
+			case accepted.Group != "": // Group describes a change that concerns all edge hosts, such as a switch to a new cluster.
 				printMessage = linePrinter("accepted: %s", accepted.Group)
 			case accepted.Dismissed: // Only a warning was cleared.
 				printMessage = linePrinter("accepted: the status no longer reports the loss of routes or endpoints")

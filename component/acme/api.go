@@ -32,6 +32,8 @@ type revokeInput struct {
 }
 
 // operations returns ACME's part of the API. m is nil while ACME is off; the operations then respond with 404 for every name.
+// api.Write declares an operation that changes state, from its ID, route, summary and handler. Most handlers return a vipclient.Done,
+// which is just a message for the user.
 func operations(m *Manager) []api.Operation {
 	return []api.Operation{
 		api.Write("renewCertificate", "POST /acme/certificates/{name}/renew",

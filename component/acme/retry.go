@@ -14,7 +14,8 @@ import (
 )
 
 // After a failed certificate order, a host name waits with exponential backoff. This file ends that backoff early when a likely cause
-// of the failure has changed: the name's DNS addresses, or the ACME settings.
+// of the failure has changed: the name's DNS addresses, or the ACME settings. For example, a user creates an Ingress first, and points
+// DNS at the gateway an hour later. Each name has a replica.Record with the state of its last order, which the gateway hosts share.
 //
 // Early retries are limited, because Let's Encrypt blocks a name after 1,152 failed validations in a row. The limits count from the
 // name's first failure, or from the daemon's start.
@@ -50,7 +51,10 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.Addresses
 		// The settings must be newer than the failure. Otherwise the failure came from another host with different settings, and the two
 		// hosts would keep retrying each other's failures.
-		settingsAreNewer := time.Since(settings.since) < now.Sub(r.State.Started)
+		// Ages are compared instead of times, because settings.since is on this host's clock, and the order's start is on the CA's.
+		settingsAge := time.Since(settings.since)
+		failedOrderAge := now.Sub(r.State.Started)
+		settingsAreNewer := settingsAge < failedOrderAge
 		var reason string
 		switch {
 		case failedWith.Settings != settings.hash && settingsAreNewer:
@@ -74,6 +78,7 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 }
 
 // waitsAfterFailure reports whether a name's last order has failed, and no new order has started yet.
+// State.Ordering names the gateway host whose order is in progress.
 func waitsAfterFailure(r *replica.Record) bool { return r.State.Failures > 0 && r.State.Ordering == "" }
 
 // endBackoff schedules a retry for as soon as the CA's rate limits allow, unless the record has changed since the caller read it. It
@@ -83,7 +88,7 @@ func (m *Manager) endBackoff(seen *replica.Record) (retryAt time.Time, ended boo
 	retryAt = later(m.ca.now(), seen.State.EarliestRetry)
 	_, err := m.store.Edit(seen.Name, func(r *replica.Record) error {
 		if r.Digest() != seen.Digest() {
-			return errUnchanged
+			return errUnchanged // somebody else has changed the record, so abort this edit
 		}
 		r.State.RetryAt = retryAt
 		r.State.Failures = 0

@@ -20,6 +20,9 @@ const hashDigits = 32
 // An object's own hash is not enough. Each host fetches the keys of an identity provider at a different time, so the provider's object
 // has a different hash, and thus a different name, on each host. Every object that refers to the provider contains that name, and some
 // of those objects are named after their own hash too. So the difference spreads along the references.
+//
+// For example, a route with a login names its provider "aaa…" on one host and "bbb…" on another. Before hashing the route, both hosts
+// replace that name with the same value, the provider's "common hash".
 type commonHashes struct {
 	// shared holds the objects that other objects can refer to, by name. It is nil if there are no identity providers.
 	shared map[string]*luastate.Object
@@ -33,11 +36,12 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 	}
 	c := commonHashes{shared: map[string]*luastate.Object{}, cache: map[string]string{}}
 	for _, o := range objects {
+		// Pointer is the key under which the proxy finds an object. Objects that others refer to have keys that start with "setting/".
 		if strings.HasPrefix(o.Pointer, "setting/") {
 			c.shared[path.Base(o.Pointer)] = o
 		}
 	}
-	// A provider's common hash covers only what is to be fetched, and not the fetched keys.
+	// A provider's common hash covers only the settings for fetching its keys, and not the keys themselves.
 	for _, p := range providers {
 		if o := c.shared[p.Name]; o != nil {
 			fetch := p.Value.(provider.Provider).Fetch
@@ -66,7 +70,8 @@ func (c commonHashes) of(o *luastate.Object) string {
 				hasReplacedReference = true
 			}
 		}
-		body = append(append(body, text...), '"')
+		body = append(body, text...)
+		body = append(body, '"') // restore the separator; the extra quote at the end is harmless, because body is only hashed
 	}
 	if hasReplacedReference {
 		c.cache[o.Hash] = filter.Hash(body)

@@ -15,7 +15,7 @@ const MaxVerifyDepth = 100
 
 const maxSecretNameBytes = 253
 
-// requiresProxySSLSecret explains why a proxy-ssl-… annotation has no effect, or returns "" if it has one.
+// requiresProxySSLSecret returns the reason why a proxy-ssl-… annotation has no effect, or "" if the annotation does take effect.
 // As in ingress-nginx, all of these annotations require proxy-ssl-secret.
 func requiresProxySSLSecret(v *Values) string {
 	if v.PeerTLS.Secret == "" {
@@ -25,6 +25,7 @@ func requiresProxySSLSecret(v *Values) string {
 	return requiresTLSBackend(v)
 }
 
+// requiresTLSBackend returns "" if the backend is reached over TLS, and otherwise the reason why TLS settings have no effect.
 func requiresTLSBackend(v *Values) string {
 	if v.Proxying != nil {
 		if protocol := v.Proxying.Protocol; protocol == model.ProtocolHTTPS || protocol == model.ProtocolGRPCS {
@@ -34,7 +35,9 @@ func requiresTLSBackend(v *Values) string {
 	return `the backend is not reached over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
 }
 
-// proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the endpoints.
+// proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the endpoints (its "peers").
+// Each Parse stores its result in Values, the parsed annotations of one Ingress. peerTLS() returns Values.PeerTLS, and creates it on
+// first use.
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",
@@ -184,5 +187,6 @@ func parseTLSVersions(value string) ([]string, error) {
 	if len(words) == 0 {
 		return nil, errors.New("the value is empty; write versions such as \"TLSv1.2 TLSv1.3\"")
 	}
+	// Filtering the list of all versions gives a sorted result without duplicates.
 	return slices.DeleteFunc(tlsVersions(), func(v string) bool { return !slices.Contains(words, v) }), nil
 }

@@ -14,6 +14,8 @@ import (
 //
 //	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
 //	 "testClients": {an IP allow-list, as in allowListObject}}
+//
+// The writer's methods nonEmpty and positive write a field only if its value is not empty, or is above zero.
 func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	c := u.Clusters
 	if c == nil {
@@ -45,7 +47,7 @@ func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
 
 // testClients returns the allow-list for the setting clusterTestNetworks: the client IPs that may choose a cluster with a request header.
 func testClients(c *model.Clusters) *model.IPAllowList {
-	if clients := model.NewIPAllowList(c.TestNetworks, nil); clients != nil {
+	if clients := model.NewIPAllowList(c.TestNetworks, nil); clients != nil { // no networks are denied
 		return clients
 	}
 	// NewIPAllowList returns nil if the networks cover every address. The proxy needs an explicit list even then.
@@ -57,6 +59,8 @@ func testClients(c *model.Clusters) *model.IPAllowList {
 
 // readClusters decodes the JSON that encodeClusters writes. The map gives the index of the share for each endpoint address.
 // Both results are nil if there is only one cluster.
+//
+// The type fields is a JSON object whose values are still encoded. read[T] decodes one of them, or returns the zero value if it is missing.
 func readClusters(upstream fields) (*model.Clusters, map[string]uint8) {
 	pushed := read[fields](upstream, fieldClusters)
 	if pushed == nil {
@@ -85,9 +89,12 @@ func describeClusters(upstream fields) []Part {
 	common := filter.Settings{}.Add("oldest cluster", c.First, "")
 	pushed := read[fields](upstream, fieldClusters)
 	if testClientList := read[fields](pushed, fieldTestClients); testClientList != nil {
-		// The three texts are the note for a list that is too long to show, the label for allowed ranges, and the label for denied ranges.
-		common = append(common,
-			describeAllowList("see the configuration", testClientList, "clusterTestNetworks", "outside clusterTestNetworks")...)
+		const (
+			noteIfTooLong = "see the configuration"
+			allowedLabel  = "clusterTestNetworks"
+			deniedLabel   = "outside clusterTestNetworks"
+		)
+		common = append(common, describeAllowList(noteIfTooLong, testClientList, allowedLabel, deniedLabel)...)
 	}
 	parts := []Part{{Name: "clusters", Settings: common}}
 	for _, share := range c.Shares {

@@ -14,7 +14,8 @@ import (
 // addValidRoutes adds the Gateway API routes that are currently valid to lastGood.
 //
 // When an edit makes a route invalid, the daemon keeps serving the route's last valid rules, and the diff must predict that. The
-// daemon's last-good file is not enough, because it only covers routes that are already invalid.
+// daemon's last-good file is not enough, because it only covers routes that are already invalid. So this function takes the valid
+// routes from c.current, the running daemon's description of the state that it has applied.
 func (c *comparison) addValidRoutes(lastGood *snapshot.Kept, now time.Time) {
 	served, err := servedObjects(c.current, now)
 	if err != nil {
@@ -50,8 +51,9 @@ func servedObjects(current Applied, now time.Time) (s *snapshot.Snapshot, err er
 			return nil, err
 		}
 	}
-	if store, storeErr := manifeststore.Open(current.StateDir); storeErr == nil { // Compare reports the error
-		s = store.Over(s)
+	// An unreadable store is skipped here, because Compare, the entry point of the diff, reports that error itself.
+	if store, storeErr := manifeststore.Open(current.StateDir); storeErr == nil {
+		s = store.Over(s) // adds the store's objects
 	}
 	return s, nil
 }

@@ -53,7 +53,7 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 			}
 			holders[s.inode] = holder
 			if holder != nil {
-				found[a] = UDPSocket{s.address, *holder}
+				found[a] = UDPSocket{Address: s.address, Holder: *holder}
 			}
 		}
 	}

@@ -18,13 +18,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A session is one connection to a cluster. It runs informers, which keep a copy of the cluster's objects in the session's tables. To
+// save memory, the objects are "trimmed" to the fields that headgate uses.
+
 // listWatch returns the list and watch functions for a kind in one namespace, or in all namespaces for "". Built-in kinds are fetched
 // as protobuf, and custom resources as JSON.
 func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWatch, error) {
 	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
 	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
 	if kind.Custom {
-		// A session is one connection to the cluster: s.cluster is its client configuration, and s.http is its HTTP client.
 		client, err := dynamic.NewForConfigAndClient(s.restConfig, s.http)
 		if err != nil {
 			return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
@@ -42,8 +44,10 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 		}, nil
 	}
 	config := rest.CopyConfig(s.restConfig)
-	config.GroupVersion, config.APIPath, config.NegotiatedSerializer = &version, "/apis", scheme.Codecs.WithoutConversion()
-	if kind.Group == "" {
+	config.GroupVersion = &version
+	config.NegotiatedSerializer = scheme.Codecs.WithoutConversion()
+	config.APIPath = "/apis"
+	if kind.Group == "" { // the core API group
 		config.APIPath = "/api"
 	}
 	client, err := rest.RESTClientForConfigAndClient(config, s.http)
@@ -63,7 +67,7 @@ func (s *session) newInformer(
 		example = kind.New().(runtime.Object)
 	}
 	informer = cache.NewSharedIndexInformerWithOptions(listWatch, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
-	changed := s.changed
+	changed := s.changed // the callback for changes of the tables
 	if kind.Name == gatewayClassKind {
 		changed = func() {
 			// A new GatewayClass may require watching the other Gateway API kinds.
@@ -71,10 +75,11 @@ func (s *session) newInformer(
 			s.changed()
 		}
 	}
-	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objects, changed: changed})
-	// These three calls fail only if the informer has already been started.
-	if err := errors.Join(err, informer.SetTransform(s.objects.transform(kind)),
-		informer.SetWatchErrorHandlerWithContext(onWatchError)); err != nil {
+	registration, handlerErr := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objects, changed: changed})
+	transformErr := informer.SetTransform(s.objects.transform(kind)) // trims each object before the informer stores it
+	watchHandlerErr := informer.SetWatchErrorHandlerWithContext(onWatchError)
+	// The three calls above fail only if the informer has already been started.
+	if err := errors.Join(handlerErr, transformErr, watchHandlerErr); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))
 	}
 	return informer, registration.HasSyncedChecker()

@@ -12,16 +12,25 @@ import (
 	"headgate/gateway/problem"
 )
 
+// An ingressBuild merges all Ingresses of one hostname into a virtual host. This file decides which Ingress gets a path that several of
+// them define. For example, if two Ingresses have shop.test/admin, the older one wins. The loser is remembered, because it may require a
+// login that the winner lacks.
+//
+//   - ib.entries are the host's Ingresses, oldest first.
+//   - An entry's Served version is the one in use. While the newest version is invalid, that may be the last good version.
+//   - A path is Withdrawn if only the last good version has it.
+//   - The "checks" of a path are a string that identifies its access control. The string is empty for a public path.
+
 // candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
-	routing.ClaimedPath
+	routing.ClaimedPath // the Path, the Entry and Version of its Ingress, and the normalized text of the path (Value)
 	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
 	// orderPaths sets the fields below. pattern, sortKey and duplicate are used only if the host has regexes.
-	matching  matching
-	pattern   string // the regular expression that is run
-	sortKey   string // determines the matching order
-	duplicate bool   // the host also matches the same path in another way
+	matching  matching // how the path is compared with the path of a request
+	pattern   string   // the regular expression that is run
+	sortKey   string   // determines the matching order
+	duplicate bool     // the host also matches the same path in another way
 }
 
 // pathKey identifies a path. Two paths of a host conflict if their keys are equal.
@@ -35,7 +44,8 @@ func (c *candidate) key() pathKey {
 	key := pathKey{exact: c.Path.Exact, value: c.Value}
 	if c.Path.Regex {
 		// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
-		isLiteral := c.Path.Unreadable == "" && c.Path.HasOnlyPlainCharacters()
+		isValid := c.Path.Unreadable == ""
+		isLiteral := isValid && c.Path.HasOnlyPlainCharacters()
 		key.regex = !isLiteral
 	}
 	return key
@@ -86,7 +96,7 @@ func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[
 			} else if owner.Path.Withdrawn {
 				// The path "/" exists only in the last good version of an invalid Ingress. Report no conflict, but record the loss, so that the
 				// access checks of the default backend are not bypassed.
-				ib.losses = append(ib.losses, loss{c, owner.Path})
+				ib.losses = append(ib.losses, loss{candidate: c, winner: owner.Path})
 			}
 			continue
 		}
@@ -115,17 +125,18 @@ func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
 		// Index the matches of the served paths on first use. A path can have several.
 		if matches == nil {
 			matches = map[*claim.Path][]model.PathMatch{}
-			for i := range served {
-				matches[served[i].Path] = append(matches[served[i].Path], ib.pathMatch(&served[i]))
+			for j := range served {
+				matches[served[j].Path] = append(matches[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
+		// The winner has no matches if it has lost a later conflict itself. Then follow the chain of losses to a path that is served.
 		winnerMatches := matches[lost.winner]
 		winner := lost.winner
 		for _, next := range ib.losses[i:] {
 			if winnerMatches != nil {
 				break
 			}
-			if next.Path == winner { // The winner later lost another conflict, so follow the chain.
+			if next.Path == winner {
 				winnerMatches = matches[next.winner]
 				winner = next.winner
 			}
@@ -148,7 +159,7 @@ func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.
 	hasEarlierRegex := map[*core.Entry]bool{}
 	for i := range candidates {
 		p := candidates[i].Path
-		// The regex comes from an earlier version: either from the last good version, or carried over only to block its requests.
+		// A path of an earlier version either belongs to the last good version, or was carried over only to block its requests.
 		fromEarlierVersion := p.Withdrawn || p.UnservableReason == versions.EarlierPath
 		if p.Regex && fromEarlierVersion {
 			hasEarlierRegex[candidates[i].Entry] = true
@@ -167,8 +178,10 @@ func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.
 		if hasEarlierRegex[c.Entry] && urlmatch.LiteralPrefix(c.Path.Value) == "/" {
 			continue
 		}
-		if checks := ib.ChecksOfPath(c.Entry, c.Path); checks != "" && checks != ib.commonChecks() {
-			// The match is flagged as a placeholder, because its regex cannot be run.
+		checks := ib.ChecksOfPath(c.Entry, c.Path)
+		hasOwnChecks := checks != "" && checks != ib.commonChecks() // the common checks are global, so every other route has them too
+		if hasOwnChecks {
+			// Vague flags the match as a placeholder, because its regex cannot be run.
 			match := model.Match{Path: model.PathMatch{Type: model.PathRegex, Value: c.Path.Value}, Vague: true}
 			routes = append(routes, &model.Route{Match: match, Checks: checks, Source: c.Version.Source()})
 		}
@@ -178,7 +191,7 @@ func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.
 
 // recordLoss records that a path has lost to another, and reports the conflict on the loser.
 func (ib *ingressBuild) recordLoss(loser, winner candidate) {
-	ib.losses = append(ib.losses, loss{loser, winner.Path})
+	ib.losses = append(ib.losses, loss{candidate: loser, winner: winner.Path})
 	if loser.Path.UnservableReason != "" {
 		return // The path comes from a version that is not served, so there is nothing to report.
 	}
@@ -188,6 +201,7 @@ func (ib *ingressBuild) recordLoss(loser, winner candidate) {
 	}
 	message := fmt.Sprintf("%s belongs to %s, the oldest that names it; write another path or host, or remove one of the two",
 		subject, winner.Version.Key())
+	// Fields locates a path in its manifest: Whole names the entire entry, and Match names its field "path".
 	if loser.Entry == winner.Entry {
 		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two",
 			subject, loser.Version.Kind, winner.Fields().Whole)

@@ -1,4 +1,5 @@
 --- The handler of the control socket, on which the daemon pushes state and reads status.
+-- headgate.control.api implements the requests. This file only connects it to nginx and to the modules that this worker has set up.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local process = require "ngx.process"
@@ -14,16 +15,17 @@ local ngx = ngx
 local dict = core.dict -- the shared dict that holds the configuration
 local meta = core.meta -- the shared dict for bookkeeping
 local monotonic_now = core.now
-local yield = core.yield
+local yield = core.yield -- lets other requests run
 local state = core.state -- this worker's view of the configuration
-local get_variable = core.get
-local retired = core.retired
+local get_variable = core.get -- reads an nginx variable
+local is_worker_retired = core.retired -- reports whether this worker is exiting, or has been replaced by a reload
 local group = core.group -- replicates state to the other edge hosts, or nil
 local peer_registry = balancing.peers -- the runtime state of all endpoints
 local upstreams = balancing.upstreams
 
 local _M = {}
 
+-- Declare nginx's global connection counters. They exist only with the stub_status module.
 pcall(ffi.cdef, "extern volatile uintptr_t *ngx_stat_accepted, *ngx_stat_handled;")
 
 local function count_connections()
@@ -49,13 +51,16 @@ end
 _M.control = control.new({
     ngx = ngx, dict = dict, meta = meta, config = config, encode = cjson.encode,
     decode = cjson.decode, now = monotonic_now, state = state, upstreams = upstreams, peers = peer_registry,
-    on_replace = balancing.on_replace, cluster_activity = balancing.cluster_activity,
+    on_replace = balancing.on_replace, -- runs before an update replaces an object, so that slow start notices new endpoints
+    cluster_activity = balancing.cluster_activity, -- how much each Kubernetes cluster is used
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
-    retired = retired, yield = yield, group = group, stores = core.stores,
+    retired = is_worker_retired, yield = yield, group = group,
+    stores = core.stores, -- the key-value stores of the request filters
+    -- Three queues of telemetry records, which the daemon drains.
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     failures = ngx.shared.headgate_failures,
     siblings = function() return siblings.new(io.open) end, -- tells which other workers are still alive
-    resources = resources.report,
+    resources = resources.report, -- reports the usage of resources, such as shared memory
     -- The sources of the Prometheus metrics, including the shared dicts whose memory usage is reported.
     exposition = {
         dict = ngx.shared.headgate_metrics, get = get_variable, connections = connections,
