@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// A user opens a dashboard session in one of two ways: with a one-time login link (CreateLink, then Redeem), or with an API token (LogIn).
+// Links, tokens and sessions are the three kinds of Credential, and each has a random secret. The user receives the secret once, in an
+// Issued. The Keyring keeps only an entry with the secret's hash: links in k.links, and tokens and sessions in k.issued.
+
 const (
 	// SessionLifetime is how long a dashboard session lasts, unless its login link sets a different lifetime.
 	SessionLifetime = 12 * time.Hour
@@ -41,7 +45,8 @@ func (k *Keyring) Redeem(code string) (Issued, bool) {
 	}
 	k.links = slices.DeleteFunc(k.links, func(e entry) bool { return e.Hash == linkEntry.Hash })
 	session := Credential{Kind: Session, Role: linkEntry.Role, Issuer: linkEntry.Issuer}
-	return k.openSession(session, linkEntry.Lifetime, ""), true
+	const noTokenHash = ""
+	return k.openSession(session, linkEntry.Lifetime, noTokenHash), true
 }
 
 // LogIn opens a session with a token. It returns false if the token is not valid, or if its role allows only metrics.

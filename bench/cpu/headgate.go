@@ -12,7 +12,8 @@ import (
 )
 
 // startHeadgate starts headgate with its default settings, which include request metrics and passive health checks.
-// target describes one of the two proxies in a comparison: its address, and the site that it serves.
+// target describes one of the two proxies in a comparison: its address, and its site, which is the set of hosts and routes that it serves.
+// The returned worker describes the nginx processes whose CPU usage is measured.
 func startHeadgate(ctx context.Context, target side) (worker, error) {
 	return startHeadgateWith(ctx, target, edge.Config{})
 }
@@ -32,8 +33,12 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	if err != nil {
 		return worker{}, err
 	}
-	config.Name, config.Binary, config.Proxy, config.Workers = target.name, target.opts.binary, target.opts.nginx, target.site.workerCount()
+	config.Name = target.name
+	config.Binary = target.opts.binary
+	config.Proxy = target.opts.nginx
+	config.Workers = target.site.workerCount()
 	config.Manifests = filepath.Join(dir, "manifests")
+	// Each side has one port number, so its additional listeners use other loopback addresses.
 	config.Metrics = fmt.Sprint("127.0.0.3:", target.port())
 	config.HTTP, config.HTTPS = target.listeners()
 	w := worker{accessLog: filepath.Join(dir, "access.log")}
@@ -43,6 +48,7 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	if target.site.hasFeatures() {
 		config.ExtraYAML = append(config.ExtraYAML, "allowedResponseHeaders: [X-Frame-Options, Referrer-Policy]")
 	}
+	// site.feature is the optional feature whose cost is measured. It may bring its own settings and a Lua plugin.
 	if target.site.feature != nil {
 		config.ExtraYAML = append(config.ExtraYAML, target.site.feature.config...)
 	}
@@ -52,15 +58,17 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 		}
 		config.ExtraYAML = append(config.ExtraYAML, fmt.Sprintf("pluginDir: %q", filepath.Join(dir, "plugins")))
 	}
-	gateway, err := edge.Start(ctx, target.stage, config, func(status admin.Status) error {
+	checkReady := func(status admin.Status) error {
 		if target.site.feature != nil && target.site.feature.providerDown {
-			status.Problems = nil
+			status.Problems = nil // The identity provider is unreachable on purpose, so a problem is expected.
 		}
-		if hosts := target.site.hosts + len(target.site.unusedFeatures); status.Counts.Hosts != hosts || len(status.Problems) > 0 {
+		hosts := target.site.hosts + len(target.site.unusedFeatures) // Each unused feature has an extra host, which gets no requests.
+		if status.Counts.Hosts != hosts || len(status.Problems) > 0 {
 			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hosts, hosts, status.Problems)
 		}
 		return nil
-	})
+	}
+	gateway, err := edge.Start(ctx, target.stage, config, checkReady)
 	if err != nil {
 		return worker{}, err
 	}
@@ -68,7 +76,9 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	if err != nil {
 		return worker{}, err
 	}
-	if metricsOn := strings.Contains(conf, "metrics = true"); metricsOn != (config.MetricsOfRequests != edge.Off) {
+	metricsOn := strings.Contains(conf, "metrics = true")
+	wantMetrics := config.MetricsOfRequests != edge.Off
+	if metricsOn != wantMetrics {
 		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", metricsOn)
 	}
 	w.pids = func(ctx context.Context) ([]int, error) { return target.workersAmong(gateway.Workers(ctx)) }
@@ -94,7 +104,7 @@ func (s side) replaceManifest(name string, text []byte) error {
 // spare address.
 func (s side) listeners() (http, https string) {
 	switch spare := fmt.Sprint("127.0.0.2:", s.port()); {
-	case s.site.gatewayPort != 0: // The Gateway's own listener uses the measured port.
+	case s.site.gatewayPort != 0: // The Gateway's own listener uses the measured port, so move both listeners to unused ports.
 		return fmt.Sprint("127.0.0.1:", s.port()+10000), fmt.Sprint("127.0.0.1:", s.port()+20000)
 	case s.site.tls != nil:
 		return spare, s.address
@@ -106,6 +116,7 @@ func (s side) listeners() (http, https string) {
 // restartUnderCallgrind stops headgate, and restarts only its nginx under callgrind to count instructions.
 // nginx serves the stored state. The daemon stays off, so that its control requests are not counted.
 func restartUnderCallgrind(ctx context.Context, target side, gateway *edge.Gateway, w worker) (worker, error) {
+	// The patched nginx.conf has no periodic timers, and runs a Lua garbage collection when it gets a request at this address.
 	w.collector = fmt.Sprint("127.0.0.4:", target.port())
 	conf, err := gateway.NginxConf()
 	if err != nil {

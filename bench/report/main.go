@@ -56,7 +56,7 @@ func splitNames(list string) []string {
 // measureAndPublish runs the benchmarks and writes results.json. It omits the benchmarks in skip, and reuses the previously published
 // results for those in keep.
 func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.Duration) error {
-	here, err := currentOrigin(ctx)
+	here, err := currentOrigin(ctx) // the commit and the machine of this run
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,8 @@ const (
 	// most 100 names.
 	maxImportedNames = 250
 	// maxImportedBytes limits the size of the PEM chain and key together. A record holds them in base64, which is a third larger, and
-	// must fit into one message when it is replicated to the other gateway hosts.
+	// must fit into one message when it is replicated to the other gateway hosts. 5/8 of a message grows to 5/6, which leaves room
+	// for the record's other fields.
 	maxImportedBytes = gossip.MaxQueryBytes * 5 / 8
 )
 
@@ -71,6 +72,7 @@ type importInput struct {
 	Body ImportRequest
 }
 
+// handleImport is the API handler for an import. m is nil if ACME is turned off.
 func (m *Manager) handleImport(ctx context.Context, in importInput) (ImportResult, error) {
 	if m == nil {
 		return ImportResult{}, api.Errorf(http.StatusConflict,
@@ -103,7 +105,7 @@ func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResu
 	}
 	issued := replica.Issued{By: m.cfg.Host, CA: replica.Imported, Chain: pki.CertificatesPEM(pair.Chain), Key: pki.KeyPEM(pair.Key)}
 	if len(issued.Chain)+len(issued.Key) > maxImportedBytes {
-		return ImportResult{}, fmt.Errorf("the chain and the key have more than %d KiB; leave out the root certificate", maxImportedBytes>>10)
+		return ImportResult{}, fmt.Errorf("the chain and the key have more than %d KiB; leave out the root certificate", maxImportedBytes/1024)
 	}
 
 	// Store and replicate one record per name.
@@ -175,6 +177,7 @@ func lacksIssuer(pair pki.Pair) bool {
 
 func isSelfSigned(c *x509.Certificate) bool { return bytes.Equal(c.RawIssuer, c.RawSubject) }
 
+// isStorableName reports whether name is a valid, non-empty host name that is already normalized, for example to lower case.
 func isStorableName(name string) bool {
 	host, err := model.ParseHostName(name)
 	return err == nil && host != model.AnyHost && string(host) == name
@@ -185,6 +188,7 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 	if !isStorableName(name) {
 		return nil, errors.New("it is not a host name in lower case")
 	}
+	// r is the name's stored record, and r.Leaf() is its current certificate. If the callback returns an error, the record stays as it is.
 	return m.store.Edit(name, func(r *replica.Record) error {
 		switch {
 		case !hasTrustedCertificate(r, now): // any import is an improvement
@@ -201,6 +205,7 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 		issued.Number = max(r.Issued.Number+1, now.Unix())
 		r.Issued = issued
 		// Clear the failures of earlier orders, and any order in progress, because the name now has a certificate.
+		// Only the three fields that are copied here survive.
 		r.State = replica.State{Namespace: r.State.Namespace, Started: r.State.Started, Renewal: r.State.Renewal}
 		return nil
 	})

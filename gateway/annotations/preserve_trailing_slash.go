@@ -8,7 +8,7 @@ func preserveTrailingSlash() Annotation {
 		Values:           `"true" or "false"`,
 		Default:          "false",
 		Example:          "true",
-		Risk:             Medium,
+		Risk:             Medium, // the level in ingress-nginx's annotations-risk-level
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse: func(value string, into *Values) error {

@@ -1,41 +1,42 @@
 package luastate
 
 // The field names of the JSON objects that the daemon pushes to nginx. The encoders and decoders of this package share these
-// constants, and the Lua code in lua/headgate reads the same names.
+// constants, and the Lua code in lua/headgate reads the same names. A name that ends in "Ms" holds milliseconds.
 const (
-	// Fields of a virtual host.
+	// Fields of a virtual host. It lists its routes in "routes". The paths in "exact", "prefix" and "regex" refer to them by number.
 	fieldName        = "name"
 	fieldPassthrough = "passthrough"
 	fieldHSTS        = "hsts"
 	fieldExact       = "exact"
 	fieldPrefix      = "prefix"
 	fieldLengths     = "lengths" // the distinct lengths of the prefixes
-	fieldElder       = "elder"   // prefixes that a regex may outrank
-	fieldUnder       = "under"   // the literal prefix of each regex
+	fieldElder       = "elder"   // prefixes over which a more specific regex may win, as "/api/v[12]" does over "/api"
+	fieldUnder       = "under"   // the literal prefix of each regex, such as "/api/v" for "/api/v[12]"
 	fieldRegex       = "regex"
 	fieldRoutes      = "routes"
 	fieldRest        = "rest" // the route for requests that match no path
 
-	// Fields of a route.
+	// Fields of a route. A route with an allow-list or filters is wrapped, as in {"unavailable": true, "guarded": {…the route…}}.
+	// An nginx worker of an older release does not know the wrapper, so it fails closed instead of skipping the checks.
 	fieldBackends    = "backends"
 	fieldWeights     = "weights"
-	fieldUnavailable = "unavailable"
-	fieldGuarded     = "guarded"    // wraps a route that has an IP allow-list
-	fieldStepped     = "stepped"    // wraps a route that has filters
-	fieldStored      = "stored"     // marks filters that reference a separately stored access check
-	fieldLoginHosts  = "loginHosts" // in the global settings: hostnames on which login cookies are hidden from backends
-	fieldSteps       = "steps"      // the route's filters
-	fieldOptional    = "optional"   // all filters of the route are optional
-	fieldClients     = "clients"    // the name of the IP allow-list
-	fieldOrigin      = "origin"     // the other site to which a rewrite redirects
+	fieldUnavailable = "unavailable" // the route responds with an error
+	fieldGuarded     = "guarded"     // wraps a route that has an IP allow-list
+	fieldStepped     = "stepped"     // wraps a route that has filters
+	fieldStored      = "stored"      // marks filters that reference a separately stored access check
+	fieldLoginHosts  = "loginHosts"  // in the global settings: hostnames on which login cookies are hidden from backends
+	fieldSteps       = "steps"       // the route's filters
+	fieldOptional    = "optional"    // all filters of the route are optional
+	fieldClients     = "clients"     // the name of the IP allow-list
+	fieldOrigin      = "origin"      // the other site to which a rewrite redirects
 	fieldRewrite     = "rewrite"
-	fieldRedirect    = "redirect"
+	fieldRedirect    = "redirect" // the redirect to HTTPS, which has the next three fields
 	fieldStatus      = "status"
-	fieldKeepSlash   = "keepSlash"
-	fieldWithPort    = "withPort"
-	fieldPolicy      = "policy"  // timeouts and retry limits
-	fieldProfile     = "profile" // the name of a set of proxy settings, such as buffer sizes
-	fieldPool        = "pool"    // the keepalive pool for backend connections
+	fieldKeepSlash   = "keepSlash" // keep the path's trailing slash
+	fieldWithPort    = "withPort"  // write the port even if it is 443
+	fieldPolicy      = "policy"    // timeouts and retry limits
+	fieldProfile     = "profile"   // the name of a set of proxy settings, such as buffer sizes
+	fieldPool        = "pool"      // the keepalive pool for backend connections
 	fieldMaxBody     = "maxBody"
 	fieldCookiePath  = "cookiePath"
 	fieldPeerHost    = "peerHost" // the Host header for the backend
@@ -44,33 +45,34 @@ const (
 	fieldMustBuffer   = "mustBuffer"   // reject a request body that cannot be buffered
 	fieldFixedTimeout = "fixedTimeout" // the read timeout also applies to streamed responses
 
+	// A route's overrides of the tracing settings.
 	fieldTraceOn    = "traceOn"
 	fieldTraceOff   = "traceOff"
-	fieldTraceTrust = "traceTrust"
+	fieldTraceTrust = "traceTrust" // trust the client's traceparent header
 	fieldTraceName  = "traceName"
 	fieldSource     = "source" // the Kubernetes object that defines the route
 
 	// Fields of an upstream, which is the port of a Service. Its endpoints are called peers.
 	fieldAlgorithm     = "algorithm"
 	fieldHash          = "hash"
-	fieldSubset        = "subset"
+	fieldSubset        = "subset"        // the hash selects a group of this many endpoints
 	fieldSameEndpoints = "sameEndpoints" // choose the same endpoints as ingress-nginx
 	fieldCookie        = "cookie"
 	fieldClientIP      = "clientIP" // the timeout of session affinity by client IP
 	fieldLimits        = "limits"
-	fieldEjection      = "ejection"
-	fieldBudget        = "budget" // the retry budget
+	fieldEjection      = "ejection" // when a failing endpoint is taken out of load balancing
+	fieldBudget        = "budget"   // the retry budget
 	fieldSlowStartMs   = "slowStartMs"
 	fieldPeers         = "peers"
 	fieldDraining      = "draining"
-	fieldPods          = "pods"
+	fieldPods          = "pods"        // the pod behind each endpoint that is a NodePort
 	fieldDown          = "down"        // unhealthy endpoints
 	fieldReconnectMs   = "reconnectMs" // a short connect timeout, after which the proxy opens a new connection
 	fieldReserve       = "reserve"     // the draining endpoints serve as fallbacks
 	fieldOutside       = "outside"     // some endpoints may not be pods
 	fieldClusters      = "clusters"
 
-	// Fields of an upstream's clusters.
+	// Fields of an upstream's "clusters", for a Service whose endpoints are in several Kubernetes clusters.
 	fieldShares      = "shares" // the weight and endpoints of each cluster
 	fieldWeight      = "weight"
 	fieldStandby     = "standby"
@@ -78,14 +80,14 @@ const (
 	fieldTestClients = "testClients" // client IPs that may choose a cluster with a header
 
 	// Fields of an upstream's sticky session cookie, which also has fieldName.
-	fieldPersistent      = "persistent"
-	fieldKey             = "key" // also the private key of a certificate
+	fieldPersistent      = "persistent" // never move a session while its endpoint exists
+	fieldKey             = "key"        // the secret for hashing cookie values; in a certificate, the private key
 	fieldPath            = "path"
 	fieldDomain          = "domain"
 	fieldExpires         = "expires"
 	fieldMaxAge          = "maxAge"
 	fieldSameSite        = "sameSite"
-	fieldConditionalNone = "conditionalNone"
+	fieldConditionalNone = "conditionalNone" // omit SameSite=None for clients that misread it
 	fieldSecure          = "secure"
 	fieldChangeOnFailure = "changeOnFailure"
 	fieldMark            = "mark" // a prefix for the cookie values of a canary
@@ -96,7 +98,7 @@ const (
 	fieldQueue     = "queue"
 	fieldQueueMs   = "queueMs"
 	fieldRequests  = "requests" // the most concurrent requests in total
-	fieldOff       = "off"
+	fieldOff       = "off"      // ejection is disabled
 	fieldFailures  = "failures"
 	fieldBaseMs    = "baseMs"
 	fieldMaxMs     = "maxMs"

@@ -8,14 +8,14 @@ import (
 )
 
 // encodeUpstream encodes an upstream (a Service port) and its endpoints (peers) for nginx. It omits all fields that have
-// their default value, except "peers":
+// their default value, except "peers". In this example, the second of two weighted peers is unhealthy, and a third peer is draining:
 //
-//	{"algorithm", "hash": [[kind, name]], "subset": n, "sameEndpoints": true, "cookie": {…}, "clientIP": seconds, "limits": {…},
-//	 "ejection": {…}, "budget": {…}, "slowStartMs": ms, "peers": ["10.0.0.1:80"], "weights": [w] (left out when
-//	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms,
-//	 "pods": ["10.244.1.2:80"], "clusters": {…}}
+//	{"slowStartMs": 5000, "peers": ["10.0.0.1:80", "10.0.0.2:80"], "weights": [3, 1],
+//	 "draining": ["10.0.0.3:80"], "down": ["10.0.0.2:80"]}
 //
 // Peers are flat strings, which decode five times faster than objects. "down" is a subset of "peers" and "draining".
+//
+// The jsonWriter's method positive writes a field only if its number is above zero, and nonEmpty only if its string is not empty.
 func encodeUpstream(u *model.Upstream) []byte {
 	var j jsonWriter
 	j.object(func() {
@@ -44,6 +44,7 @@ func encodeAlgorithm(j *jsonWriter, u *model.Upstream) {
 	if u.Algorithm != model.RoundRobin && u.Algorithm != "" {
 		j.field(fieldAlgorithm).text(string(u.Algorithm))
 	}
+	// u.Hash lists the parts of a request that are hashed, such as a header. Each part is written as [kind, name].
 	if len(u.Hash) > 0 {
 		j.field(fieldHash).array(len(u.Hash), func(i int) {
 			part := []string{string(u.Hash[i].Kind), u.Hash[i].Name}

@@ -12,9 +12,15 @@ import (
 )
 
 // This file converts the access control of Contour's HTTPProxies: IP filters, rate limits, JWT verification and external
-// authorization. Reading a framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report.
-// Field.Close makes the rules that depend on the field (Rule.From) fail closed, and so does an access setting that is never read.
-// Field.AcceptText, AcceptInt, AcceptBool and Use mark a field whose value does not matter. Field.Peek reads without marking.
+// authorization. The result is Gateway API route rules (framework.Rule) with filters and EdgePolicies, headgate's policy resource.
+// For example, ipAllowPolicy: [{cidr: 10.0.0.0/8}] becomes an EdgePolicy with clients: {allow: [10.0.0.0/8]}.
+//
+// A framework.Field is one field of an input object. It tracks whether it has been converted:
+//   - Reading its value, for example with Text or Bool, marks it as converted. Peek reads without marking.
+//   - AcceptText, AcceptInt, AcceptBool and Use mark a field whose value does not matter.
+//   - Note adds a remark to the migration report, and Differs adds a warning that the behavior changes.
+//   - Close makes the rules that list the field in Rule.From fail closed. An access setting that is never read has the same effect.
+
 // convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
 // route's settings override those of its virtual host, so each rule gets its own policies.
 func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
@@ -24,8 +30,8 @@ func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
 	h.convertAuthorization(rule, h.virtualHost.Get("authorization"), r.field.Get("authPolicy"))
 }
 
-// noteOverridden marks the virtual host's checks that no route uses, so that they do not count as unconverted. With a tcpproxy they
-// stay unread, so the tcpproxy fails closed.
+// noteOverridden marks the virtual host's checks that no route uses, so that they do not count as unconverted. If the HTTPProxy
+// also forwards raw TCP (spec.tcpproxy), the checks are left unmarked on purpose, so that the TCP route fails closed.
 func (h *host) noteOverridden() {
 	if h.root.Get("spec.tcpproxy").Exists() {
 		return
@@ -62,7 +68,7 @@ func (h *host) convertIPFilters(rule *framework.Rule, section framework.Field) {
 		field := section.Get(list.contourName)
 		var networks []string
 		for _, item := range field.Items() {
-			item.Get("source").AcceptText() // Peer and Remote are the same, because clients connect to headgate directly
+			item.Get("source").AcceptText() // Its values "Peer" and "Remote" mean the same, because clients connect to headgate directly.
 			networks = append(networks, item.Get("cidr").Text())
 		}
 		if networks != nil {
@@ -93,6 +99,7 @@ func (h *host) convertRateLimit(rule *framework.Rule, route framework.Field) {
 	}
 }
 
+// convertJWT adds an EdgePolicy for the JWT provider that a route uses. policy is the route's jwtVerificationPolicy.
 func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	required := policy.Get("require").Text()
 	providers := h.virtualHost.Get("jwtProviders").Items()
@@ -188,7 +195,8 @@ func (c *converter) hasGlobalAuth() bool {
 	return c.globalAuth.Exists() && !c.globalAuth.Get("authPolicy.disabled").Bool()
 }
 
-// addGlobalAuth adds globalExtAuth to a rule of an Ingress or a Gateway API route, which cannot name its own server.
+// addGlobalAuth adds the global authorization server (globalExtAuth in contour.yaml) to a rule of an Ingress or a Gateway API route,
+// which cannot name its own server.
 func (c *converter) addGlobalAuth(rule *framework.Rule) {
 	if c.hasGlobalAuth() {
 		c.addExternalAuth(rule, c.globalAuth)

@@ -44,7 +44,8 @@ type Condition struct {
 	Message string `json:"message"`
 }
 
-// List holds the Gateways, sorted by name. All objects in it are named "namespace/name".
+// List holds the Gateways, sorted by name. All objects in it are named "namespace/name". An object's Origin is its position in a
+// manifest file, such as "shop.yaml:12". It is empty for an object from the Kubernetes API.
 type List struct {
 	Gateways []Gateway `json:"gateways" nullable:"false"`
 }
@@ -125,7 +126,8 @@ func summarizeConditions(conditions []metav1.Condition, requiredType string) Ver
 		case v.State == Serving:
 			v.State = Degraded
 		}
-		if condition := (Condition{c.Type, string(c.Status), c.Reason, c.Message}); !slices.Contains(v.Conditions, condition) {
+		condition := Condition{Type: c.Type, Status: string(c.Status), Reason: c.Reason, Message: c.Message}
+		if !slices.Contains(v.Conditions, condition) {
 			v.Conditions = append(v.Conditions, condition)
 		}
 	}
@@ -261,15 +263,16 @@ func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteS
 		return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[")
 	})
 	for g := range conditions {
-		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], "")}
+		const noRequiredCondition = "" // The route's listeners decide below whether it is served at all.
+		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], noRequiredCondition)}
 		hasServingListener := false
-		// On lists all listeners that the route is attached to. Take those of this Gateway.
+		// The route may be attached to listeners of several Gateways. Take those of this Gateway.
 		for _, id := range s.On {
 			if l.byListener[id] != g {
 				continue
 			}
-			_, name := id.Owner()
-			r.Listeners = append(r.Listeners, name)
+			_, listenerName := id.Owner()
+			r.Listeners = append(r.Listeners, listenerName)
 			if !l.notServing[id] {
 				hasServingListener = true
 			}

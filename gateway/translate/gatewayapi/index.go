@@ -9,9 +9,15 @@ import (
 )
 
 // index holds the latest snapshot of the Kubernetes objects, together with reverse lookups and caches for it.
-// It also tracks which objects are stale, meaning that they must be translated again. stale.add marks one object. markChanged marks
-// all objects whose translation has read something: another object, or a lookup such as grantsIn (the ReferenceGrants of a namespace).
-// A relation maps a key to a set of values.
+// Each reverse lookup is a relation, which maps a key to a set of values.
+//
+// The embedded dependencies record in index.reads what the translation of each object has read. They also track which objects are
+// stale, meaning that they must be translated again:
+//   - stale.add(kind, key) marks that object itself.
+//   - markChanged(kind, key) marks all objects that have read it. For example, a changed Service makes its HTTPRoutes stale.
+//
+// Instead of a Kubernetes kind, markChanged also accepts the name of a query, such as "the ReferenceGrants of a namespace".
+// The key is then the query's argument, and is empty if the query has none.
 type index struct {
 	dependencies
 	acme          claim.ACME // the settings for automatic certificates
@@ -87,6 +93,7 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	}
 	// The following objects are only read by the translation of other objects.
 	eachChangedKey(kindService, last.Services, s.Services, index.markChanged)
+	// A Resolution is the DNS result for an ExternalName Service.
 	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
 		index.markChanged(resolutionOf, key)
 	})

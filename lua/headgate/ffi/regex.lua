@@ -6,7 +6,7 @@ local new_table = require "table.new"
 local _M = {}
 
 --- Return the text of capture group n; false if the group did not participate in the match, nil if the regex has no such group.
--- @tparam number count as pcre_exec() returns it
+-- @tparam number count the result of pcre_exec(): the number of the highest group that has matched, plus one
 local function group(subject, regex, count, n)
     if n > regex.ncaptures then
         return nil
@@ -29,13 +29,16 @@ local function add_names(groups, regex)
     end
 end
 
---- @tparam function run run(subject, pattern, options) returns the compiled regex and its capture count if the subject matches.
+--- Create the functions find and match.
+-- @tparam function run run(subject, pattern, options) returns the compiled regex and its capture count if the subject matches.
 --   Otherwise it returns nil, and possibly an error. See regex_time.lua.
 -- @treturn table with find(subject, pattern, options, nil, n) and match(subject, pattern, options). They work like the functions
 --   of ngx.re with the option "o" (compile once). If the subject is a span, a captured group may also be a span.
 function _M.new(run)
     local self = {}
 
+    -- Return the first and last position of capture group n, counted from 1. The default is group 0, the whole match.
+    -- The unused argument is the `ctx` of ngx.re.find.
     function self.find(subject, pattern, options, _, n)
         local regex, count = run(subject, pattern, options)
         if not regex then
@@ -53,9 +56,8 @@ function _M.new(run)
         if not regex then
             return nil, count -- without a match, `count` holds the error or nil
         end
-        -- The table reserves one hash slot for the caller. Most regexes have at most two groups, so we read those without a loop,
-        -- which LuaJIT would compile badly.
-        local groups = new_table(2, 1)
+        -- Most regexes have at most two groups. We read those one by one, because LuaJIT would compile such a short loop badly.
+        local groups = new_table(2, 1) -- room for two groups, and for one field that the caller may add
         groups[0] = group(subject, regex, count, 0)
         groups[1] = group(subject, regex, count, 1)
         groups[2] = group(subject, regex, count, 2)

@@ -3,7 +3,7 @@
 --
 -- A consistent hash picks the peer of a new client. The binding is then stored in a shared dict, so that adding a peer does not move
 -- existing clients, and is replicated to the other edge hosts. If the dict evicts a binding, the hash usually picks the same peer again.
-local CLOCK_JUMP = require "headgate.shared.clock_jump"
+local CLOCK_JUMP = require "headgate.shared.clock_jump" -- one day, in seconds
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
@@ -19,11 +19,11 @@ local REFRESHES_PER_TIMEOUT = 16
 
 --- Create the affinity of an upstream.
 -- @tparam table options
---   kind             this module
+--   kind             this module; affinity.lua compares it to recognize two affinities of the same kind
 --   id               the upstream's ID
---   ready, draining  the upstream's peers
+--   ready, draining  two lists of peers: those that take new clients, and those that only keep their bound clients
 --   previous         the affinity that this one replaces, or nil
---   key              the request's hash key for the fallback in hashed.lua, or nil
+--   key              builds a request's hash key for the load-balancing algorithm, or nil; only hashed.pick reads it
 --   timeout          the idle timeout of a binding, in seconds
 --   get              reads an nginx variable
 --   now              function() returns seconds
@@ -35,9 +35,11 @@ local REFRESHES_PER_TIMEOUT = 16
 function _M.new(options)
     local previous = options.previous
     local self = {
-        kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict, peers = {},
+        kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict,
+        peers = {}, -- by address
+        group = options.group,
         -- A binding's key is this prefix followed by the client IP, so each upstream has its own bindings.
-        group = options.group, prefix = format("%08x", options.crc32(options.id)),
+        prefix = format("%08x", options.crc32(options.id)),
         refresh_seconds = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
         ring = options.ring or ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
     }
@@ -51,8 +53,9 @@ function _M.new(options)
     return setmetatable(self, mt)
 end
 
---- Store a binding that this host or another host has made. The entry's flags hold the time of the write, from which
--- readers compute the real expiry. The TTL is longer, so that it survives a jump of the wall clock.
+--- Store a binding that this host or another host has made. nginx expires dict entries by the wall clock, which can jump, so the
+-- entry's TTL has a generous margin. The entry's integer "flags" field holds the time of the write, from which find_binding computes
+-- the real expiry.
 function _M.bind(dict, key, address, seconds, now)
     dict:set(key, address, seconds + CLOCK_JUMP, floor(now))
 end
@@ -74,8 +77,10 @@ local function find_binding(self, key, now)
 end
 
 --- Pick the client's peer. While that peer is unavailable, another peer serves the client, but the binding stays.
+-- @tparam table ctx the load balancer's state for this request; ctx.tried holds the peers that have already failed it
+-- @tparam function pick_by_algorithm the upstream's normal load balancing, such as round robin
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- do not pick blocked peers
+    ctx.any = false -- true would allow picking any peer, even an ejected one
     local client_ip = unmap_ipv4(self.get("binary_remote_addr") or "")
     local now = floor(self.now())
     local key = self.prefix .. client_ip
