@@ -35,7 +35,8 @@ func (e *Events) Publish(name string, data any) {
 	defer e.mu.Unlock()
 	e.lastID++
 	// Drop the oldest event if the history is full.
-	e.history = append(e.history[max(0, len(e.history)+1-eventHistorySize):], event{e.lastID, name, data})
+	dropCount := max(0, len(e.history)+1-eventHistorySize)
+	e.history = append(e.history[dropCount:], event{id: e.lastID, name: name, data: data})
 	close(e.arrived)
 	e.arrived = make(chan struct{})
 }
@@ -49,9 +50,10 @@ func (e *Events) eventsAfter(id uint64) ([]event, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if id > e.lastID || e.lastID-id > uint64(len(e.history)) {
-		return []event{{e.lastID, Reset().ID, None{}}}, e.arrived
+		return []event{{id: e.lastID, name: Reset().ID, data: None{}}}, e.arrived
 	}
-	return e.history[len(e.history)-int(e.lastID-id):], e.arrived
+	newerCount := int(e.lastID - id) // IDs are consecutive.
+	return e.history[len(e.history)-newerCount:], e.arrived
 }
 
 func (e *Events) newestID() uint64 {
@@ -61,6 +63,7 @@ func (e *Events) newestID() uint64 {
 }
 
 // Reset declares the event that tells a client that it has missed events. Every stream can receive it.
+// Its ID, "reset", is the event's name in the stream, and None means that it has no payload.
 func Reset() Operation {
 	return Event[None]("reset", "Events were missed, or the daemon was restarted: read again what you need.")
 }

@@ -14,6 +14,12 @@ import (
 	"headgate/vip/nat"
 )
 
+// This file replicates sessionAffinity: ClientIP between the gateway hosts. The kernel forwards the ports of Services, and stores a
+// binding from each client IP to its pod (the "peer"). s.served holds the ports that are currently forwarded.
+//
+// The functions of package nat call throttle.yield between small steps. It pauses long work, because this process runs with real-time
+// priority.
+
 // Bindings returns the session affinity entries (client IP to pod) of the addresses that this host serves.
 // conntracksync copies them to the other hosts, so that clients keep their pods after a failover.
 func (s *services) Bindings() (all []conntrack.Flow, errs error) {
@@ -23,7 +29,8 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 			continue
 		}
 		ip := key.Address.Addr()
-		// A wildcard port has a single list of entries. It is sent by the owner of the first virtual IP of its family.
+		// A port on 0.0.0.0 or :: has one list of entries for all addresses. The host that owns the first virtual IP (VIP) of the same
+		// IP family sends that list.
 		if ip.IsUnspecified() {
 			sameFamily := func(a netip.Addr) bool { return a.Is4() == ip.Is4() }
 			if at := slices.IndexFunc(state.network.VIPs, sameFamily); at >= 0 {

@@ -5,7 +5,7 @@ import "headgate/gateway/model"
 // URL names a server to which the proxy sends its own requests, such as an authentication server.
 type URL struct {
 	TLS bool
-	// Host is an IP address or a lower-case DNS name. It may contain the placeholder model.HostOfRequest.
+	// Host is an IP address or a lower-case DNS name. It may contain "$host", which stands for the hostname of the client's request.
 	Host string
 	Port uint16
 	// Target is the path and query; it may be empty.

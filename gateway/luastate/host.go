@@ -26,9 +26,13 @@ const (
 // For a regex, literal is the length of its literal prefix (model.LiteralStart), and joins is 1 if it may be combined with other
 // regexes (model.Joins). Trailing zeros are omitted.
 //
-// A regex outranks a prefix if it is more specific, as "/api/v[12]" is for "/api". Such prefixes are stored apart, in "elder":
-// {"prefix", "lengths", "under": [the literal prefix of each regex]}. During an upgrade, an old nginx worker that does not know
-// "elder" responds with 404 for them, so it cannot expose a protected path.
+// A regex takes precedence over ("outranks") a less specific prefix: "/api/v[12]" outranks "/api". The outranked prefixes are not in
+// "prefix", but in a separate field:
+//
+//	"elder": {"prefix": {path: n}, "lengths": [prefix lengths], "under": [the literal prefix of each regex]}
+//
+// The reason is that nginx workers of an older release may still run during an upgrade. Such a worker ignores "elder" and responds
+// with 404 for these prefixes, so it cannot serve a protected /api/v1 through the route for /api.
 func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
@@ -65,7 +69,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		encodePlainPaths(&j, exact, prefix)
 		if len(outrankedPrefix) > 0 {
 			j.field(fieldElder).object(func() {
-				encodePlainPaths(&j, nil, outrankedPrefix)
+				encodePlainPaths(&j, nil, outrankedPrefix) // no exact paths
 				j.field(fieldUnder).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
 			})
 		}
@@ -109,6 +113,7 @@ func (p regexPrefixes) outranks(prefix string) bool {
 	return at < len(p) && strings.HasPrefix(p[at], below)
 }
 
+// encodePlainPaths writes the fields "exact", "prefix" and "lengths". Both arguments map a path to the number of its route.
 func encodePlainPaths(j *jsonWriter, exact, prefix map[string]int) {
 	j.paths(fieldExact, exact)
 	j.paths(fieldPrefix, prefix)
@@ -142,8 +147,9 @@ func (l *routeList) add(r *model.Route) int {
 		l.buf = l.buf[:before]
 		return n
 	}
-	l.numberByJSON[string(text)] = len(l.numberByJSON) + 1
-	return len(l.numberByJSON)
+	number := len(l.numberByJSON) + 1
+	l.numberByJSON[string(text)] = number
+	return number
 }
 
 // regex is a pattern and the number of its route.
@@ -200,6 +206,8 @@ func prefixLengths(prefix map[string]int) []int64 {
 //	 "maxBody": bytes, "profile": name, "pool": name, "cookiePath": path, "peerHost": host,
 //	 "noLog": true, "mustBuffer": true, "fixedTimeout": true, "source": [kind, namespace, name, service, port]}
 //
+// A profile is a set of proxy settings with its own nginx location. "peerHost" is the Host header for the backend.
+//
 // During an upgrade, old workers must fail closed on features that they do not know. So some routes are marked "unavailable",
 // and have all fields except "source" in a nested object that only newer workers read:
 //
@@ -231,6 +239,7 @@ func mustHideFromOldWorkers(r *model.Route) bool {
 	if hasAllowList || len(r.Filters) > 0 {
 		return true
 	}
+	// A route responds by itself if it only redirects. HostOfRequest is the placeholder "$host".
 	return r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)
 }
 
@@ -274,16 +283,16 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	if r.NoAccessLog {
 		j.trueField(fieldNoLog)
 	}
-	if r.MustBuffer {
+	if r.MustBuffer { // A request body that does not fit on the disk is rejected instead of streamed.
 		j.trueField(fieldMustBuffer)
 	}
-	if r.FixedTimeout {
+	if r.FixedTimeout { // A user has chosen the read timeout, so the proxy must not extend it for streamed responses.
 		j.trueField(fieldFixedTimeout)
 	}
 }
 
 // isUnavailable reports whether a route returns an error to everybody. That is the case if its object is invalid, if its profile lacks
-// the Lua phases (Steps) that run its filters, or if it needs a backend and has none with a positive weight.
+// the Lua phases that run its filters, or if it needs a backend and has none with a positive weight.
 func isUnavailable(r *model.Route) bool {
 	if r.Unavailable != "" {
 		return true
@@ -354,6 +363,7 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 		})
 	case model.RewritePath:
 		j.nonEmpty(fieldOrigin, f.Origin)
+		// A number stands for a capture group, so "/v2/$1" is written as ["/v2/", 1].
 		j.field(fieldRewrite).array(len(f.Parts), func(i int) {
 			if f.Parts[i].Group > 0 {
 				j.number(int64(f.Parts[i].Group))
@@ -364,8 +374,9 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 	}
 }
 
-// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout (model.Upstream.Reconnect). That is the
-// case if nginx does not retry after a timeout, or if the timeout covers a TLS handshake, which a busy backend would have to restart.
+// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout, which it may otherwise do in order to
+// retry sooner (model.Upstream.Reconnect). The whole timeout is needed if nginx does not retry after a timeout, or if the timeout
+// covers a TLS handshake, which a busy backend would have to restart.
 func needsWholeConnectTimeout(p *model.Profile) bool {
 	if p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS {
 		return true

@@ -11,10 +11,11 @@ import (
 // upstreamSection caches the encoded JSON objects of all upstreams, so that only changed upstreams are encoded again.
 type upstreamSection struct {
 	upstreams sorted.List[*model.Upstream]
-	objects   []*Object // sorted by key
+	objects   []*Object // sorted by the key under which they are pushed to nginx, "upstream/<ID>"
 }
 
-// encode updates the cache to a new list of upstreams, and records the differences in c.
+// encode updates the cache to a new list of upstreams, and records the differences in c. The caller keeps a combined list of all
+// objects. It can swap the objects in c.replaced in place, but must rebuild that list if an object was added or deleted.
 func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstream]) {
 	for old, next := range s.upstreams.Changes(upstreams) {
 		pointer := "upstream/" + string(cmp.Or(next, old).ID)
@@ -26,7 +27,7 @@ func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstre
 		case old == nil: // added
 			s.objects = slices.Insert(s.objects, at, newObject(pointer, encodeUpstream(next)))
 			c.needsRebuild = true
-		default:
+		default: // modified
 			object := newObject(pointer, encodeUpstream(next))
 			c.replaced = append(c.replaced, replacement{s.objects[at], object})
 			s.objects[at] = object

@@ -14,12 +14,12 @@ func (p profile) buffersOnDisk() bool {
 	if p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS { // nginx never buffers gRPC
 		return false
 	}
-	tempFilesEnabled := p.MaxTempFile >= 0
+	tempFilesEnabled := p.MaxTempFile >= 0 // -1 disables temporary files, and 0 selects the default size limit
 	return p.Buffering && tempFilesEnabled
 }
 
-// reservesDiskForResponses reports whether some responses reserve disk space from the budget proxy.bodySpace.
-// The log phase is then needed to release that space.
+// reservesDiskForResponses reports whether some responses reserve disk space before nginx buffers them. The setting
+// proxy.bodySpace limits the total. nginx.conf then needs a Lua log phase, which releases the space at the end of the request.
 func (c conf) reservesDiskForResponses() bool {
 	if c.settings.BodySpaceBytes <= 0 {
 		return false
@@ -28,6 +28,7 @@ func (c conf) reservesDiskForResponses() bool {
 }
 
 // bufferingCall returns the Lua call that reserves disk space for a response, or "" if the profile needs none.
+// The call ends with a space, because it is concatenated with other calls.
 func (c conf) bufferingCall(p profile) literal {
 	if c.settings.BodySpaceBytes > 0 && p.buffersOnDisk() {
 		return "headgate.limit_buffering() "
@@ -35,7 +36,8 @@ func (c conf) bufferingCall(p profile) literal {
 	return ""
 }
 
-// writeBufferingPhase writes a header filter with the bufferingCall, for a location that has no Lua filters.
+// writeBufferingPhase writes a header_filter_by_lua_block that reserves the disk space. It is for a location whose routes have no
+// filters, such as authentication or CORS.
 func (c conf) writeBufferingPhase(w *writer, p profile) {
 	if call := c.bufferingCall(p); call != "" {
 		c.writeHeaderFilter(w, call)

@@ -36,6 +36,9 @@ type L2Advertisement struct {
 	Interfaces []string `json:"Interfaces"`
 }
 
+// The raw types mirror MetalLB's manifests. The functions below convert them to the smaller types above. unversioned clears the
+// resourceVersion and the generation, so that a write to a field that headgate does not read leaves the result unchanged.
+
 type rawIPAddressPool struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              struct {

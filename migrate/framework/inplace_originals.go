@@ -9,9 +9,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// During an in-place migration, users may keep editing the old gateway's objects (the originals). Each converted copy therefore
+// In an in-place migration, the old gateway's objects (the originals) stay in the cluster next to their converted copies, and users
+// may keep editing them. For example, someone may add a login to a Traefik IngressRoute, but not to its HTTPRoute. Each copy therefore
 // records fingerprints of the originals that control access to it, and the daemon makes the copy fail closed if they change.
-//
+
 // originals parses the input in the same way as the daemon will parse the cluster, so that both compute the same fingerprints.
 func (r *run) originals() *foreign.Originals {
 	if r.knownOriginals == nil {
@@ -25,9 +26,11 @@ func (r *run) originals() *foreign.Originals {
 	return r.knownOriginals
 }
 
-// annotateOriginals adds to a copied route the fingerprints of all objects that control access to it.
+// annotateOriginals adds to a copied route the fingerprints of all objects that control access to it. m is the manifest that is
+// written for the route r, and r.Source is the original that r was converted from.
 func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
-	// Adoption is nil unless the migration is in place. The redirect of a whole port comes from a setting, and has no original route.
+	// Adoption is nil unless the migration is in place. A route that redirects a whole port, for example from HTTP to HTTPS, comes
+	// from a setting of the old gateway, and has no original.
 	if c.Adoption == nil || c.isPortRedirect(r) {
 		return
 	}
@@ -35,7 +38,8 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 	if c.originals().Fingerprints(objects) == "" {
 		r.Source.Get("metadata.name").Note("headgate does not read this object, so its copy will not notice if it changes or is deleted")
 	}
-	// Collect the input fields behind the route, its installation's defaults, and the policies of its rules and Gateways.
+	// Collect the fields of the input manifests that have shaped the route: its own, the global defaults of the old gateway, and the
+	// sources of the policies on its rules and Gateways.
 	fields := slices.Clone(r.From)
 	if r.Installation != nil {
 		fields = append(fields, r.Installation.Defaults...)
@@ -49,7 +53,9 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 			objects = append(objects, keyOf(g.Source))
 		}
 	}
-	if fingerprints := c.originals().Fingerprints(append(objects, readableObjects(fields)...)); fingerprints != "" {
+	// Add the objects that contain these fields, except for kinds that the daemon cannot read.
+	objects = append(objects, readableObjects(fields)...)
+	if fingerprints := c.originals().Fingerprints(objects); fingerprints != "" {
 		m.Annotations[foreign.OriginalsAnnotation] = string(fingerprints)
 	}
 }
@@ -58,10 +64,12 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 // daemon would otherwise treat them as added after the migration, and block their hosts.
 func (c *Conversion) confirmUncopied() {
 	for _, o := range c.Objects(snapshot.KindIngressRoute) {
-		// kindOf is nil if the object belongs to another product. An entry that replaces an object but names no policy only marks that
-		// object as reviewed.
-		if c.kindOf(o) != nil && len(c.routesOf(o)) == 0 {
-			c.addEntry(config.DefaultPolicy{Replaces: []config.Replaced{c.withFingerprint(o, claim.Replaced{Object: keyOf(o)})}})
+		belongsToThisProduct := c.kindOf(o) != nil
+		if belongsToThisProduct && len(c.routesOf(o)) == 0 {
+			// Such an entry in headgate.yaml normally names the policy that replaces an original. Without a policy, it only marks the
+			// original as reviewed.
+			original := c.withFingerprint(o, claim.Replaced{Object: keyOf(o)})
+			c.addEntry(config.DefaultPolicy{Replaces: []config.Replaced{original}})
 		}
 	}
 }

@@ -28,14 +28,14 @@ import (
 // Applied is the response to GET /v1/applied. It describes the state that the daemon has applied to nginx, and has the inputs that
 // another process needs to repeat the daemon's build.
 type Applied struct {
-	Version  string `json:"version"`
-	Revision uint64 `json:"revision"`
+	Version  string `json:"version"`  // of the daemon
+	Revision uint64 `json:"revision"` // identifies the last push to nginx
 	// Known is false until the daemon has learned which state nginx currently holds.
 	Known bool `json:"known"`
 
-	Config        nginxconf.Config  `json:"config"` // the metadata of nginx.conf, without the file's text
-	LuaBuild      string            `json:"luaBuild"`
-	Schema        int               `json:"schema"`
+	Config        nginxconf.Config  `json:"config"`        // the metadata of nginx.conf, without the file's text
+	LuaBuild      string            `json:"luaBuild"`      // identifies the Lua code that nginx runs
+	Schema        int               `json:"schema"`        // the format version of the pushed objects
 	StateBytes    int64             `json:"stateBytes"`    // size of the shared memory for pushed objects
 	MemoryRefused bool              `json:"memoryRefused"` // the last push did not fit into that memory
 	Pointers      map[string]string `json:"pointers"`      // object name -> hash of its body

@@ -40,6 +40,7 @@ func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
 				continue
 			}
 			c := schemaCheck{rules: rules, object: problem.ObjectOf(kindName, o.Metadata())}
+			// At the top level, the kind takes the place of the parent field, so the rule for the whole spec has a key like "Ingress.spec".
 			c.walk("spec", kindName, "spec", parsed.Spec)
 			problems = append(problems, c.problems...)
 		}
@@ -66,12 +67,13 @@ func (c *schemaCheck) walk(field, parent, name string, value any) {
 	}
 }
 
-// addSchemaProblems appends the schema violations in invalid to problems. It skips objects that headgate does not serve, and fields
+// addSchemaProblems appends the schema violations to problems. It skips objects that headgate does not serve, and fields
 // for which problems already has an error.
 func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Result) []problem.Problem {
 	existing := problems
 	for _, p := range invalid {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
+		// built.Served has the sorted keys of the served objects, by kind.
 		_, ours := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
 		// An error counts as the same if it is about this field, or about a field that contains it or lies within it.
 		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {

@@ -15,10 +15,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Kind describes the filter.
+// Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true,
+		Zero:        Filter{},             // identifies the Go type of the settings
+		Access:      filter.Open,          // The filter is not an access check.
+		Module:      "errorpages.handler", // the Lua module that runs it
+		Skippable:   true,                 // The proxy's own requests to an authentication server may skip it.
 		Annotations: declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
@@ -26,7 +29,7 @@ func Kind() filter.Kind {
 				Names: statusesAnnotation, Test: "TestErrorPages",
 				Difference: "Without a Service for the pages, a plain page keeps the original status.",
 			},
-			{Names: "*", Test: "TestErrorPages"},
+			{Names: "*", Test: "TestErrorPages"}, // all other annotations
 		},
 	}
 }
@@ -64,7 +67,7 @@ func (Filter) Optional() bool { return true }
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	service := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
-	if route.RespondsItself() {
+	if route.RespondsItself() { // The route only redirects, and has no backend.
 		return nil, nil
 	}
 	// Prefer the Service from default-backend. FirstPort returns the upstream of its first port, and whether it has access control.
@@ -92,7 +95,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
-// Describe lists the settings for display to users. Add takes a name, a value and the default value.
+// Describe lists the settings for display to users. Add takes a name, a value and the default value. Derived adds a value that
+// headgate has computed, which is shown only when it changes. Either picks its first text if the condition is true.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").
@@ -101,6 +105,7 @@ func (f Filter) Describe() filter.Settings {
 		Derived("error pages for refused clients", filter.OnOff(!f.Guarded))
 }
 
+// fromIngress adds the filter to the paths of an Ingress that has the annotation custom-http-errors or default-backend.
 func fromIngress(in *filter.Ingress) {
 	if f := annotations.Get[Filter](in.Values); f.Statuses != "" || f.Service != "" {
 		f.Setting = in.Setting("default-backend")

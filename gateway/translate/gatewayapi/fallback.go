@@ -140,8 +140,8 @@ func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 	r.markChanged(regexVerdicts, snapshot.Key{}) // The key is empty, because all results together count as one dependency.
 }
 
-// The remaining exported methods belong to the interface claim.Reader, which the translators of all kinds of objects implement.
-// Its method Read translates the objects that have changed or are marked as stale.
+// The remaining exported methods preserve the history across a restart, and when the reader is replaced. The reader is this
+// package's translator: its method Read translates the objects that have changed or are marked as stale.
 
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {

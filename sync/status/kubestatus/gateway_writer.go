@@ -25,8 +25,8 @@ const (
 	longestGatewayRetry = 30 * time.Second
 )
 
-// workItem identifies an object whose status must be synced. With the kind kindInfrastructure, it stands for the Service of a Gateway
-// instead.
+// workItem identifies an object whose status must be synced. With the kind kindInfrastructure, it stands instead for the Service
+// that headgate creates for the Gateway with that key.
 type workItem struct {
 	kind string
 	key  snapshot.Key
@@ -42,6 +42,10 @@ type workQueue = workqueue.TypedRateLimitingInterface[workItem]
 
 // gatewayWriter writes the statuses of Gateway API objects and EdgePolicies, and the Services of Gateways, while this host is the
 // leader. It syncs only objects whose desired or observed state has changed.
+//
+// The embedded Writer provides the leader election, and holds the newest Desired in its field latest. A Desired is a snapshot of the
+// cluster's objects together with the statuses that they should have. One goroutine, dispatch, compares it with the previous Desired
+// and queues the objects that differ. Worker goroutines then write them to the API server.
 type gatewayWriter struct {
 	*Writer
 	kinds     map[string]snapshot.Kind // by name: functions to find and compare the objects of a kind
@@ -49,17 +53,17 @@ type gatewayWriter struct {
 	resyncAll atomic.Bool              // the next dispatch must queue every object
 	limiter   flowcontrol.RateLimiter
 	logged    *writeTracker // only used to log each warning once
-	// current is the desired state that the workers use. They must not read Writer.latest: dispatch may skip a state, and would then not
-	// queue the objects that were written from it.
+	// current is the desired state that the workers use. They must not read Writer.latest, because dispatch may skip a state.
+	// If a status went from A to B and back to A, a worker could write B, while dispatch sees no difference and never corrects it.
 	current atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
 	parentQueue, otherQueue workQueue
 	owners                  map[snapshot.Key]snapshot.Key // maps the key of a Gateway's Service, existing or not, to the Gateway
 
-	lock      sync.Mutex            // guards the fields below
-	touched   map[workItem]struct{} // objects passed to StatusChanged since the last dispatch
-	histories map[workItem]statusHistory
+	lock      sync.Mutex                       // guards the fields below
+	touched   map[workItem]struct{}            // objects passed to StatusChanged since the last dispatch
+	histories map[workItem]statusHistory       // details of each object's last status write
 	services  map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
 }
 
@@ -76,7 +80,7 @@ func newGatewayWriter(w *Writer) *gatewayWriter {
 	return g
 }
 
-// StatusChanged tells the Writer that an object's status has changed in the cluster, as returned by Config.Observed. It does not block.
+// StatusChanged tells the Writer that an object's status has changed in the cluster, and may need correcting. It does not block.
 func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
 	if _, isLeader := w.leader.state(); isLeader {
 		g := w.gateways
@@ -134,6 +138,7 @@ func (g *gatewayWriter) applyLatest() {
 	ownershipMayChange := false
 	if old != nil {
 		g.enqueueDifferences(old, next)
+		// While GatewayClasses, Gateways or ListenerSets cannot be read, an object may wrongly seem to belong to another controller.
 		readabilityChanged := parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot)
 		ownershipMayChange = readabilityChanged || !slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers)
 	}

@@ -10,6 +10,9 @@ import (
 
 // Read compares a snapshot of the cluster with the previous snapshot, object by object, and marks the changed objects as dirty. The
 // later stages of the build then redo only the work that depends on those objects.
+//
+// st.Inputs indexes the current objects, and keeps the previous snapshot in Last. st.upstreams, st.certs, st.routing and st.policies
+// are other stages. EachChange passes the old and the new version of each changed object; the new one is nil after a deletion.
 func (st *Stage) Read(s *snapshot.Snapshot) {
 	inputs := &st.Inputs
 	for kind, reader := range st.readers {
@@ -18,6 +21,7 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	snapshot.EachChange(inputs.Last.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(inputs.Services, key, service)
 		st.upstreams.UpdateService(key, service)
+		// If headgate has created this Service to give another ("original") Service a NodePort, that Service is affected too.
 		st.upstreams.MarkOriginals(old, service)
 		inputs.DirtyServices[key] = struct{}{}
 	})
@@ -51,8 +55,9 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	inputs.Last = s
 }
 
-// readClaims reads the changed objects of one source. A claim is the translated form of an object: the hosts, paths and ports that it
-// asks for. If ownership may have changed, for example through an IngressClass, all objects of the source are re-evaluated.
+// readClaims reads the changed objects of one kind of source, such as Ingresses. A claim is the translated form of an object: the
+// hosts, paths and ports that it asks for. If a change, for example of an IngressClass, may affect which objects are meant for this
+// gateway, all objects of the source are re-evaluated.
 func (st *Stage) readClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
 	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.replaceClaim(kind, key, c) })
 	if !ownersChanged {
@@ -65,7 +70,7 @@ func (st *Stage) readClaims(kind string, reader claim.Reader, s *snapshot.Snapsh
 	}
 }
 
-// replaceClaim replaces the claim of an object; c is nil if the object was deleted.
+// replaceClaim replaces the claim of an object; c is nil if the object was deleted. A core.Entry holds the build's state of one object.
 func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	inputs := &st.Inputs
 	old := inputs.Entries[key]
@@ -73,7 +78,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if c != nil {
 		next = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
-			// Carry over these flags, so that they agree with the lists in Inputs. ChooseVersions updates both.
+			// Carry over these flags, so that they agree with the lists inputs.Served and inputs.Shadowed. A later step,
+			// ChooseVersions, updates the flags and the lists together.
 			next.Ours = old.Ours         // meant for this gateway
 			next.Shadowed = old.Shadowed // still owned by another controller
 		}
@@ -83,10 +89,12 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if old == nil {
 		return
 	}
+	// Clear everything that was recorded for the old entry. Setting nil, "" or false removes a record.
 	inputs.Forget(old)
 	st.policies.SetUsedPolicies(old, nil)
 	st.AllProblems.Set("state", key.String(), nil) // the problems about its memory quota
-	// The last good version must not outlive its object, or pass to a new object with the same name.
+	// The last good version is served while an object's newest version is invalid. It must not outlive its object, or pass to a new
+	// object with the same name.
 	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {
 		delete(st.lastGood, id)
 		delete(st.lastRegexes, id)
