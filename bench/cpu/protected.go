@@ -10,7 +10,8 @@ import (
 // headers. Plain nginx and HAProxy have no such login, so the baseline is headgate with the same site and no protection.
 // The budget allows the protection to add 25% to the CPU time per request.
 func protectedRow(id *tlsIdentity) row {
-	protection := sessionFeature()
+	protection := sessionFeature() // an OpenID Connect login
+	// The rate limit is too high to reject anything. The ConfigMap "headers" adds X-Frame-Options and Referrer-Policy.
 	protection.annotations = stringMap{"limit-rps": "1000000", "custom-headers": "headers"}
 
 	loggedIn := webSite(id)
@@ -22,6 +23,7 @@ func protectedRow(id *tlsIdentity) row {
 		key: "site_protected", title: "a web site with login, rate limit and headers / without", site: loggedIn,
 		load: visitorLoadWithLongWarmUp(),
 		base: startHeadgate, budget: 1.25,
+		// The candidate is the measured side of the comparison: the same headgate, with the protection turned on.
 		candidate: func(ctx context.Context, target side) (worker, error) {
 			target.site.feature = &protection
 			return startHeadgate(ctx, target)

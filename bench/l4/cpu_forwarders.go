@@ -35,6 +35,9 @@ type forwarder struct {
 
 // startForwarders starts each forwarder on its own simulated host, so that the user-space proxies do not pay for the connection
 // tracking that the NAT rules need.
+//
+// All hosts are network namespaces on one virtual Ethernet, where viplab.Address4(n) is 192.0.2.n. l.client sends the traffic, and
+// the backend listens at l.pod on the Kubernetes node l.node. The addresses 120 to 122 are service addresses.
 func (l *cpuLab) startForwarders() []forwarder {
 	forwarders := []forwarder{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernelCommand},
@@ -47,6 +50,7 @@ func (l *cpuLab) startForwarders() []forwarder {
 		{key: "nginx_stream", name: "nginx stream", command: l.nginxCommand},
 		{key: "haproxy", name: "HAProxy", command: l.haproxyCommand},
 		{key: "go_splice", name: "Go splice", command: func(_ string, a netip.AddrPort) []string {
+			// With this argument, the benchmark's own binary acts as a minimal proxy.
 			return []string{"/proc/self/exe", spliceCommand, a.String(), l.pod.String()}
 		}},
 	}
@@ -70,7 +74,9 @@ const pairForwarderCount = 2
 // startPair configures a high-availability pair of headgate hosts with two services: one with NAT, and one with direct server return.
 // All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
 func (l *cpuLab) startPair() []forwarder {
-	owner, withNAT := l.edge.Hosts[0], viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
+	owner := l.edge.Hosts[0]
+	withNAT := viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
+	// Direct server return does not rewrite packets, so the service must use the pod's port, and the node must have the service's address.
 	direct := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
 	l.edge.Serve(l, withNAT, direct)
@@ -138,23 +144,29 @@ func (l *cpuLab) kernelCommand(dir string, address netip.AddrPort) []string {
 
 // minimalNATCommand gives a lower bound for the cost of NAT. Its rules do no load balancing, filtering, counting or replication.
 func (l *cpuLab) minimalNATCommand(dir string, address netip.AddrPort) []string {
-	return []string{"sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f "$0"; exec sleep infinity`, l.writeFile(dir, "rules.nft", `
+	rulesFile := l.writeFile(dir, "rules.nft", `
 table ip bench {
   chain pick { type nat hook prerouting priority dstnat; tcp dport %d dnat to %s; }
   chain source { type nat hook postrouting priority srcnat; snat to %s; }
 }
-`, address.Port(), l.pod, address.Addr())}
+`, address.Port(), l.pod, address.Addr())
+	// The argument after the script becomes $0. The shell then sleeps, because every forwarder needs a process whose CPU time can be read.
+	return []string{"sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f "$0"; exec sleep infinity`, rulesFile}
 }
 
 // minimalDSRCommand gives a lower bound for the cost of direct server return: one extra Ethernet hop, without load balancing or
 // connection tracking.
 func (l *cpuLab) minimalDSRCommand(dir string, address netip.AddrPort) []string {
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(address.Addr(), 32))
-	return []string{"sh", "-ec", `ip address add "$1" dev "$2"; nft -f "$0"; exec sleep infinity`, l.writeFile(dir, "rules.nft", `
+	rulesFile := l.writeFile(dir, "rules.nft", `
 table netdev bench {
-  chain hand_over { type filter hook ingress device %[1]s priority 0; ip daddr %s fwd ip to %s device %[1]s; }
+  chain hand_over { type filter hook ingress device %[1]s priority 0; ip daddr %[2]s fwd ip to %[3]s device %[1]s; }
 }
-`, viplab.Interface, address.Addr(), l.pod.Addr()), address.Addr().String(), viplab.Interface}
+`, viplab.Interface, address.Addr(), l.pod.Addr())
+	return []string{
+		"sh", "-ec", `ip address add "$1" dev "$2"; nft -f "$0"; exec sleep infinity`,
+		rulesFile, address.Addr().String(), viplab.Interface, // $0, $1 and $2
+	}
 }
 
 // streamProcessCommand runs headgate's user-space TCP proxy.
@@ -163,7 +175,7 @@ func (l *cpuLab) streamProcessCommand(dir string, address netip.AddrPort) []stri
 	m.Streams[0].Retry = true // The kernel cannot retry, so this selects the user-space proxy.
 	table, err := json.Marshal(relay.TableOf(m))
 	l.must(err)
-	l.writeFile(dir, "streams.json", "%s", table)
+	l.writeFile(dir, "streams.json", "%s", table) // The proxy reads its services from this file in its state folder.
 	l.must(os.MkdirAll(filepath.Join(dir, "run", "proxy"), 0o750))
 	return l.headgateCommand(dir, "stream")
 }

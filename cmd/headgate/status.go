@@ -84,6 +84,6 @@ func fetchStatus(ctx context.Context, runtimeDir string, wait time.Duration) (ad
 		return admin.Await(ctx, runtimeDir, version, wait)
 	}
 	status, err := admin.FetchStatus(ctx, runtimeDir)
-	status.BinaryVersion = version
+	status.BinaryVersion = version // the host counts as degraded if a process runs another version than this binary
 	return status, err
 }

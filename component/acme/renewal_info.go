@@ -26,6 +26,9 @@ type renewalPoll struct {
 
 // fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. It skips certificates from
 // another CA, and names whose order is in progress.
+//
+// A replica.Record holds the data of one hostname, and is copied to all gateway hosts. Issued is its current certificate, and
+// State.Ordering names the gateway host that is ordering a new certificate, or is "" if none is.
 func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Record) {
 	// Only one polling goroutine runs at a time. It owns renewalPolls while pollingARI is set, so the map needs no lock.
 	if s.pollingARI.Load() {
@@ -66,24 +69,25 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 	if errors.Is(err, acme.ErrUnsupported) {
 		return maxRenewalPoll
 	} else if err != nil {
-		return time.Hour
+		return time.Hour // the CA may be down, so retry sooner than usual
 	}
 	// Whatever the CA suggests, renew early enough to leave a tenth of the certificate's lifetime for retries.
 	leaf := polled.Leaf()
 	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
 	deadline := leaf.NotAfter.Add(-lifetime / 10)
-	renewAt := info.SelectedTime
+	renewAt := info.SelectedTime // acmez picks a random time within the CA's suggested window
 	if renewAt.After(deadline) {
 		renewAt = deadline
 	}
-	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error { // an unreachable host fetches the change later
+	// editRecord also sends the change to the other gateway hosts. Its error is ignored, because an unreachable host catches up later.
+	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error {
 		state := &r.State
 		wasReplaced := r.Issued.Number != polled.Issued.Number
 		isBeingReplaced := state.Ordering != ""
 		if wasReplaced || isBeingReplaced {
 			return errUnchanged
 		}
-		// If this certificate already has a renewal time, keep it if the administrator has forced it or if it suits the CA.
+		// If this certificate already has a renewal time, keep it if the administrator has forced it or if the CA's window has it.
 		if state.RenewFor == r.Issued.Number {
 			window := info.SuggestedWindow
 			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)

@@ -14,13 +14,15 @@ import (
 	"headgate/internal/tick"
 )
 
-// Component returns the watcher of the proxy's files.
+// Component returns the part of the daemon that watches the proxy's files. It consists of a periodic check, conditions for
+// `headgate status`, metrics, and a handler for the other gateway hosts' messages about whose turn it is to upgrade.
+// h gives access to the rest of the daemon.
 func Component(h *component.Host) component.Component {
 	c := component.Component{
 		Name:       "proxy-update",
 		MetricDocs: metricTable().Docs(),
 	}
-	if h.Private { // the temporary gateway of a command is never upgraded
+	if h.Private { // A CLI command has started this gateway for its own temporary use, so it is never upgraded.
 		return c
 	}
 	files := &fileComparer{fetchLoadedFiles: h.Proxy.LoadedFiles}
@@ -30,7 +32,7 @@ func Component(h *component.Host) component.Component {
 		installing: func() bool { return anyLocked(packageManagerLocks()) },
 		upgrade:    func(ctx context.Context) error { return upgradeFromDaemon(ctx, h) },
 		turns:      &turns{channel: h.Channel(turnTopic)}, // lets only one gateway host upgrade at a time
-		failures:   failureFileOf(h.Paths),
+		failures:   failureFileOf(h.Paths),                // records a failed upgrade on disk
 		log:        h.Log.With("component", c.Name),
 	}
 	c.Tasks = []component.Task{{Run: func(ctx context.Context) error {

@@ -42,7 +42,7 @@ type Process struct {
 	Reread func() (config.Config, error)
 	// ConfigFaults describes parts of the configuration that could not be used, for the status. The caller may add entries before Run.
 	ConfigFaults []string
-	// changedKeys are the keys that a reload could not apply to this process.
+	// changedKeys lists the changed configuration settings that a reload could not apply to this process.
 	changedKeys atomic.Pointer[[]string]
 
 	config  config.Config
@@ -53,7 +53,7 @@ type Process struct {
 	paths   vipclient.Paths
 
 	scheduler          string    // such as "SCHED_RR 10", for the status
-	throttle           *throttle // nil unless the process has real-time priority
+	throttle           *throttle // its yield method pauses long work, so that nginx gets the CPU; nil without real-time priority
 	socket             *socket.Socket
 	metrics            *component.Set      // nil if metrics are off
 	addresses          *addr.Set           // the VIPs that are on the interfaces
@@ -67,14 +67,14 @@ type Process struct {
 	members            *members            // connects gossip and heartbeats to the speaker
 	proxyHealth        *proxyCheck         // the health check of nginx
 	grader             *grader             // fetches the host's health from the daemon
-	hooks              *hooks              // runs the program vip.notify
-	floating           *floatingIPs        // nil without vip.hook
+	hooks              *hooks              // runs the program that the setting vip.notify names
+	floating           *floatingIPs        // moves VIPs through a hosting provider's API; nil without the setting vip.hook
 	drainer            *drainer            // keeps connections alive when a VIP moves
 	transitionCounts   *transitionCounts
 	routes             *noderoutes.Reconciler // the IP routes to pods
 	services           *services              // the kernel's TCP and UDP services
 	keys               *keys                  // the group's shared secrets
-	firstVIPConfigured chan struct{}          // capacity 1
+	firstVIPConfigured chan struct{}          // signals that a host without VIPs has been given some; capacity 1
 	speaker            *speaker.Speaker       // nil without VIPs; then only socket, routes and services exist
 	sysctlFaults       []string               // wrong kernel settings that were found at startup
 
@@ -106,6 +106,8 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	return p, nil
 }
 
+// open creates the parts, each after the parts that it depends on. SharesAddresses is false on a host that has neither VIPs nor an
+// address pool. A "group" is a set of Service addresses that the speaker handles like one VIP.
 func (p *Process) open(ctx context.Context) error {
 	var err error
 	if p.socket, err = openSocket(ctx, p.paths); err != nil {
@@ -127,6 +129,8 @@ func (p *Process) open(ctx context.Context) error {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
+	// Open the packet sockets before the heartbeat connections. After a crash, the kernel closes the newest sockets first, so the other
+	// hosts notice the crash sooner.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
@@ -177,7 +181,8 @@ func (p *Process) openMembers() error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(p.config.StateDir, 0o755); err != nil { // the daemon's folder, too; the keyring is 0600
+	// The daemon uses this folder too, so it is readable by others. The keyring file in it has the mode 0600.
+	if err := os.MkdirAll(p.config.StateDir, 0o755); err != nil {
 		return fmt.Errorf("stateDir: %w", err)
 	}
 	keys := &keys{}
@@ -212,7 +217,7 @@ func (p *Process) openMembers() error {
 	if err != nil {
 		return err
 	}
-	p.addOptionalHeartbeatLinks(nil)
+	p.addOptionalHeartbeatLinks(nil) // no groups are known yet
 	keys.attachDetector(p.detector, p.log)
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
@@ -241,7 +246,7 @@ func (p *Process) ownAddresses() []netip.Addr {
 }
 
 func (p *Process) openSpeaker() error {
-	_, err := os.Stat(p.paths.Drained)
+	_, err := os.Stat(p.paths.Drained) // this marker file makes `headgate drain` outlast a restart
 	drained := err == nil
 	if drained {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
@@ -311,6 +316,7 @@ func (p *Process) Run(ctx context.Context) error {
 	// StartStage runs its functions with one stage's context, and cancels the next stage once they have all returned.
 	secondStage := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
+		// awaitStartOver ends Run with ErrStartOver once VIPs are configured, so that the caller creates a new Process with a speaker.
 		shutdown.StartStage(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
 		shutdown.StartStage(first, g, endSecond, p.runSpeaker)

@@ -16,8 +16,9 @@ var (
 // Blocks returns all PEM blocks of a text. It skips text between blocks, and lines that begin with '#'.
 // pem.Decode would silently skip a damaged block, but Blocks returns an *Error.
 func Blocks(data []byte) ([]*pem.Block, error) {
+	// Decode converts the data to UTF-8 with LF line endings. It fails only because of NUL bytes, and returns the text even then.
+	// Ignore its error if all NUL bytes are at the end, where some programs write the terminator of a C string.
 	text, err := Decode(data)
-	// Decode fails only because of NUL bytes. Tolerate them at the end, where some programs write the terminator of a C string.
 	text = bytes.TrimRight(text, "\x00")
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, err
@@ -34,7 +35,7 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		// Fast path for lines without a marker. Running the regexes on them would take a quarter of the time to process a TLS Secret.
 		if !bytes.Contains(rawLine, []byte("--")) {
 			if current != nil {
-				current = append(append(current, bytes.TrimSpace(rawLine)...), '\n')
+				current = appendTrimmedLine(current, rawLine)
 			}
 			continue
 		}
@@ -53,7 +54,7 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 			} else if marker != nil && string(marker[1]) == "BEGIN" { // the open block has no END
 				return nil, damagedBlock(beginLine)
 			}
-			current = append(append(current, bytes.TrimSpace(line)...), '\n')
+			current = appendTrimmedLine(current, line)
 			if marker != nil && string(marker[1]) == "END" {
 				block, _ := pem.Decode(current)
 				if block == nil {
@@ -70,6 +71,11 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 	return blocks, nil
 }
 
+func appendTrimmedLine(text, line []byte) []byte {
+	text = append(text, bytes.TrimSpace(line)...)
+	return append(text, '\n')
+}
+
 func damagedBlock(line int) error {
 	return &Error{line, "the PEM block is damaged: write it again, with base64 between a BEGIN line and an END line"}
 }
@@ -84,10 +90,11 @@ func PEM(data []byte) ([]byte, error) {
 	return text, err
 }
 
-var knownLabel = regexp.MustCompile(`^((RSA |EC |DSA |OPENSSH |ENCRYPTED )?(PRIVATE|PUBLIC) KEY|(EC|DH) PARAMETERS|(TRUSTED ` +
-	`)?CERTIFICATE|(NEW )?CERTIFICATE REQUEST|X509 CRL|PKCS7)$`)
+var knownLabel = regexp.MustCompile(`^((RSA |EC |DSA |OPENSSH |ENCRYPTED )?(PRIVATE|PUBLIC) KEY|(EC|DH) PARAMETERS|` +
+	`(TRUSTED )?CERTIFICATE|(NEW )?CERTIFICATE REQUEST|X509 CRL|PKCS7)$`)
 
-// Label completes the phrase "a PEM block …" with the block's type. It does not quote an unknown type, which could be part of a secret.
+// Label completes the phrase "a PEM block …" with the block's type. It is meant for error messages, so it does not reveal
+// an unknown type, which could be part of a secret.
 func Label(block *pem.Block) string {
 	if knownLabel.MatchString(block.Type) {
 		return `"` + block.Type + `"`

@@ -22,10 +22,14 @@ type traefikEntry struct {
 
 // readTraefik reads acme.json, which has one object for each certificate resolver. The accounts in it are not imported: the previous
 // gateway may still need them, and a new account costs nothing.
+//
+// source names the file in messages. Each certificate is added to s.found, or recorded with s.fail if it is damaged. An error means
+// that the file as a whole cannot be used.
 func (s *search) readTraefik(source string, text []byte) error {
 	var top map[string]json.RawMessage
 	if err := json.Unmarshal(text, &top); err != nil {
-		return fmt.Errorf("it is not valid JSON (%w); copy acme.json again", textfile.JSONError(err, text, 0))
+		const startOffset = 0 // the decoder has read text from its beginning
+		return fmt.Errorf("it is not valid JSON (%w); copy acme.json again", textfile.JSONError(err, text, startOffset))
 	}
 	if top["Account"] != nil && top["Certificates"] != nil {
 		return errors.New("it is an acme.json of Traefik 1; export its certificates to PEM files, and import those")

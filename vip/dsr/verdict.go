@@ -10,7 +10,10 @@ import (
 	"headgate/gateway/forward"
 )
 
-// arpTarget is a ClusterIP that is probed with ARP on an interface, to check whether direct server return (DSR) is safe.
+// With direct server return (DSR), the Kubernetes nodes send a service's responses straight to the client, bypassing the gateway host.
+// This file computes a "verdict" for each service port: whether DSR is ready, or else the "obstacle", a message that says why not.
+
+// arpTarget is a ClusterIP that is probed with ARP on an interface, to check whether DSR is safe.
 //
 // In IPVS mode, kube-proxy configures ClusterIPs and load balancer addresses on all nodes. Without strictARP, the nodes reply to ARP
 // for both, so with DSR they would take over the service's address. A reply for the ClusterIP reveals this before DSR is turned on.
@@ -91,8 +94,9 @@ func (manager *Manager) localVerdict(p *port) forward.Verdict {
 	return forward.Verdict{Ready: probed || !needed}
 }
 
-// Verdicts says for each port whether all hosts can serve it with DSR, or else why not. If another host merely does not offer the
-// port, that is reported only after gracePeriod. Ports with an empty verdict are omitted.
+// Verdicts says for each port whether all hosts can serve it with DSR, or else why not. Ports with an empty verdict are omitted.
+// Another host may neither offer DSR for a port nor name an obstacle, for example because it has not read the Service yet. The port is
+// then not ready, but that is reported as an obstacle only after gracePeriod.
 func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 	metadata := manager.Members() // the other hosts of the group, by name
 	manager.mu.Lock()
@@ -119,11 +123,11 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 				verdict.Obstacle = blockedBy.message
 			}
 		}
-		// Add whether DSR connections may still exist, which nodes fail their probes and why, and whether NAT is used because all nodes fail.
-		verdict.InUse = manager.inUse(key, p)
-		verdict.LeftOut = p.choice.excluded
-		verdict.Fault = p.choice.reason
-		verdict.Fallback = p.choice.fallback
+		verdict.InUse = manager.inUse(key, p) // DSR connections may still exist
+		// Apart from the ARP probes above, each node is probed individually. p.choice holds the outcome.
+		verdict.LeftOut = p.choice.excluded  // the nodes that fail their probes
+		verdict.Fault = p.choice.reason      // why they fail
+		verdict.Fallback = p.choice.fallback // all nodes fail, so the port uses NAT
 		if !verdict.Equal(forward.Verdict{}) {
 			all[key] = verdict
 		}

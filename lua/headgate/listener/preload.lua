@@ -6,8 +6,8 @@ local preload_list = require "headgate.listener.preload_list"
 local _M = {}
 
 -- After each certificate, a worker sleeps this many times as long as the work took. That leaves 80% of its time for requests.
-local REST_FACTOR = 4
-local MIN_REST_SECONDS, MAX_REST_SECONDS = 0.001, 0.25
+local SLEEP_FACTOR = 4
+local MIN_SLEEP_SECONDS, MAX_SLEEP_SECONDS = 0.001, 0.25
 -- The master delays a reload by at most this long. The workers parse the rest.
 local MASTER_SECONDS = 1
 
@@ -25,15 +25,17 @@ function _M.new(deps)
     local loaded_ids = {}
     local running = false
 
-    --- Parse a certificate, unless that would evict one that clients use.
+    --- Parse a certificate, unless that would evict one that clients use. `version` is the version number of the preload list.
     local function parse(id, version)
-        -- An update changes the list before it commits, so a lookup with the current stamp could return a stale certificate.
-        -- Real stamps are never negative, so -version bypasses that cache and finds the newest certificate.
-        return deps.cache:has_room_for(id) and deps.parsed(id, -version)
+        -- deps.parsed looks for a newer certificate only when it gets a different stamp. A configuration update changes the preload list
+        -- before it changes the stamp, so the current stamp could still yield the old certificate. Real stamps are never negative,
+        -- so the negated version differs from all of them, and forces a fresh lookup.
+        local unused_stamp = -version
+        return deps.cache:has_room_for(id) and deps.parsed(id, unused_stamp)
     end
 
-    --- Free deleted certificates. On a standby host, no traffic would ever evict them.
-    local function drop_deleted()
+    --- Set loaded_ids to the current preload list, and free deleted certificates. On a standby host, no traffic would ever evict them.
+    local function sync_with_list()
         local listed = {}
         for id in preload_list.each(deps.meta) do
             listed[id] = true
@@ -48,7 +50,7 @@ function _M.new(deps)
 
     local function load_all()
         loaded_version = preload_list.version(deps.meta)
-        drop_deleted()
+        sync_with_list()
         for id in pairs(loaded_ids) do
             if deps.exiting() then
                 return
@@ -58,8 +60,8 @@ function _M.new(deps)
             if certificate and not certificate.warm then
                 certificate.warm = true
                 deps.warm_key(certificate.key)
-                local rest = REST_FACTOR * (deps.now() - started)
-                deps.sleep(math.min(math.max(rest, MIN_REST_SECONDS), MAX_REST_SECONDS))
+                local sleep_seconds = SLEEP_FACTOR * (deps.now() - started)
+                deps.sleep(math.min(math.max(sleep_seconds, MIN_SLEEP_SECONDS), MAX_SLEEP_SECONDS))
             end
         end
     end
@@ -86,7 +88,7 @@ function _M.new(deps)
     --- Start loading in the background if a certificate has changed. Workers call it once a second.
     function self.tick()
         if not running and preload_list.version(deps.meta) ~= loaded_version then
-            running = deps.later(0, run)
+            running = deps.later(0, run) -- if the timer cannot be started, the next tick tries again
         end
     end
 

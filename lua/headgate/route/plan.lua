@@ -2,13 +2,16 @@
 -- for each request. A worker builds the plan when the route receives its first request.
 --
 -- The "owner" of a filter is the place where it was configured: the host's configuration, a Gateway, a ListenerSet or the route.
+-- Owners are numbered in that order, from access.CONFIGURATION (1) to access.ROUTE (4).
 local access = require "headgate.route.access"
 local chain = require "headgate.route.chain"
 local entry = require "headgate.route.entry"
 
 local _M = {}
 
--- These hooks run in the order of filter/order.lua. The hooks of access checks are not listed, because access.lua orders them by owner.
+-- A hook is a point in a request's life at which filters can act. For example, "choose" runs before the backend is chosen, and "header"
+-- runs for the response headers. For each hook below, the filters run in one fixed order (filter/order.lua).
+-- The hooks of access checks are not listed, because access.lua orders them by owner.
 local HOOKS = {
     "arrived", "first", "target", "choose", "send", "ready", "error", "received", "header", "body",
     "log", "refuses",
@@ -24,8 +27,9 @@ local function owner_of_annotations(route)
     return is_ingress and access.ROUTE or access.CONFIGURATION
 end
 
---- Split the settings of a filter by their owners. The checks of policies are pushed as one list,
--- the outermost first, and the filter is built once for each owner's part of it.
+--- Split the settings of a filter by their owners. The daemon sends the checks of all EdgePolicies in one list, conf.list, sorted by
+-- owner. The filter is built once for each owner's part of that list. For example, one check from a Gateway's policy and two from the
+-- route's policies make two parts. of_policy is true for a part that comes from policies.
 -- @treturn table list of { owner, conf, of_policy }
 local function split_by_owner(name, conf, route)
     -- Settings that do not come from policies have a single owner.
@@ -70,7 +74,8 @@ local function filters_of(kinds, route)
     return filters
 end
 
---- Record the policies that have an `except` list. Every check of a policy carries the same list, so we keep only the first check.
+--- Record the policies that have an `except` list, which exempts requests such as GET /health from the policy's checks.
+-- Every check of a policy carries the same list, so we keep only the first check.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         if check.except and not plan.excepting then
@@ -78,6 +83,7 @@ local function add_exceptions(plan, checks)
         end
         if check.except and not plan.excepting[check.policy] then
             plan.excepting[check.policy] = check
+            -- Append the call access.decide_exemption(check, r) to the calls that plan.decide_exemptions(r) already makes.
             plan.decide_exemptions = chain(plan.decide_exemptions, access.decide_exemption, check)
         end
     end
@@ -99,14 +105,14 @@ end
 
 --- Make the plan of a route. It raises an error if a filter cannot be built.
 -- @tparam table kinds all filters, as returned by filters.load()
--- @tparam boolean odd_headers true if nginx accepts header names such as X_User
+-- @tparam boolean allows_nonstandard_headers true if nginx accepts header names such as X_User
 -- @treturn table has a function(r) for each name in HOOKS that some filter implements, and these fields:
 --   enter              removes sensitive headers; see entry.lua
 --   first_step         the first step of the access checks; see access.lua
 --   decide_exemptions  evaluates the `except` lists of the route's policies
 --   excepting          maps each policy with an `except` list to one of its checks
---   early              true if all filters can run in the router's phase; see docs/internals/pdk.md
-function _M.build(kinds, route, odd_headers)
+--   early              true if the router can run all filters itself, a fast path that skips the hooks after "send"
+function _M.build(kinds, route, allows_nonstandard_headers)
     local plan = { early = true }
     local filters = filters_of(kinds, route)
     -- route.clients names the route's IP allow-list.
@@ -135,7 +141,7 @@ function _M.build(kinds, route, odd_headers)
         end
     end
     plan.send = with_handovers(route, plan.send)
-    plan.enter = entry.build(route, odd_headers)
+    plan.enter = entry.build(route, allows_nonstandard_headers)
     plan.first_step = access.build(filters, allow_list_owner)
     return plan
 end

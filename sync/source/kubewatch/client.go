@@ -14,5 +14,8 @@ func ClientConfig(config Config) (*rest.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	return loadServers(config, slog.New(slog.DiscardHandler)).withAuthorities(file).config, nil
+	// The saved CAs are stored together with the list of known API servers.
+	saved := loadServers(config, slog.New(slog.DiscardHandler))
+	withSavedCAs := saved.withAuthorities(file)
+	return withSavedCAs.config, nil
 }

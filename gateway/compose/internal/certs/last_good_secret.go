@@ -16,6 +16,7 @@ type LastGoodSecret struct {
 	PrivateKey  RedactedKey `json:"PrivateKey,omitempty"`
 	CA          []byte      `json:"CA,omitempty"`
 	// LastWithCA is set only if this version has no CA. It is the most recent earlier version that had one.
+	// Routes that must verify their backend's certificate fall back to it when the Secret loses its ca.crt.
 	LastWithCA *LastGoodSecret `json:"Verified,omitempty"`
 }
 

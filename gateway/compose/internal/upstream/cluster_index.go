@@ -23,9 +23,13 @@ func (st *Stage) homeIndex() clusterIndex {
 }
 
 // UpdateClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
+//
+// The Stage rebuilds only marked upstreams. st.dirtyUpstreams marks a single upstream, and st.Inputs.DirtyEndpoints marks all upstreams
+// of a Service. For example, a new pod of shop/web in a second cluster puts shop/web into DirtyEndpoints.
 func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
 	previous := st.Inputs.Last
 	// A change to the list of clusters, their traffic shares or their test clients can affect every upstream.
+	// Test clients are the client IPs that may select a cluster with a request header.
 	sameClusters := slices.EqualFunc(previous.Clusters, current.Clusters, sameSettings)
 	sameTestClients := slices.Equal(previous.ClusterTestNetworks, current.ClusterTestNetworks)
 	if !sameClusters || !sameTestClients {
@@ -47,7 +51,7 @@ func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
 			}
 		}
 		st.updateIndex(&index, c.Objects)
-		collection.Store(&st.otherClusters, c.Name, index)
+		collection.Store(&st.otherClusters, c.Name, index) // creates the map if it is nil
 	}
 }
 
@@ -59,6 +63,8 @@ func sameSettings(a, b *snapshot.Cluster) bool {
 	return sameShares && slices.Equal(a.Namespaces, b.Namespaces)
 }
 
+// updateIndex applies the differences between the indexed snapshot and next, and marks the Services that they affect.
+// In each change, the old object is nil for an addition, and the new object is nil for a deletion.
 func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
 	keyOfService := func(s *snapshot.Service) snapshot.Key { return s.Key }
 	snapshot.EachChange(index.objects.Services, next.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
@@ -72,8 +78,8 @@ func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
 	index.objects = next
 }
 
-// MarkOriginals handles changed companions. A companion is a Service that headgate creates to provide a NodePort for another, original
-// Service. It marks the original's upstreams for rebuilding, and ignores nil and all other Services.
+// MarkOriginals marks a Service's upstreams for rebuilding when its companion has changed. A companion is a second Service that headgate
+// creates to provide a NodePort for the original Service. Arguments that are nil or are not companions are ignored.
 func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 	for _, s := range changed {
 		if s != nil && s.CompanionOf != "" {
@@ -82,7 +88,8 @@ func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 	}
 }
 
-// CountCallers counts the hosts whose filters call a Service, for example to authenticate clients. delta is 1 or -1. Such a Service
+// CountCallers counts the hosts whose filters call a Service, for example to authenticate clients. refs lists the backends that
+// one host's filters call, and delta is 1 to add that host or -1 to remove it. A Service that filters call
 // uses only the home cluster by default, so it is rebuilt when it gains its first caller or loses its last.
 func (st *Stage) CountCallers(refs []Ref, delta int) {
 	for _, ref := range refs {

@@ -55,7 +55,7 @@ local function disable_side_effects(r)
     -- Make nginx's path variables show the alternative path.
     local overrides = { uri = r.path, document_uri = r.path, request_uri = target }
     r.answer, r.respond, r.redirect, r.fail = refuse, refuse, refuse, refuse
-    r.restart = return_true
+    r.restart = return_true -- routing the request again ends the snippet, but is not a rejection
     r.set_path = set_path
     r.set_query = noop
     r.get = function(name) return overrides[name] or get(name) end
@@ -79,14 +79,16 @@ local function limit_zones(r)
 end
 
 --- Report whether the real request escapes a rule that applies to an alternative path: a rewrite, for example to a login page, or a limit.
+-- For example, /login;x escapes a limit_req that counts only /login. Here `r` is the real request, on which _M.refuses has noted the
+-- results of the dry runs.
 local function evades(r)
     local real_was_rewritten = r.snippet and r.snippet.internal
-    if r.diverts and not real_was_rewritten then -- r.diverts: an alternative path would be rewritten
+    if r.alternative_is_rewritten and not real_was_rewritten then
         return true
     end
-    -- An alternative path would count in a zone (r.zones) in which the real request does not.
+    -- Look for a zone that would count an alternative path, but does not count the real request.
     local counted = r.snippet and limit_zones(r) or EMPTY
-    for zone in pairs(r.zones or EMPTY) do
+    for zone in pairs(r.alternative_zones or EMPTY) do
         if not counted[zone] then
             return true
         end
@@ -94,31 +96,32 @@ local function evades(r)
     return false
 end
 
---- Run the snippet on an alternative path. Also record on the real request whether that path would be rewritten (diverts) and which
--- limits would count it (zones), for a later call of r.evades.
+--- Run the snippet on an alternative path. Also record on the real request whether that path would be rewritten and which
+-- limits would count it. The ambiguous-path check (route/protection/ambiguity.lua) later evaluates that by calling real:evades().
 -- @tparam function run_program the interpreter, flow.route
 -- @tparam table r a throwaway request with the alternative path; r.served is the real request
 -- @tparam boolean has_trusted_proxies whether the gateway trusts any proxy's forwarding headers
 -- @treturn boolean true if the snippet would respond itself instead of passing the request on
 function _M.refuses(run_program, conf, r, has_trusted_proxies)
     local real = r.served
-    local path = r.path
+    local path_before_run = r.path
     disable_side_effects(r)
     -- Give the dry run the real request's context.
     r.carried = real.carried -- the snippet's state from before a rewrite to this route
     r.removed = real.removed -- forged headers that the proxy has removed
     r.withheld = real.withheld -- credentials that the proxy has removed
     local asks_for_certificate = real.route.steps and real.route.steps.client_certificate
+    -- Note whether the client has sent a TLS certificate. nginx reports "NONE" if it has not.
     r.client_certificate = asks_for_certificate and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
 
     -- Start with a fresh interpreter state.
     r.snippet = {
-        scope = conf.program.paths,
+        scope = conf.program.paths, -- the current block; at first, the block for the Ingress's own paths
         values = {}, -- the variables
         lists = {}, -- the allow/deny lists to check
         copied = 0, -- the bytes read so far
         asked = r.path, -- the requested path
-        internal = real.carried ~= nil,
+        internal = real.carried ~= nil, -- whether the request has been rewritten
     }
     local carried_values = real.carried and real.carried.values
     for name, value in pairs(carried_values or EMPTY) do
@@ -128,12 +131,12 @@ function _M.refuses(run_program, conf, r, has_trusted_proxies)
     -- Run the actions and the allow/deny lists. If the alternative path passes both, note the limits that it would then meet.
     local stopped = run_program(conf, r) or access.check(conf, r)
     if not stopped then
-        real.zones = real.zones or {}
+        real.alternative_zones = real.alternative_zones or {}
         for zone in pairs(limit_zones(r)) do
-            real.zones[zone] = true
+            real.alternative_zones[zone] = true
         end
     end
-    real.diverts = real.diverts or r.path ~= path
+    real.alternative_is_rewritten = real.alternative_is_rewritten or r.path ~= path_before_run
     real.evades = evades
     return r.refused == true
 end

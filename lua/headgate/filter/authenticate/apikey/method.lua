@@ -15,11 +15,11 @@ local SPACE = string.byte(" ")
 -- The most recent digest is cached, so a route with several Secrets hashes a request's key only once.
 local last_request, last_header, last_value, last_digest
 
---- Hash the API key in the request header that conf.key names.
+--- Hash the API key of a request.
 -- @treturn string|false the SHA-256; NO_KEY if no key was sent; false if the header was sent twice
 local function key_digest(conf, r)
-    local value, count = credentials.read(r, conf.key)
-    if r ~= last_request or conf.key ~= last_header or value ~= last_value then
+    local value, header_count = credentials.read(r, conf.header_name)
+    if r ~= last_request or conf.header_name ~= last_header or value ~= last_value then
         local key = value
         if key and conf.bearer then
             -- Strip the "Bearer " prefix and any further spaces. A header with another scheme carries no API key.
@@ -32,7 +32,7 @@ local function key_digest(conf, r)
                 key = nil
             end
         end
-        if count > 1 then
+        if header_count > 1 then
             last_digest = false
         elseif not key or key == "" then
             last_digest = NO_KEY
@@ -40,14 +40,15 @@ local function key_digest(conf, r)
             last_digest = crypto.digest("sha256", key) or NO_KEY
         end
         last_request = r
-        last_header = conf.key
+        last_header = conf.header_name
         last_value = value
     end
     return last_digest
 end
 
 function _M.new(pdk)
-    -- `pages` looks up the shards of API keys that the headgate daemon has pushed to nginx.
+    -- The daemon pushes the digests of a Secret's keys to nginx in shards, called pages. conf.pages lists their names, and
+    -- pages:get(name, stamp) returns a page.
     local pages = pdk.setting(consumers.build)
     -- `early` allows the router's fast path. `remembers` declares that requests with the same key get the same claims table.
     local hooks = { early = function() return true end, remembers = true }
@@ -92,7 +93,8 @@ function _M.new(pdk)
         return look_up(conf, digest, r)
     end
 
-    -- Prepare the configuration once. entry.policy is the name of the EdgePolicy, and `owner` is the level at which it is attached.
+    -- Prepare the configuration once. entry.policy is the name of the EdgePolicy, and `owner` says where the policy is attached,
+    -- for example to the Gateway or to the route.
     function hooks.build(conf, route, entry, owner)
         -- The template holds the claims that all consumers share. conf.claims is a list of { name, value } pairs.
         conf.template = { sub = "", iss = conf.issuer }
@@ -100,11 +102,11 @@ function _M.new(pdk)
             conf.template[pair[1]] = pair[2]
         end
         -- conf.from is the name of the header that carries the API key.
-        conf.key = conf.from:lower()
-        conf.bearer = conf.key == "authorization"
+        conf.header_name = conf.from:lower()
+        conf.bearer = conf.header_name == "authorization"
         conf.challenge = conf.bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
         -- Declaring the header as a credential hides it from the backend.
-        credentials.declare_credential(route, conf.key, {
+        credentials.declare_credential(route, conf.header_name, {
             id = entry.policy, owner = owner,
             -- Authorization may be meant for the backend, so it is hidden only if it holds one of these keys. If the keys are not
             -- loaded (503), hide it to be safe.
@@ -115,11 +117,12 @@ function _M.new(pdk)
         })
     end
 
+    -- Authenticate a request. The results are those of find_consumer.
     function hooks.identify(conf, r)
         local claims, status = find_consumer(conf, r)
         if claims then
             -- Hide the key again, in case an nginx configuration snippet has set the header since the request arrived.
-            credentials.withhold(r, conf.key)
+            credentials.withhold(r, conf.header_name)
         end
         return claims, status
     end
