@@ -42,7 +42,7 @@ func (c Config) Text(key string) string { return fmt.Sprint(c.Value(key)) }
 
 // IsSetByAdmin reports whether the administrator has set a key. An ingress-nginx ConfigMap must not override such a key.
 func (c Config) IsSetByAdmin(key string) bool {
-	// Written lists keys even if they are set to their default
+	// c.Written lists the keys that were set explicitly. Comparing values alone would miss a key that was set to its default.
 	return slices.Contains(c.Written, key) || c.Text(key) != Default().Text(key)
 }
 

@@ -35,8 +35,9 @@ type member struct {
 
 // startMember starts the goroutines for a new member. Both hosts may have missed records, so both begin with a full pull.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
+	const maxMessagesPerSecond = time.Second / shortestRound // a round is the interval between two messages to the same member
 	m := &member{
-		name: name, outbox: make(chan []byte, time.Second/shortestRound),
+		name: name, outbox: make(chan []byte, maxMessagesPerSecond),
 		recordsMissed: make(chan struct{}, 1), pullNeeded: make(chan struct{}, 1), reachable: make(chan struct{}, 1),
 	}
 	ctx, m.stop = context.WithCancel(ctx)
@@ -100,11 +101,11 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 			}
 		}
 		next, err := r.pullPage(ctx, m, cursor)
-		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0)
-		var wakeEarly chan struct{}
+		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0) // a pull request has no body
+		var wakeEarly chan struct{}                              // while nil, nothing cuts the pause short
 		if err == nil {
-			cursor = next
-		} else if errors.Is(err, gossip.ErrOlderRelease) {
+			cursor = next // "" after the last page
+		} else if errors.Is(err, gossip.ErrOlderRelease) { // the member's release does not support this request
 			cursor = ""
 			wakeEarly = m.pullNeeded // after its upgrade, the member sends a Missed notice, which ends the backoff
 		}
@@ -134,7 +135,8 @@ func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (ne
 	m.origin = resp.Head.Origin
 	r.mu.Unlock()
 	if len(resp.Body) > 0 {
-		if err := r.cfg.Proxy.PutRecords(ctx, resp.Body, 2); err != nil { // 2 hosts share the counts: this host and the member
+		const hostsSharingCounts = 2 // this host and the member
+		if err := r.cfg.Proxy.PutRecords(ctx, resp.Body, hostsSharingCounts); err != nil {
 			return "", fmt.Errorf("the proxy of this host does not take its counts: %w", err)
 		}
 	}

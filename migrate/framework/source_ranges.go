@@ -7,6 +7,13 @@ import (
 	"headgate/migrate/report"
 )
 
+// The old gateway (the "product") may be protected outside its routes, for example by loadBalancerSourceRanges: [10.0.0.0/8] on its
+// Service. This file carries such restrictions over, so that a migration does not make private routes public.
+//
+// A Field is a value in an input manifest, and peekText reads it without marking it as converted. Note and Differs add a finding to
+// the migration report. CloseAll also makes all converted routes fail closed. c.Values returns the values of each Helm release of the
+// product, and values.object is the Flux, k3s or Argo CD object that contains them.
+
 // servicesOf returns the Services that select the pods of a Deployment or DaemonSet.
 func (c *Conversion) servicesOf(workload *Object) []*Object {
 	labels := workload.Get("spec.template.metadata.labels")
@@ -46,15 +53,18 @@ func (c *Conversion) reportValueOverrides() {
 	}
 	for _, values := range c.Values() {
 		release := values.object
+		// Flux: search the text of the post-render patches for words that suggest an access restriction.
 		patches := release.Get("spec.postRenderers")
 		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
 		if containsAny(report.Compact(patches.value), accessWords) {
 			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
+		// k3s: spec.set overrides single values.
 		for _, name := range release.Get("spec.set").Keys() {
 			f := release.Get("spec.set").Key(name)
 			reportValue(f, name, f.peekText(), "valuesContent")
 		}
+		// Argo CD: the Helm parameters of a source override single values.
 		for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
 			if !source.contains(values) { // This source of an Argo CD Application installs another chart.
 				continue
@@ -104,7 +114,8 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 		return all
 	}
 	for _, values := range c.Values() {
-		name := values.object.Namespace + "/" + values.object.Name // k3s has two objects for one release
+		// The name omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
+		name := values.object.Namespace + "/" + values.object.Name
 		all[name] = append(all[name], SourceRangesIn(values)...)
 		// Public Services may be used instead of the chart's own private Service. The release then counts as a load balancer only if it has
 		// ranges itself.
@@ -148,6 +159,7 @@ func (c *Conversion) convertSourceRanges() {
 		return
 	}
 	first.Note("it holds for all Gateways; other clients get 403")
+	// Create one EdgePolicy, named for example "traefik-clients", in the namespace of the first Gateway.
 	policy := c.PolicyIn(c.gateways[0].Namespace, first, c.product.Command+"-clients", Map{"clients": Map{"allow": networks}})
 	for _, g := range c.gateways {
 		g.Policies = append(g.Policies, policy)

@@ -56,7 +56,7 @@ type Files struct {
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
 type Document struct {
-	manifests.Raw
+	manifests.Raw // has the Kind, the Key (namespace and name), the JSON, and the Origin (file and line)
 	// Unreliable says why the cluster may have a different object, for example because its kustomization does not build. It is usually "".
 	Unreliable string
 	// Built is set if the object is the output of a build. Its line numbers then do not match the user's files, except for Origin.
@@ -99,7 +99,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 
 	// Collect the objects of all builds, and then those of the files that no build uses.
 	builds := f.buildAll()
-	found := &notes{}
+	found := &notes{} // collects findings for the migration report
 	deployed := filesOf(builds)
 	for _, b := range builds {
 		found.merge(b.notes)
@@ -117,7 +117,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	for _, finding := range found.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
-	maps.Copy(in.Unreadable, found.unreadable)
+	maps.Copy(in.Unreadable, found.unreadable) // the texts of policies that could not be parsed
 	// Add unreliable objects first, because the input keeps the first of two equal objects. If one overlay of a base builds and another
 	// does not, the object must fail closed.
 	for _, d := range f.documents {
@@ -152,7 +152,9 @@ func (f *Files) readLooseFile(file string, found *notes) {
 
 // looseDocuments returns the objects of a file as they are written, without running Kustomize.
 func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
-	objects, _ := f.parseFile(file, f.substitute(f.content[file], nil), discovered, found) // found has the errors
+	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
+	// A "discovered" file was merely found in a folder, and may not be a manifest at all. parseFile records errors as findings.
+	objects, _ := f.parseFile(file, content, discovered, found)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
 		all = append(all, Document{Raw: raw, file: file, scope: path.Dir(file)})
@@ -171,7 +173,8 @@ func (f *Files) addObject(d Document) {
 		return
 	}
 	if spec, found := manifest["spec"].(framework.Map); found && d.Unreliable != "" && d.Kind == "HelmRelease" {
-		// Add a source of values that cannot be found. That makes the routes of the release's gateway fail closed.
+		// The release may install the old gateway, and some of its values are unknown. Add the reason as an extra entry of valuesFrom.
+		// The migration cannot resolve that entry, and so makes the routes of that gateway fail closed.
 		sources, _ := spec["valuesFrom"].([]any)
 		spec["valuesFrom"] = append(sources, d.Unreliable)
 	}

@@ -66,13 +66,12 @@ type Backend struct {
 }
 
 // Table holds the data for searching and describing routes. Model contains all hosts, routes and upstreams that the gateway serves.
-// Traffic returns a host's request statistics for the given sources. A source names an object, such as an Ingress, and its Service
-// port.
 type Table struct {
 	Model *model.Model
 	// Problems are sorted.
 	Problems []problem.Problem
-	Traffic  func(model.HostName, ...model.Source) traffic.Figures
+	// Traffic returns a host's request statistics for the given sources. A source names an object, such as an Ingress, and its Service port.
+	Traffic func(model.HostName, ...model.Source) traffic.Figures
 }
 
 // Describe converts a search result into its API form.
@@ -84,7 +83,7 @@ func (t Table) Describe(hit Hit) Route {
 		When: redactedConditions(route), Rule: route.RuleField(),
 		Class: host.Class, Kind: route.Source.Kind, Object: routecheck.SourceName(route), Traffic: t.trafficOf(hit),
 	}
-	if port := t.portOf(out.Listener); port != nil {
+	if port := t.portOf(out.Listener); port != nil { // only Gateway API routes have a listener
 		out.Port = port.Address.Port()
 		out.TLS = port.Scheme == model.HTTPS
 	}
@@ -177,7 +176,8 @@ func (t Table) problems(host *model.Host, route *model.Route) []admin.Problem {
 	// an Ingress path that has a backend, these are the problems about missing backends.
 	found = slices.DeleteFunc(found, func(p admin.Problem) bool {
 		if route.Rule > 0 { // only Gateway API routes have a rule number
-			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, route.RuleField())
+			isAboutRule := strings.HasPrefix(p.Field, "spec.rules[")
+			return isAboutRule && !strings.HasPrefix(p.Field, route.RuleField()) // RuleField is, for example, "spec.rules[0]"
 		}
 		return len(route.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
 	})

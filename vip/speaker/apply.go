@@ -9,6 +9,9 @@ import (
 	"headgate/internal/retry"
 )
 
+// machine is the state machine that decides which virtual IPs this host owns. This file puts its decisions into effect: it updates
+// the kernel's addresses, publishes this host's state to the other hosts, and computes when the machine must run again.
+
 // reconcile makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
 // announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
 //
@@ -37,7 +40,7 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	// happen while another event is handled, which saves a wake-up.
 	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
 	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
-	// The flag says that another program may have changed the addresses. Keep it only if one is really missing.
+	// The flag says that another program may have changed the addresses. Clear the flag unless an address is really missing.
 	m.addressesMayHaveChanged = m.addressesMayHaveChanged && m.isAnyAddressMissing(desired)
 	// Apply a change at once. A refresh, retry or repair waits for retryAt, which limits their rate.
 	if !changed {
@@ -72,7 +75,7 @@ func (m *machine) desiredAddresses() []Address {
 	return m.desiredCache
 }
 
-// sameAddresses skips the comparison of elements if both are the same slice.
+// sameAddresses reports whether two lists are equal. It skips the comparison of elements if both are the same slice.
 func sameAddresses(a, b []Address) bool {
 	if len(a) != len(b) {
 		return false
@@ -116,7 +119,8 @@ func (m *machine) handleExternalRemoval(now time.Time) {
 	m.Log.Warn("somebody else removed an address of a VIP that this host owns: it was added again")
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
-			vip.scheduleAnnounces(now, 0)
+			const oldOwnerRespondsFor = 0 // the owner has not changed, so no other host competes with these announcements
+			vip.scheduleAnnounces(now, oldOwnerRespondsFor)
 		}
 	}
 }
@@ -124,6 +128,7 @@ func (m *machine) handleExternalRemoval(now time.Time) {
 // kernelRetryDelay is the time between two attempts while the kernel refuses an address change.
 const kernelRetryDelay = 100 * time.Millisecond
 
+// applyAddresses sets the addresses in the kernel, and records the attempt and its outcome.
 func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time.Duration) {
 	m.addressesMayHaveChanged = false
 	m.triedAddresses = desired
@@ -197,7 +202,7 @@ func (m *machine) finishStop(now time.Time) {
 		if vip.offer.to != "" { // It is offered to a successor.
 			return true
 		}
-		// If all hosts announce it by BGP, this host has yet to leave it to the others.
+		// In the mode ByAll, all hosts announce the VIP by BGP. If another host can serve it, wait until this host has withdrawn its route.
 		return vip.Mode == ByAll && m.anotherHostCanServe(vip)
 	})
 	if moving && now.Sub(m.stoppingSince) < m.Timing.StopTimeout {
@@ -225,6 +230,7 @@ func (m *machine) finishStop(now time.Time) {
 
 // publish sends this host's state to the members if it has changed.
 func (m *machine) publish(now time.Time) {
+	// The message also carries the administrator's requests to move a VIP, until they expire.
 	m.moveRequests = slices.DeleteFunc(m.moveRequests, func(o pendingRequest) bool { return !now.Before(o.expires) })
 	// Encode the message without its sequence number first, so that an unchanged state gives the same bytes.
 	msg := m.buildMessage(now)
@@ -246,14 +252,19 @@ func (m *machine) buildMessage(now time.Time) *message {
 		Draining:     m.draining,
 		Leaving:      !m.stoppingSince.IsZero(),
 		LongLifetime: m.lifetime >= m.Timing.LongLifetime,
-		SupportsRing: true,                  // this release can forward the packets of other hosts' connections
-		RingEnabled:  m.KeepFlows > 0,       // and that forwarding is turned on
-		Graded:       true,                  // unlike old releases, this one sends the fields below
-		Level:        m.grade.Grade.Level(), // from 0 (healthy) to 3 (down)
-		Facts:        m.grade.Bits(),        // the causes of that level
-		HoldsBack:    m.holdsBack(now),      // this host wants no VIPs from equally healthy hosts yet
-		Impeded:      len(m.Impeded) > 0,    // it cannot fully serve the VIPs for which it publishes the lowest priority
-		LoadedConfig: m.loadedConfig,
+
+		// The "ring" keeps connections alive after a VIP has moved, by forwarding their packets to the host that has them.
+		SupportsRing: true,
+		RingEnabled:  m.KeepFlows > 0,
+
+		// The "grade" rates this host's health, so that healthier hosts are preferred as owners. Old releases send no grade.
+		Graded:    true,
+		Level:     m.grade.Grade.Level(), // from 0 (healthy) to 3 (down)
+		Facts:     m.grade.Bits(),        // the causes of that level, as a bit set
+		HoldsBack: m.holdsBack(now),      // this host wants no VIPs from equally healthy hosts yet
+		// Impeded says that this host cannot fully serve some VIPs. Their entries below have the lowest priority.
+		Impeded:      len(m.Impeded) > 0,
+		LoadedConfig: m.loadedConfig, // lets the members compare whose proxy has the newer configuration
 	}
 	// The members use the MAC addresses to recognize this host's ARP and NDP packets.
 	for _, l := range m.links {
@@ -271,11 +282,15 @@ func (m *machine) buildMessage(now time.Time) *message {
 		}
 		// The term rises with each change of owner. The owner sends its own term, and other hosts send the highest that they have seen.
 		e := entry{
-			ID: vip.id, Claim: m.claimOf(vip), Able: m.canOwn(vip, m.obstacle(vip, now)), Priority: vip.priority(), Term: vip.highestTerm(),
+			ID:       vip.id,
+			Claim:    m.claimOf(vip),
+			Able:     m.canOwn(vip, m.obstacle(vip, now)), // an obstacle is, for example, an interface that is down
+			Priority: vip.priority(),
+			Term:     vip.highestTerm(),
 		}
 		if vip.state == Active {
 			e.Term = vip.term
-			e.Manual = vip.offer.manual
+			e.Manual = vip.offer.manual // the administrator has ordered the handover
 			if vip.offer.to != "" {
 				e.OfferedTo = hostID(vip.offer.to)
 			}

@@ -62,7 +62,7 @@ func (v TopView) printResources(w io.Writer, resources []admin.Resource) {
 		fmt.Fprintf(w, "Fullest resources: %s\n", strings.Join(parts, ", "))
 	}
 	low := slices.DeleteFunc(slices.Clone(resources), func(r admin.Resource) bool { return r.State != admin.ResourceLow })
-	for _, r := range low[:v.limitRows(len(low))] {
+	for _, r := range low[:v.limitRows(len(low))] { // as many as fit into this section of the screen
 		fmt.Fprintf(w, "LOW %s\n", r)
 	}
 }

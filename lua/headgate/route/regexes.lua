@@ -17,17 +17,22 @@ local MAX_PREFIX_BYTES = 48
 _M.JOINED = 64
 local JOINED_BYTES = 4000
 
+-- A host's regexes are a list in the order of their priority, and the "position" of a regex is its index in that list. Each regex is
+-- an array: { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }.
+local PATTERN, LITERAL_LENGTH, JOINABLE = 1, 3, 4
+
 --- Return the literal prefix of a regex, unescaped and in lower case.
--- @tparam table regex { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }
 local function literal_prefix(regex)
-    local pattern, literal_length = regex[1], regex[3]
+    local pattern, literal_length = regex[PATTERN], regex[LITERAL_LENGTH]
     local prefix = sub(pattern, 1, literal_length or 0)
     prefix = gsub(prefix, "^%(%?%-i%)", "") -- remove a leading "(?-i)"
     prefix = gsub(prefix, "\\(.)", "%1") -- remove the backslashes of escaped characters
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
---- Join the patterns of a list.
+--- Join consecutive patterns into groups. For example, if entries 2 to 7 of `list` form a group, the result is
+-- { [2] = { pattern = "(?:a)|(?:b)|...", after = 8 } }.
+-- @tparam table list the positions of the regexes that share one literal prefix
 -- @treturn table maps the list index at which a group starts to its joined `pattern` and to the index `after` its end
 local function join_patterns(regexes, list)
     local groups = {}
@@ -40,8 +45,8 @@ local function join_patterns(regexes, list)
     end
     for i, position in ipairs(list) do
         local regex = regexes[position]
-        local pattern = regex[1]
-        local joinable = regex[4] == 1
+        local pattern = regex[PATTERN]
+        local joinable = regex[JOINABLE] == 1
         if not joinable then
             finish_group(i)
         else
@@ -58,7 +63,8 @@ end
 
 --- Make the index of a host's patterns.
 -- @treturn table|nil nil for few regexes. `positions` maps each prefix to the positions of its regexes.
---   `lengths` lists the lengths of the prefixes.
+--   `lengths` lists the lengths of the prefixes, shortest first. For example:
+--   { positions = { ["/api/"] = { 1, 2, 5, groups = {} }, ["/v1"] = { 3, 4, groups = {} } }, lengths = { 3, 5 } }
 function _M.index(regexes)
     if not regexes or #regexes <= _M.FEW then
         return nil
@@ -108,14 +114,14 @@ function _M.begin(index, path)
     return list_count
 end
 
---- Is it certain that no pattern of a group matches? An error proves nothing.
+--- Return true if no pattern of a group matches. After a regex error, return false, so that the patterns are tried one by one.
 local function rules_out(group, path, re_find, options)
     if not group.pattern then
         return false
     end
     local from, _, err = re_find(path, group.pattern, options)
     if err and find(err, "compile", 1, true) then
-        group.pattern = nil -- it would fail again and again
+        group.pattern = nil -- the joined pattern does not compile, so do not try it for later requests
     end
     return not from and not err
 end

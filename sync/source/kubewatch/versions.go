@@ -51,10 +51,10 @@ func (r VersionRange) unsupported(installed string) string {
 func CheckGatewayAPI(ctx context.Context, client kubernetes.Interface) VersionWarning {
 	kind, _ := snapshot.KindNamed(gatewayClassKind)
 	served := ServedVersion(ctx, client, kind)
-	if served == "" {
+	if served == "" { // Gateway API is not installed.
 		return VersionWarning{}
 	}
-	if served != kind.Version {
+	if served != kind.Version { // The cluster has only an older API version than v1, such as v1beta1.
 		return GatewayAPIVersions().tooOld("0.x")
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)

@@ -17,6 +17,8 @@ import (
 )
 
 // Options are the parts of the administrator's configuration that affect how Kubernetes objects are translated into the model.
+// The model holds the hosts, routes and upstreams that the gateway serves. An edge host is a machine that runs headgate, and a VIP is
+// a virtual IP address that the edge hosts share. A profile is a set of proxy settings that becomes one location in nginx.conf.
 type Options struct {
 	// Sources read the kinds of objects to serve, such as Ingresses and Gateway API routes.
 	Sources []claim.Source `json:"Sources"`
@@ -37,7 +39,7 @@ type Options struct {
 	PublicAddresses []netip.Addr `json:"PublicAddresses"`
 	GatewayPorts    []uint16     `json:"GatewayPorts"`
 	// Settings are copied into the model, with two exceptions: DefaultCertificate becomes "" if its Secret does not exist, and
-	// DefaultProfile.BodyClass is derived from DefaultMaxBodyBytes.
+	// DefaultProfile.BodyClass, the size class of the request body limit, is derived from DefaultMaxBodyBytes.
 	Settings model.Settings `json:"Settings"`
 	// AllowedResponseHeaders are the headers that objects may set from ConfigMaps.
 	AllowedResponseHeaders []string `json:"AllowedResponseHeaders"`
@@ -45,7 +47,7 @@ type Options struct {
 	RedirectStatus int `json:"RedirectStatus"`
 	// SharedConfigMaps may be referenced from any namespace.
 	SharedConfigMaps []snapshot.Key `json:"SharedConfigMaps"`
-	// RequireReferenceGrants makes an ExternalName or a URL need a ReferenceGrant to name a Service of another namespace.
+	// RequireReferenceGrants demands a ReferenceGrant if an ExternalName or a URL points to a Service in another namespace.
 	RequireReferenceGrants bool `json:"RequireReferenceGrants,omitzero"`
 	// Policies apply to all Ingresses and routes of their namespaces.
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
@@ -75,15 +77,16 @@ type Options struct {
 	Defaults Defaults `json:"Defaults"`
 	// Firewall configures the web application firewall.
 	Firewall filter.FirewallOptions `json:"Firewall"`
-	// NoCountries says why countries cannot be looked up, or is "". It is passed on to filter.Options.
+	// NoCountries says why the country of a client IP cannot be looked up, or is "" if it can.
 	NoCountries string     `json:"NoCountries,omitempty"`
 	ACME        claim.ACME `json:"ACME,omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard `json:"Dashboard"`
-	// Reach says how pods are reached if their Service has no annotation for that. Reconnect is a short connect timeout after which the
-	// proxy opens a new connection. It applies to the upstreams whose network paths are probed.
-	Reach     model.ReachMode `json:"Reach"`
-	Reconnect time.Duration   `json:"Reconnect"`
+	// Reach says how pods are reached if their Service has no annotation for that. For example, it can allow only pod IPs or NodePorts.
+	Reach model.ReachMode `json:"Reach"`
+	// Reconnect is a short connect timeout after which the proxy opens a new connection. It applies to the upstreams whose network paths
+	// are probed.
+	Reconnect time.Duration `json:"Reconnect"`
 	// ProfileName returns the name of a profile in nginx.conf. RejectProfile uses it to find the profile that nginx has rejected.
 	ProfileName func(model.Profile) string `json:"ProfileName"`
 }
@@ -119,8 +122,8 @@ type Defaults struct {
 	Timeouts model.Timeouts `json:"Timeouts"`
 	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
 	Retry model.Retry `json:"Retry"`
-	// ExplicitReadTimeout is true if the administrator has written the default of 60 s for Timeouts.Read. Without a chosen timeout, a
-	// streamed response of a Gateway API route may be silent for an hour.
+	// ExplicitReadTimeout is true if the administrator has explicitly set Timeouts.Read to its default of 60 s. That differs from
+	// leaving it unset, which allows a streamed response of a Gateway API route to be idle for an hour.
 	ExplicitReadTimeout bool `json:"ExplicitReadTimeout,omitzero"`
 	// ExplicitBuffering is true if the administrator has asked for request buffering on all Ingresses. A body that does not fit on the
 	// disk is then refused instead of streamed.
