@@ -16,7 +16,7 @@ type site struct {
 	endpoints int     // per upstream
 	routes    []route // additional routes of every host, besides /
 	tls       *tlsIdentity
-	feature   *feature // may be nil
+	feature   *feature // the headgate feature whose CPU cost is measured, such as CORS; may be nil
 	// chains, if set, gives each host its own certificate instead of the shared certificate in tls.
 	chains []rsachain.Chain
 	// sections adds one Ingress per feature to the first host, each with its own path prefix. See mixed.go.
@@ -47,7 +47,7 @@ const (
 	regex  pathType = "ImplementationSpecific"
 )
 
-// request is a GET request. Its path or one of its headers may contain the placeholder serial.
+// request is a GET request. Its path or one of its headers may contain "<serial-number.>", which makes each request unique.
 type request struct {
 	path    string
 	headers []string // "Name: value"
@@ -73,7 +73,8 @@ func siteWithOneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 
 
 func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
 
-// endpointIP returns the address of an upstream's i-th endpoint.
+// endpointIP returns the address of an upstream's i-th endpoint. The endpoints of all upstreams are numbered consecutively from
+// 10.244.0.2, and each /24 uses only the addresses .1 to .250.
 func (s site) endpointIP(upstream, i int) string {
 	n := upstream*s.endpoints + i + 1
 	return fmt.Sprintf("10.244.%d.%d", n/250, n%250+1)
@@ -82,15 +83,16 @@ func (s site) endpointIP(upstream, i int) string {
 // upstreamOf returns the index of the upstream that has the endpoint, or -1.
 func (s site) upstreamOf(endpoint string) int {
 	for n := range s.upstreams * s.endpoints {
-		if s.endpointIP(n/s.endpoints, n%s.endpoints) == endpoint {
-			return n / s.endpoints
+		upstream, i := n/s.endpoints, n%s.endpoints
+		if s.endpointIP(upstream, i) == endpoint {
+			return upstream
 		}
 	}
 	return -1
 }
 
 func (s site) routesOf(host int) []route {
-	return slices.Concat(s.routes, []route{{"/", prefix, host % s.upstreams}})
+	return slices.Concat(s.routes, []route{{path: "/", kind: prefix, upstream: host % s.upstreams}})
 }
 
 func (s site) requestsOrDefault() []request {

@@ -17,6 +17,7 @@ type impact struct {
 	GapMs  float64 `json:"gap_ms"` // longest time without a successful response
 }
 
+// report prints a table with one row for each kind of disruption ("event"), followed by a RESULT line with the main figures as JSON.
 func report(ctx context.Context, out io.Writer, opts options, all []*eventResult) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-restart"), Machine: stage.Machine(),
@@ -36,15 +37,16 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 	table.Row("event", "requests", "failed", "gap ms min", "median", "max", "p99 ms", "max ms", "first failure")
 	result := map[string]impact{}
 	for _, event := range all {
+		// A load.Segment holds the request statistics of one repetition. Add them up, and collect the longest gap of each.
 		sum := &load.Segment{}
 		var gaps []float64
 		for _, s := range event.segments {
 			gaps = append(gaps, figure.Milliseconds(s.Gap()))
 			sum.Add(s)
 		}
-		spread := figure.SpreadOf(gaps).Rounded(1)
-		if event.key != "" {
-			result[event.key] = impact{sum.Failed, spread.Max}
+		spread := figure.SpreadOf(gaps).Rounded(1) // minimum, median and maximum, with one decimal
+		if event.key != "" {                       // An event without a key appears only in the table.
+			result[event.key] = impact{Failed: sum.Failed, GapMs: spread.Max}
 		}
 		number := func(v float64) string { return fmt.Sprintf("%.1f", v) }
 		ms := func(d time.Duration) string { return number(figure.Milliseconds(d)) }

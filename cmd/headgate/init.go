@@ -132,7 +132,8 @@ func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error
 		}
 		content, err = setup.CopyKubeconfig(absolute)
 		if filepath.Dir(absolute) == filepath.Dir(path) {
-			return absolute, nil, err // no copy is needed; the file was read only to validate it
+			// The file is in the configuration's folder already, so no copy is needed. It was read only to validate it.
+			return absolute, nil, err
 		}
 	default:
 		return "", nil, nil
@@ -310,9 +311,11 @@ func (f *initFlags) prompt(terminal *setup.Terminal, cmd *cobra.Command) error {
 	if cmd.Flags().Changed("vip") {
 		return nil
 	}
-	_, err := terminal.Ask(ctx, "Addresses that the hosts share (VIPs), or nothing", "", func(answer string) error {
+	// The callbacks store and validate the answers, so the result of Ask is not needed.
+	const noDefault = ""
+	_, err := terminal.Ask(ctx, "Addresses that the hosts share (VIPs), or nothing", noDefault, func(answer string) error {
 		f.vips = setup.SplitList(answer)
-		return setup.CheckHosts(f.vips, nil)
+		return setup.CheckHosts(f.vips, nil) // The other hosts are asked for below.
 	})
 	if err != nil || len(f.vips) == 0 {
 		return err
@@ -324,7 +327,7 @@ func (f *initFlags) prompt(terminal *setup.Terminal, cmd *cobra.Command) error {
 	if cmd.Flags().Changed("member") {
 		return nil
 	}
-	_, err = terminal.Ask(ctx, "Addresses of the other hosts, or nothing to add them later", "", func(answer string) error {
+	_, err = terminal.Ask(ctx, "Addresses of the other hosts, or nothing to add them later", noDefault, func(answer string) error {
 		f.members = setup.SplitList(answer)
 		return setup.CheckHosts(f.vips, f.members)
 	})

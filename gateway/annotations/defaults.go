@@ -9,7 +9,7 @@ import (
 // Defaults are the administrator's default values for Ingress annotations. They apply if an Ingress does not have the annotation,
 // or if its value is invalid and the annotation has DefaultIfInvalid.
 type Defaults struct {
-	// Values holds annotation values by name, without the prefix. All of them must be valid.
+	// Values holds annotation values by name, without the prefix, such as "proxy-body-size": "8m". All of them must be valid.
 	Values map[string]string `json:"Values,omitempty"`
 	// Allow and Deny are the defaults for allowlist-source-range and denylist-source-range.
 	Allow []netip.Prefix `json:"Allow,omitempty"`
@@ -44,13 +44,16 @@ func (r *Reader) WithDefaults(d Defaults) *Reader {
 	if len(d.Allow)+len(d.Deny) > 0 {
 		ranges := &SourceRanges{Deny: d.Deny}
 		if len(d.Allow) > 0 {
-			ranges.Whitelist = d.Allow // Whitelist has lower precedence than Allowlist, so either annotation overrides the default
+			// The annotation has two spellings, and allowlist-source-range wins over whitelist-source-range. The default goes into the
+			// field of the weaker spelling, so that an Ingress can override it with either.
+			ranges.Whitelist = d.Allow
 		}
 		next.preset.ranges, next.preset.clients = ranges, ranges.Clients()
 	}
 	return &next
 }
 
+// defaults returns the Values of an object that has no annotations.
 func (r *Reader) defaults() Values {
 	if len(r.preset.values) == 0 { // fast path: passing &values to a parser would move it to the heap
 		return Values{SourceRanges: r.preset.ranges}

@@ -31,7 +31,8 @@ type ServiceProbes struct {
 	SNAT  SNAT
 }
 
-// Sample picks up to MaxProbeTargets peers of a backend, on different nodes if possible. All have the same address family, and are
+// Sample picks up to MaxProbeTargets peers of a backend, on different nodes if possible. A backend is a Service port, and its peers
+// are the pods or NodePorts to which the gateway sends its traffic. All picked peers have the same address family, and are
 // either all pods or all NodePorts. The result is empty if a probe could not tell anything about the Service.
 func (t *Table) Sample(b *Backend) []Peer {
 	var sample, sameNode []Peer
@@ -59,12 +60,14 @@ func (t *Table) Sample(b *Backend) []Peer {
 
 // worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. This is also
 // true if no pod on the node responds, as long as the node is alive and headgate's own route leads to it.
+//
+// p.State is the result of the probes of the network path, and p.Way says how packets get to the peer.
 func worthProbing(p Peer) bool {
-	if p.Draining || p.Way == WayDirect { // with WayDirect, the path to the node is never probed
+	if p.Draining || p.Way == WayDirect { // WayDirect leaves the path to the kernel's routing, and never probes it
 		return false
 	}
 	if p.State == Down {
-		return p.Way == WayRoute
+		return p.Way == WayRoute // a route via the node that headgate has added
 	}
 	return p.State == Up
 }
@@ -79,6 +82,7 @@ func sameKind(a, b Peer) bool {
 // SNAT describes how the kernel chooses the source address of the connections that it forwards. vip/nat has the matching rules.
 type SNAT struct {
 	// AlwaysVIP is the setting "vip.snat: vip". NeverVIP is "vip.snat: host", with which the source is the host's address.
+	// By default, neither is set.
 	AlwaysVIP, NeverVIP bool
 	// BGP is set if addresses outside the host's subnets are announced to routers.
 	BGP bool

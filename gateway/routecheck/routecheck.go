@@ -31,7 +31,11 @@ type Check struct {
 
 // String returns a text such as "authenticate of EdgePolicy shop/login", followed by any exceptions.
 func (c Check) String() string {
-	return c.Name + " of " + c.Kind + " " + c.Object + filter.Either(c.Except == "", "", ", except "+c.Except)
+	text := c.Name + " of " + c.Kind + " " + c.Object
+	if c.Except != "" {
+		text += ", except " + c.Except
+	}
+	return text
 }
 
 // Checks lists a route's access checks: first the check of the client IP, and then the filters that restrict access, in their order.
@@ -39,7 +43,7 @@ func Checks(route *model.Route) (checks []Check) {
 	if route.Clients != "" { // the route has an IP allow-list
 		checks = append(checks, Check{Name: SourceRange, Kind: route.Source.Kind, Object: SourceName(route)})
 	}
-	for _, kind := range all.Kinds() {
+	for _, kind := range all.Kinds() { // every kind of filter that headgate has
 		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == kind.Name() })
 		// Skip the kinds that the route lacks, those that never restrict access (Open), and snippets without deny rules.
 		if i < 0 || kind.Access == filter.Open {
@@ -48,7 +52,8 @@ func Checks(route *model.Route) (checks []Check) {
 		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.Restricts {
 			continue
 		}
-		// A filter can combine several policies, and has one origin for each of them.
+		// A filter can combine several policies, and has one origin for each of them. Policy.Name is the EdgePolicy section that
+		// configures this kind of filter, or "" if there is no such section.
 		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
 			checks = append(checks, Check{
@@ -138,7 +143,8 @@ func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check)
 	}
 	policy := edgepolicy.Read(policies[i].Object, all.Kinds())
 	for _, block := range policy.Blocks {
-		if block.Check {
+		if block.Check { // this section of the policy restricts access
+			// The Origin is only built to format the exceptions in the same way as Checks does.
 			except := filter.Origin{Except: policy.Exceptions}.Exceptions()
 			checks = append(checks, Check{Name: block.Name, Kind: snapshot.KindEdgePolicy, Object: name, Except: except})
 		}

@@ -39,7 +39,8 @@ type Result struct {
 // Merge merges the three versions of a file. It fails if one of them is not a list of Kubernetes objects.
 //
 // withNewCause names the objects of the input, such as "IngressRoute shop/web", that fail closed for a cause that the last run did not
-// have. The files cannot show that, because a closed route looks the same for one cause as for two.
+// have. A converted route fails closed (rejects all requests) if its access control could not be converted. The files do not record
+// the cause. For example, the user may have replaced an unconverted login and reopened the route, which has since gained a second check.
 func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Result, error) {
 	baseDocuments, err := parseDocuments(lastGenerated)
 	if err != nil {
@@ -97,6 +98,7 @@ func (r *Result) merge(name string, base, theirs, ours document) error {
 }
 
 // mergeValues merges mappings key by key, and treats a list as one value. nil stands for a missing value.
+// clean is false if both sides have changed the same value differently.
 func mergeValues(base, theirs, ours any) (merged any, clean bool) {
 	switch {
 	case reflect.DeepEqual(theirs, base), reflect.DeepEqual(theirs, ours):
@@ -177,6 +179,7 @@ func parseDocuments(file []byte) (all []document, err error) {
 	}
 }
 
+// nameOf returns a name such as "HTTPRoute shop/web" or "GatewayClass headgate", or "" if the object lacks its kind or name.
 func nameOf(value any) string {
 	object, _ := value.(map[string]any)
 	metadata, _ := object["metadata"].(map[string]any)

@@ -10,8 +10,12 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// This file decides whether headgate can serve an Ingress of the old gateway unchanged ("in place"). It routes sample requests both
-// ways, and compares the results.
+// This file decides whether headgate can serve an Ingress of the old gateway unchanged ("in place"). Otherwise the Ingress is
+// "copied", which means converted to HTTPRoutes. Sample requests are routed as the old gateway would and as headgate would, and the
+// results are compared.
+//
+// A classPlan holds one installation of the old gateway. p.ingresses are its Ingresses, and p.gateway.routes are the converted routes,
+// which stand in for the old gateway's behavior.
 
 // redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
@@ -29,6 +33,7 @@ type ingressPath struct {
 	exact               bool
 }
 
+// pathsOf lists the paths of an Ingress. It uses peekText, which reads a field without marking it as converted.
 func pathsOf(ingress *Object) (paths []ingressPath) {
 	for _, rule := range ingress.Get("spec.rules").Items() {
 		for _, f := range rule.Get("http.paths").Items() {
@@ -82,6 +87,7 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 			oldHTTPRule := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
 			oldHTTPSRule := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
+			// The redirect of a whole port to HTTPS does not count as such an object.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
 			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != o
 			if inHeadgate.ingress == nil && wentToOtherObject {
@@ -90,7 +96,8 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 			if inHeadgate.ingress != o && !oldHTTPRule.comesFrom(o) && !oldHTTPSRule.comesFrom(o) {
 				continue // The request concerns only other objects.
 			}
-			p.compareSchemes(&result, sample{ownPath.host, path, inHeadgate, redirects}, oldHTTPRule, oldHTTPSRule)
+			request := sample{host: ownPath.host, path: path, inHeadgate: inHeadgate, redirected: redirects}
+			p.compareSchemes(&result, request, oldHTTPRule, oldHTTPSRule)
 			if result.conflict != "" {
 				return result
 			}
@@ -127,12 +134,13 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 	if wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPRule)
 	}
+	// Compare HTTPS too, unless the old gateway served the request over HTTP only.
 	if oldHTTPSRule.rule != nil || !wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPSRule)
 	}
 }
 
-// compareBackends compares the backend and the policies that a sample gets in headgate with those of the old gateway's rule (before).
+// compareBackends compares the backend and the policies that a sample gets in headgate with those of the old gateway's rule.
 func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
 	servedBefore := before.rule != nil
@@ -268,7 +276,7 @@ func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool)
 	}
 	if kind == gatewayv1.PathMatchRegularExpression {
 		pattern, err := regexp.Compile("^(?:" + value + ")$")
-		// A pattern that only PCRE understands is assumed to match. That can cause a needless copy, but it hides no rule.
+		// A pattern that only PCRE understands is assumed to match. At worst, the Ingress is then converted without need.
 		return 1, err != nil || pattern.MatchString(path)
 	}
 	return 0, hasPathPrefix(path, value)
@@ -288,6 +296,7 @@ func (r matchedRule) leadsTo(path ingressPath) bool {
 }
 
 // continuesSegment reports whether the request only reached the rule because the old gateway compares prefixes as strings.
+// An example is the sample /admin~ for the prefix /admin.
 func (r matchedRule) continuesSegment(request string) bool {
 	return slices.ContainsFunc(pathsOf(r.route.Source), func(p ingressPath) bool { return request == p.path+"~" && p.path != "/" })
 }

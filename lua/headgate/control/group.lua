@@ -51,7 +51,7 @@ function _M.new(deps, reply)
             elseif kind == records.TICKET_KEY then
                 local ticket_key, ttl_seconds = text, number1
                 tickets.store(dict, ticket_key, ttl_seconds)
-            elseif kind == records.LOGIN and logout.is_key(key) then -- a logout
+            elseif kind == records.LOGIN and logout.is_revocation_key(key) then -- a logout
                 local namespace, ttl_seconds = text, number1
                 if namespace ~= "" then
                     deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)

@@ -143,11 +143,11 @@ describe("the store", function()
         local conf = { logouts = stores:open("logouts", "shop") }
         local session = { id = "ann", began = time }
         dict:safe_set("oidc ended ann", true, 60)
-        logouts.inherit(dict, stores)
+        logouts.import_old_logouts(dict, stores)
         dict:delete("oidc ended ann")
-        assert.is_true(logout.ended(conf, session))
+        assert.is_true(logout.is_logged_out(conf, session))
         time = time + 61
-        assert.is_false(logout.ended(conf, session))
+        assert.is_false(logout.is_logged_out(conf, session))
     end)
 
     it("ends all older sessions of a namespace rather than forget a logout", function()
@@ -155,12 +155,12 @@ describe("the store", function()
         local conf = { logouts = stores:open("logouts", "shop") }
         local session = { id = "ann", began = time - 5 }
         flood("logouts", "shop", NAMESPACE_SHARE)
-        assert.is_false(logout.ended(conf, session))
+        assert.is_false(logout.is_logged_out(conf, session))
         conf.logouts:set("oidc ended ann", true, 60)
-        assert.is_true(logout.ended(conf, session))
+        assert.is_true(logout.is_logged_out(conf, session))
         time = time + 1
         flood("logouts", "shop", NAMESPACE_SHARE / 2)
-        assert.is_false(logout.ended(conf, { id = "bob", began = time }))
+        assert.is_false(logout.is_logged_out(conf, { id = "bob", began = time }))
     end)
 
     it("migrates the entries of release 0.3 with their TTLs", function()

@@ -23,6 +23,10 @@ import (
 // For example, the Service shop/app trusts X-User, because its own routes set that header after a login. A route in namespace blog
 // points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, shop/app is the
 // "target" to protect, and X-User is withheld from it.
+//
+// FindForgeableHeaders returns that target, together with the identity headers that the route's own filters set (fromRoute). If there is
+// nothing to protect, the target is the zero Key, which trusts no headers. In all functions, r is the route that is being built, and c
+// is the path of the Ingress or HTTPRoute from which it is built.
 
 // withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
@@ -104,8 +108,8 @@ func (b *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 	why := ""
 	auth.Checks = slices.Clone(auth.Checks)
 	for i, check := range auth.Checks {
-		service := c.Version.ServiceOf(check.Callee.Backend)
-		if len(check.Headers) == 0 { // the server gets all headers
+		service := c.Version.ServiceOf(check.Callee.Backend) // the Service of the authentication server
+		if len(check.Headers) == 0 {                         // the server gets all headers
 			why = cmp.Or(why, b.withholdFromServer(c, r, service))
 			continue
 		}
@@ -136,7 +140,7 @@ func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 }
 
 // withholdFromServer protects a server that gets all headers, by removing the identity headers from the whole route.
-// It returns why the route must be closed, or "".
+// It returns a reason if the route must fail closed, and otherwise "".
 func (b *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
 	forgeable := b.FindForgeableHeaders(r, service)
 	if len(b.Inputs.TrustedHeaders[forgeable.target]) == 0 {
@@ -149,6 +153,7 @@ func (b *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service sna
 		if slices.Contains(forgeable.fromRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",
 				rule.Name, forgeable.target)
+			// Tell the user which ReferenceGrant would allow this.
 			advice := core.GrantAdvice(core.ExternalNameReferrer(service.Namespace), forgeable.target)
 			b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 			return why

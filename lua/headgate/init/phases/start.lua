@@ -71,7 +71,7 @@ local function clean_shared_memory()
     -- After an upgrade, import the OpenID Connect logouts that release 0.3 has recorded.
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
     if is_first_time then
-        logout.inherit(ngx.shared.headgate_logins, core.stores)
+        logout.import_old_logouts(ngx.shared.headgate_logins, core.stores)
     end
 end
 

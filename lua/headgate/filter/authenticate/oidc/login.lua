@@ -301,7 +301,7 @@ function _M.new(deps)
     --- @treturn table|nil the session that an attempt rechecks, unless it has ended
     local function rechecked_session(conf, r, attempt)
         local session = attempt.recheck and sessions.read(conf, r)
-        if session and session.id == attempt.recheck and not deps.logout.ended(conf, session) then
+        if session and session.id == attempt.recheck and not deps.logout.is_logged_out(conf, session) then
             return session
         end
         return nil

@@ -12,7 +12,7 @@ local LOGGED_OUT_TITLE = "Logged out"
 local KEY_PREFIX = "oidc ended "
 
 --- Report whether a key belongs to the revocation list. Other hosts send logouts and refreshed sessions in the same kind of message.
-function _M.is_key(key)
+function _M.is_revocation_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
@@ -23,9 +23,9 @@ _M.UNKNOWN_NAMESPACE = "release-0.3"
 --- After an upgrade, copy the logouts of release 0.3 from its shared dict to the revocation list. In that dict, the logins of any
 -- namespace could evict them.
 -- @tparam table stores opens the shared-memory stores (shared/store.lua)
-function _M.inherit(dict, stores)
-    for _, key in ipairs(dict:get_keys(0)) do
-        local ttl = _M.is_key(key) and dict:ttl(key)
+function _M.import_old_logouts(dict, stores)
+    for _, key in ipairs(dict:get_keys(0)) do -- 0 means all keys
+        local ttl = _M.is_revocation_key(key) and dict:ttl(key)
         if ttl and ttl > 0 then
             stores:open("logouts", _M.UNKNOWN_NAMESPACE):add(key, true, ttl)
         end
@@ -51,7 +51,7 @@ end
 
 --- Return the URL at which the browser ends its session with the provider.
 -- @tparam string|nil id_token
--- @treturn string|nil nil if the provider has no logout, and the policy has no afterLogout
+-- @treturn string|nil nil if the provider has no logout, and the policy has no afterLogout (the URL to visit after a logout)
 local function provider_logout_url(conf, provider, r, id_token)
     local custom = conf.logout -- set for providers with a non-standard logout
     if custom and custom.returnParameter then
@@ -78,13 +78,13 @@ end
 --   client: the OAuth client (client.lua)
 --   dict: a dict that all workers share
 --   group: sends entries to the other gateway hosts; nil on a single host
--- @treturn table ended(conf, session), end_session(conf, r, session) and answer(confs, r)
+-- @treturn table is_logged_out(conf, session), end_session(conf, r, session) and handle_request(confs, r)
 function _M.new(deps)
     local self = {}
 
     --- Report whether a session was logged out on any gateway host. Deleting the cookie is not enough, because a response that was
     -- still in flight can set it again.
-    function self.ended(conf, session)
+    function self.is_logged_out(conf, session)
         local key = KEY_PREFIX .. session.id
         -- Workers of release 0.3 write their logouts into the dict.
         if conf.logouts:get(key) or deps.dict:get(key) then
@@ -121,7 +121,7 @@ function _M.new(deps)
         end
         self.end_session(conf, r, session)
         local provider = deps.client.reach(conf, r)
-        if not provider then
+        if not provider then -- the provider is unreachable
             return false -- keep the "hint" cookie with the ID token, so the user can retry
         end
         sessions.delete(conf, r, "hint")
@@ -133,10 +133,10 @@ function _M.new(deps)
 
     --- Handle a request for the logout path.
     -- @tparam table confs all OIDC configurations of the hostname
-    function self.answer(confs, r)
+    function self.handle_request(confs, r)
         if not is_user_initiated(r) then
             return page.show(r, 403, "Log out?", "You are still logged in.",
-                { "Log out", page.LOGOUT })
+                { "Log out", page.LOGOUT }) -- the text and URL of a link
         end
         -- Log out from every configuration. The browser can follow only one redirect, so use the first URL.
         local url, provider_down
@@ -152,7 +152,7 @@ function _M.new(deps)
             return page.redirect(r, url)
         elseif provider_down then
             return page.show(r, 200, LOGGED_OUT_TITLE, "You are logged out of this site. The provider does not "
-                .. "answer, so you may still be logged in there.", { "Try again", page.LOGOUT })
+                .. "answer, so you may still be logged in there.", { "Try again", page.LOGOUT }) -- the text and URL of a link
         end
         return page.show(r, 200, LOGGED_OUT_TITLE, "You are logged out of this site.")
     end

@@ -103,7 +103,7 @@ function _M.new(pdk)
     -- @return the claims; true if a response was sent; nil if the request has no valid session
     local function open_session(conf, r, key)
         local session = sessions.read(conf, r)
-        if not session or logout.ended(conf, session) then
+        if not session or logout.is_logged_out(conf, session) then
             return nil
         end
         -- A session without a refresh token may need a recheck, or be refused because its recheck is overdue.
@@ -219,7 +219,7 @@ function _M.new(pdk)
         elseif r.path == page.CALLBACK then
             return login.finish(confs, r)
         end
-        return logout.answer(confs, r)
+        return logout.handle_request(confs, r)
     end
 
     return {
