@@ -48,6 +48,7 @@ Exit codes:
 				}
 				report.Items = append(report.Items, item)
 			}
+			// Print the report. The exit code is 1 if anything was refused.
 			return printWithFaults(cmd, output, report, text.Imports, refused)
 		},
 	}, &output)

@@ -19,6 +19,9 @@ import (
 //
 //	{use: shop/office, targets: [Ingress/shop/web], replaces: [{object: Middleware/shop/vpn, fingerprint: ...}]}
 //
+// In Go, an entry is a config.DefaultPolicy. Conversion is the migration of one product, and embeds the state of the whole run.
+// A classPlan covers the Ingresses of one installation of that product, which become one Ingress class in headgate.yaml.
+
 // attachment lists the policies that an object, or one of its rules, needs.
 type attachment struct {
 	// section is the name of a rule, or "" for the whole object.
@@ -62,6 +65,7 @@ func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 
 // attachTo adds the entries that give an unchanged object its policies.
 func (c *Conversion) attachTo(o *Object, a attachment) {
+	const wholeObject = "" // the section that stands for all rules
 	target := func(section string) []string {
 		return []string{claim.Target{Object: keyOf(o), Section: section}.String()}
 	}
@@ -72,7 +76,7 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 		if choosesEntryPoint(f) {
 			annotation := c.mapper().RequiredMappings(&f)[0]
 			replaced := c.withFingerprint(o, annotation)
-			c.addEntry(config.DefaultPolicy{Targets: target(""), Replaces: []config.Replaced{replaced}})
+			c.addEntry(config.DefaultPolicy{Targets: target(wholeObject), Replaces: []config.Replaced{replaced}})
 		}
 	}
 	a.findings = slices.DeleteFunc(slices.Clone(a.findings), choosesEntryPoint)
@@ -126,8 +130,9 @@ func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
 // classPolicies returns the policies for all Ingresses of a class. The converter has collected the old gateway's global access checks
 // on a generated Gateway, p.gateway. In an in-place migration, the Ingress class gets these checks instead.
 //
-// On the Gateway, some policies exempt certain hosts. The class gets the original checks, because it needs no exemptions: an Ingress
-// redirects to HTTPS before its checks run, and an Ingress that must skip a check is converted to an HTTPRoute, not served in place.
+// Some of the Gateway's policies are variants of a check that exempt certain hosts. The function drops these variants and adds the
+// original checks, because the class needs no exemptions. An Ingress redirects to HTTPS before its checks run, and an Ingress that
+// must skip a check is converted to an HTTPRoute instead of being served in place.
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, check := range p.gateway.checks {
@@ -144,7 +149,8 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 		entries = append(entries, config.DefaultPolicy{Use: p.gateway.Namespace + "/" + ClosedPolicy})
 	}
 	for _, policy := range p.classPolicies() {
-		// One entry covers the class, but the policy must be available in the namespace of each Ingress.
+		// One entry without targets covers the class, but the policy must be available in the namespace of each Ingress.
+		// entryFor arranges that for the first Ingress, and the loop for the others.
 		entries = append(entries, p.entryFor(policy, p.ingresses[0], nil))
 		for _, o := range p.ingresses[1:] {
 			p.usePolicyFor(policy, o)
@@ -158,7 +164,8 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 	return entries
 }
 
-// entryFor attaches a policy in place of the foreign objects that it was made from.
+// entryFor returns an entry that attaches p to the targets, in place of the foreign objects that p was made from. It also makes p
+// available in the namespace of referrer, the object that needs the policy.
 func (c *Conversion) entryFor(p *Policy, referrer *Object, targets []string) config.DefaultPolicy {
 	entry := config.DefaultPolicy{Use: c.usePolicyFor(p, referrer), Targets: targets}
 	for _, object := range foreignSources([]*Policy{p}) {
@@ -203,6 +210,7 @@ func (c *Conversion) withFingerprint(referrer *Object, needed claim.Replaced) co
 	return config.Replaced{Object: name, Fingerprint: fingerprint}
 }
 
+// addEntry appends an entry to the "policies" list of the generated headgate.yaml (c.Adoption), unless the list already has it.
 func (c *Conversion) addEntry(entry config.DefaultPolicy) {
 	if !slices.ContainsFunc(c.Adoption.Policies, func(other config.DefaultPolicy) bool { return reflect.DeepEqual(other, entry) }) {
 		c.Adoption.Policies = append(c.Adoption.Policies, entry)

@@ -18,6 +18,7 @@ func (c *Conversion) VerifyBackend(origin Field, service snapshot.Key, port int,
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.
+		// c.Secret requests the new Secret and returns its name. The map says from where each of its keys gets its value.
 		ca.Name = c.Secret(origin, service.Namespace, ca.Name, map[string][]Value{
 			"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}},
 		})
@@ -41,6 +42,7 @@ func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gateway
 		ref.Namespace = new(gatewayv1.Namespace(ca.Namespace))
 		// Let the Gateway read the Secret in the other namespace. One Secret needs only one grant.
 		grants := gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})
+		// Add the grant to the output, under the Secret's namespace and name. nil means that it was not made from an input object.
 		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{"spec": grants[0]})
 	}
 	validation := &gatewayv1.FrontendTLSValidation{CACertificateRefs: []gatewayv1.ObjectReference{ref}, Mode: mode}

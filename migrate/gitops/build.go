@@ -74,13 +74,14 @@ func (f *Files) buildDeployment(d deployment) *build {
 			"it deploys the folder %s, which is not in the input; add that folder if it has routes or policies", d.Path)
 		return b
 	}
-	// The stage is an in-memory copy of the files, on which Kustomize runs.
+	// The stage is an in-memory copy of the files, on which Kustomize runs. It embeds f and b, so its methods write their results
+	// into b. While copying, it lists the folders in s.folders, and the unpatched objects in s.inputs.
 	s := &stage{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
 	if d.Failure != "" { // the deployment's own definition is already unusable
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
-	top := s.copyFolder(d.Folder, nil)
+	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
 	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
 	lacksKustomization := top.file == top.folder
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
@@ -106,7 +107,8 @@ func (s *stage) runKustomize(top *stagedFolder) (err error) {
 		if recover() != nil { // Kustomize panics on some invalid input, such as a broken OpenAPI schema
 			err = errors.New("an object or schema is malformed")
 		}
-		if s.ownSchema { // Kustomize keeps the schema in a global variable
+		// A kustomization may bring its own OpenAPI schema. Kustomize keeps that in a global variable, where the next build would see it.
+		if s.ownSchema {
 			openapi.ResetOpenAPI()
 		}
 	}()
@@ -149,17 +151,18 @@ func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	}
 	o.kind, _ = manifest["kind"].(string)
 	o.manifest = manifest
-	o.namespace = ""
+	o.namespace = "" // Kustomize has already written the namespace into the manifest
 	return o
 }
 
 // reportUnknownHashes reports references to generated objects whose data could not be read. Their names end with a hash of that data.
 func (s *stage) reportUnknownHashes(withoutData []object) {
 	for _, generated := range withoutData {
-		name := framework.NewObject("", generated.manifest, "").Name
+		name := framework.NewObject("", generated.manifest, "").Name // metadata.name, such as "users-7h2k9t5m4c"
+		hasHashSuffix := name != generated.generator
 		for _, o := range s.objects {
-			// If the name equals the generator's, it has no hash suffix and is therefore right.
-			if name != generated.generator && s.affectsRouting(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
+			// A route or policy counts as a reference if the name occurs anywhere in its JSON.
+			if hasHashSuffix && s.affectsRouting(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
 				s.notes.add(report.Different, o.origin, "it references the generated %s %s, whose data is missing or encrypted, "+
 					"so the hash in that name is wrong; correct the name in the output, or read the cluster",
 					generated.kind, generated.generator)
@@ -183,7 +186,7 @@ var (
 func (s *stage) failWith(folder *stagedFolder, err error) {
 	text := err.Error()
 	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
-		last := found[len(found)-1]
+		last := found[len(found)-1] // the start and end of the match, followed by the start and end of the captured number
 		matchEnd := last[1]
 		folderNumber := text[last[2]:last[3]]
 		if index, err := strconv.Atoi(folderNumber); err == nil && index < len(s.folders) {
@@ -209,7 +212,7 @@ func withoutContent(text string) string {
 // one document.
 func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
-	meta := framework.NewObject("", o.manifest, "")
+	meta := framework.NewObject("", o.manifest, "") // only for reading labels and annotations, so it needs no origin or namespace
 	const optOut = fluxGroup + "/substitute"
 	// Flux substitutes variables, unless the object opts out with a label or an annotation.
 	if b.By == byFlux && meta.Labels[optOut] != "disabled" && meta.Annotation(optOut).Peek() != "disabled" {

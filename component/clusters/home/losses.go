@@ -82,9 +82,10 @@ func (c *comparison) compareHosts() {
 }
 
 // matchOf returns a key that is equal for routes that match the same requests. It must not be shown, because a condition on a header
-// may contain a token.
+// may contain a token. Variant.Number tells apart the routes over which one rule splits its traffic.
 func matchOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
 
+// ownerOf identifies the Kubernetes object that defines a route, such as an Ingress.
 func ownerOf(s model.Source) claim.Key {
 	return claim.Key{Kind: s.Kind, Key: snapshot.Key{Namespace: s.Namespace, Name: s.Name}}
 }
@@ -157,6 +158,7 @@ func routeFor(host *model.Host, path string) *model.Route {
 // check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
 	allowListChanged := old.Clients != "" && old.Clients != next.Clients
+	// Closings describe the requests that a route must reject because another rule protects them.
 	hasFewerRejectRules := len(next.Closings) < len(old.Closings)
 	if allowListChanged || hasFewerRejectRules {
 		return false
@@ -164,7 +166,8 @@ func keepsChecks(old, next *model.Route) bool {
 	if old.Checks == "" {
 		return true
 	}
-	if !strings.Contains(next.Checks, old.Checks) { // next may have additional checks
+	// The fingerprint is a text that lists the checks, so a substring test allows next to have additional ones.
+	if !strings.Contains(next.Checks, old.Checks) {
 		return false
 	}
 	// Checks has only the names of policies and Secrets. Their content shows in the filters.
@@ -326,7 +329,7 @@ func hasUsableEndpoint(u *model.Upstream) bool {
 			return !p.Down
 		}
 		share := u.Clusters.Shares[p.Cluster]
-		clusterGetsTraffic := share.Weight > 0 || share.Standby
+		clusterGetsTraffic := share.Weight > 0 || share.Standby // a standby cluster gets traffic when the others fail
 		return !p.Down && clusterGetsTraffic
 	})
 }

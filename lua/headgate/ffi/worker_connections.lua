@@ -16,7 +16,8 @@ local _M = {}
 
 local REQUEST = ffi.typeof("headgate_request *")
 
--- The reclaimer runs in a separate Lua state, because nginx calls it as a C callback. This function creates that state.
+-- The reclaimer runs in a separate Lua state, because nginx calls it as a C callback. load_reclaim() creates that state,
+-- loads the three modules into it, and returns the reclaimer.
 local load_reclaim = native.loader(reclaim, "headgate_reclaim", open_table, open_reserve)
 
 -- Connections may take this share of the free file descriptors. The rest is for temporary files.
@@ -28,7 +29,7 @@ local function fit_capacity_to_descriptors()
     local open_count, file_limit = descriptors.count()
     if open_count then
         -- table_shape describes nginx's connection table. busy() counts its entries in use, and `slots` is its size.
-        local full_table = open_table(layout.table_shape, "")
+        local full_table = open_table(layout.table_shape, "") -- counting needs no list of trusted proxies
         local usable = full_table.busy() + math.floor((file_limit - open_count) * DESCRIPTOR_SHARE)
         layout.table_shape.capacity = math.min(usable, full_table.slots)
     end
@@ -46,10 +47,11 @@ function _M.open(trusted)
     fit_capacity_to_descriptors()
     local connections = open_table(layout.table_shape, trusted)
     local reclaimer = load_reclaim()
-    local reclaim_above = reclaimer.install(layout.table_shape, trusted)
+    local reclaim_above = reclaimer.install(layout.table_shape, trusted) -- the number of busy connections that counts as "nearly full"
 
     --- Count the current request and its connections towards an account, which is a number from 1 up that stands for a Service.
-    -- The negated number is stored in nginx's log structure, which the request's backend connections share.
+    -- The number is stored in nginx's log structure, which the request's backend connections share. The field that we call `account`
+    -- is really a timestamp of nginx, in which a negative value is harmless. So account 7 is stored as -7.
     function connections.assign(account)
         local c = cast(REQUEST, get_request()).connection
         c.log.account = -account

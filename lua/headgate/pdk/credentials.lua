@@ -7,7 +7,8 @@
 --   credential        The client proves who it is with it. Example: X-Api-Key. Its value moves to
 --                     r.withheld, where checks find it.
 --
--- All header names in this module are in lower case.
+-- A "policy" is an EdgePolicy. Its `forward` block lists the headers in which the backend gets the verified identity.
+-- `r` is the request object. All header names in this module are in lower case.
 local cookies = require "headgate.pdk.cookies"
 local span = require "headgate.ffi.span"
 
@@ -82,7 +83,7 @@ end
 _M.withheld = withheld
 
 --- Read a credential, whether or not it has been withheld.
--- @return as r:header()
+-- @return the first value of the header or nil, and how often the client sent it
 function _M.read(r, name)
     local value, count = withheld(r, name)
     if not value then
@@ -106,7 +107,8 @@ function _M.withhold(r, name)
 end
 
 --- Report whether the running check may show a withheld header to an authentication server or a plugin. It may show its own
--- credential, and the credentials of checks at a more specific level: a route cannot hide anything from its Gateway.
+-- credential, and the credentials of checks at a more specific level: a route cannot hide anything from its Gateway. For example, the
+-- Gateway's authentication server may see a route's API key, but a route's server must not see the Gateway's API key.
 -- A header that a `forward` block sets is never shown, because the client's value is forged.
 -- @tparam string|nil id of the running check, as for declare_credential()
 function _M.may_disclose(r, name, id)
@@ -116,6 +118,7 @@ function _M.may_disclose(r, name, id)
         return false
     end
     for _, check in ipairs(checks) do
+        -- The header belongs to another check at the same or a less specific level.
         if check.id ~= id and check.owner <= r.step.owner then
             return false
         end
@@ -149,8 +152,8 @@ end
 
 --- Read the Cookie header before its sessions are removed. $http_cookie is of no use here: nginx
 -- may cache its value, and would then still show the sessions to filters.
--- @tparam function find_header see ffi/header_list.lua
--- @return a string, a string-like span (span.lua), or nil
+-- @tparam function find_header takes a header name and a constructor for the value; returns the first value and the number of values
+-- @return a string, a span (a string-like view of nginx's memory, which avoids a copy), or nil
 function _M.cookie_header(find_header)
     local header, count = find_header("cookie", span.of)
     if count > 1 then

@@ -11,20 +11,21 @@ import (
 // rankedRoute is a route on a Gateway listener, with the data that determines its precedence among the routes of its hostname.
 type rankedRoute struct {
 	route *model.Route
-	Part  *Part
+	Part  *Part // all routes that the same HTTPRoute or GRPCRoute contributes to this hostname
 	rank  matchRank
 	index int // the position within its object
 }
 
 // matchRank holds the class of the path, the path's length, whether there is a method, the number of headers, and the number of query
-// parameters. Ranks are compared from left to right, and the greater one wins.
+// parameters. Ranks are compared from left to right, and the greater one wins. For example, a match on the prefix /api and one header
+// has the rank {classPrefix, 4, 0, 1, 0}.
 type matchRank [5]int
 
 // These are the classes of paths, lowest precedence first. Gateway API does not define the precedence of regexes. They rank above
 // prefixes here, because a prefix "/" would otherwise hide them all. gRPC is an exception: the specification requires that a service
 // (a prefix) wins over a method of any service (a regex).
 const (
-	classRoot = iota
+	classRoot = iota // the prefix "/"
 	classGRPCRegex
 	classPrefix
 	classRegex
@@ -45,7 +46,7 @@ func rankOf(m *claim.Match) matchRank {
 	}
 
 	var methodRank, headers, queryParams int
-	if m.When != nil {
+	if m.When != nil { // the match has conditions besides the path
 		if len(m.When.Method) > 0 {
 			methodRank = 1
 		}
@@ -53,7 +54,9 @@ func rankOf(m *claim.Match) matchRank {
 		queryParams = len(m.When.Query)
 	}
 	if m.Unreadable != "" {
-		methodRank = 2 // The invalid part of the match might have outranked all others for this path, so assume that it does.
+		// The match is invalid, and its route responds with 503. Its intended rank is unknown, so fail closed: 2 puts it ahead of
+		// all valid matches with the same path, which have 0 or 1.
+		methodRank = 2
 	}
 	return matchRank{class, len(m.Value), methodRank, headers, queryParams}
 }

@@ -8,10 +8,12 @@ local url = require "headgate.pdk.url"
 
 local _M = {}
 
+--- Return the filter's hooks. `pdk` is the API that the gateway offers to filters; pdk.get reads an nginx variable.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
 
+    -- Runs when the route is loaded, and compiles the value templates.
     function hooks.build(conf)
         for _, header in ipairs(conf.set) do
             header.fill = url.compile(header[2]) -- fill(r) expands the template
@@ -28,7 +30,8 @@ function _M.new(pdk)
             end
         end
         if conf.edits then
-            -- Apply the edits up to the last one. A mirror or an authentication call may already have applied the first few.
+            -- headers.apply(r, n) applies the route's first n edits. It skips the edits that a mirror or an authentication call has
+            -- already applied to this request.
             headers.apply(r, #conf.edits)
             if r.explaining then
                 r:note("request headers: " .. conf.summary)
@@ -36,8 +39,8 @@ function _M.new(pdk)
         end
         -- Keep the Connection header of an upgrade request, such as a WebSocket handshake.
         if conf.connection and get("headgate_upgrade") == "" then
-            -- nginx sends this variable as the Connection header. The flag records that it was set explicitly.
-            ngx.var.headgate_connection, r.connection = conf.connection, true
+            ngx.var.headgate_connection = conf.connection -- nginx sends this variable as the Connection header
+            r.connection = true -- tells request_head.lua, which writes the backend's headers, that the variable was set explicitly
         end
     end
 

@@ -1,8 +1,11 @@
 --- Request mirroring: sends a copy of each request `r` to another server (mirror.Filter in Go). A timer sends the copy instead of an
 -- nginx subrequest, so neither this request nor the next one on its connection waits for the mirror.
 --
--- The settings describe either one mirror from the mirror-target annotation, or a list (conf.copies) of Gateway API mirrors, which
--- have the field `to`.
+-- The filter's settings describe either one mirror from the mirror-target annotation, or a list (conf.copies) of Gateway API mirrors.
+-- Only a Gateway API mirror has the field `to`, which is its backend. In the hooks `build` and `send`, `conf` is the whole settings.
+-- In all other functions it is one mirror, and `copy` is the HTTP request for that mirror.
+--
+-- `pdk` is the API that the gateway offers to filters: pdk.get reads an nginx variable, and pdk.call sends an HTTP request.
 local buffer = require "string.buffer"
 local headers = require "headgate.pdk.headers"
 local http = require "headgate.pdk.http"
@@ -14,7 +17,7 @@ local head = http.head
 
 local _M = {}
 
-local TIMEOUT = 10
+local TIMEOUT = 10 -- seconds
 -- Each worker limits the copies in flight, because a copy uses one of the worker's 256 timers and keeps its body in memory or on disk.
 -- A Kubernetes namespace may use half of the capacity that other namespaces leave free.
 local MAX_COPIES, MAX_BYTES = 128, 64 * 1024 * 1024
@@ -53,6 +56,7 @@ local function new_budget()
     end
     local function take(namespace, bytes)
         -- Counting the namespace's own usage twice limits it to half of the capacity that the other namespaces leave.
+        -- For example, if the others have 28 of the 128 copies, this namespace may have 50.
         if all_copies + (copies[namespace] or 0) >= MAX_COPIES
             or all_bytes + (sizes[namespace] or 0) + 2 * bytes > MAX_BYTES then
             return false
@@ -139,7 +143,7 @@ function _M.new(pdk)
     local function build_head(conf, r, method)
         conf.write_target(target_buffer:reset(), r)
         head.begin(method, target_buffer, conf.host)
-        head.pass_on(DROPPED, r.header_list(true))
+        head.pass_on(DROPPED, r.header_list(true)) -- true keeps the original spelling of the header names
         local client = get("remote_addr")
         -- The listener "forwarded" is behind a trusted proxy, which may supply the original host.
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
@@ -173,7 +177,8 @@ function _M.new(pdk)
     --- Send a copy to one mirror, or save it in r.mirror until the body is available.
     -- @treturn boolean|nil true if the copy waits for a streamed body
     local function send_to(conf, r)
-        if get("hg_loop") == "" then -- the CDN-Loop header shows a request loop
+        -- $hg_loop is the CDN-Loop header for the next hop. It is empty once the request has passed through headgate five times.
+        if get("hg_loop") == "" then
             return finish_copy(conf, {}, "it leads back to the gateway")
         end
         local copy, path = build_copy(conf, r)
@@ -184,7 +189,7 @@ function _M.new(pdk)
         local length = conf.body and r.body_length() or 0 -- conf.body says whether to mirror the body; -1 means an unknown length
         -- Do not wait for the end of a stream, because its client may expect a response before it finishes the body.
         local may_be_large = length < 0 or length > READ_AHEAD
-        copy.streamed = r:streams() and may_be_large
+        copy.streamed = r:streams() and may_be_large -- r:streams() is true if the route forwards request bodies without buffering
         if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
             -- Do not mirror a body above the route's limit, because the original request will be rejected too.
@@ -202,6 +207,7 @@ function _M.new(pdk)
         start_copy(conf, r, copy)
     end
 
+    --- The hook that runs just before the request goes to its backend.
     local function send(conf, r)
         local waits = false
         for _, mirror in ipairs(conf.copies) do
@@ -242,8 +248,9 @@ function _M.new(pdk)
         end
     end
 
+    --- The hook that prepares the settings when the route is loaded.
     local function build(conf)
-        conf.write_target = template.writer(conf.target)
+        conf.write_target = template.writer(conf.target) -- write_target(buffer, r) writes the path and query of the copy
         conf.copies = conf.copies or { conf } -- treat a single mirror as a list of one
         for _, mirror in ipairs(conf.copies) do
             mirror.upstream = mirror.upstream or mirror.to.upstream
