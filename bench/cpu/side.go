@@ -15,10 +15,10 @@ import (
 
 // side is one of the two proxies in a comparison, with everything that is needed to start it.
 type side struct {
-	name    string // such as "base" or "candidate"; also used in file names
-	address string // "127.0.0.1:port"
-	site    site
-	opts    options
+	name    string       // such as "base" or "candidate"; also used in file names
+	address string       // "127.0.0.1:port"
+	site    site         // the workload: the routes that the proxy serves, and the requests that clients send
+	opts    options      // the command-line settings
 	stage   *stage.Stage // the benchmark's temporary folder and processes
 	// underCallgrind runs the proxy under callgrind, to count instructions.
 	underCallgrind bool
@@ -78,7 +78,8 @@ func (s side) startProcess(ctx context.Context, argv ...string) (*stage.Process,
 	if s.underCallgrind {
 		priority, argv = stage.NormalPriority, append(s.callgrindCommand(), argv...)
 	}
-	p, err := s.stage.StartWithPriority(ctx, priority, s.name, nil, argv...)
+	var noDetachedPIDs func() []int
+	p, err := s.stage.StartWithPriority(ctx, priority, s.name, noDetachedPIDs, argv...)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +91,8 @@ func singleProcessWorker(p *stage.Process) worker {
 	return worker{pids: func(context.Context) ([]int, error) { return []int{p.PID()}, nil }}
 }
 
-// workersAmong picks the workers from the children of an nginx master, and checks their number.
+// workersAmong picks the workers from the children of an nginx master, and checks their number. It takes both results of the call that
+// lists the children, as in s.workersAmong(netns.Children(pid)), and passes an error on.
 func (s side) workersAmong(children []int, err error) ([]int, error) {
 	if err != nil {
 		return nil, err

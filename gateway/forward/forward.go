@@ -1,7 +1,8 @@
 // Package forward computes how the kernel should forward the gateway's TCP and UDP ports ("streams") to backend endpoints ("peers").
 // It assigns the peers to the slots of a hash table, in the same way on every edge host.
 //
-// The daemon sends the result to the VIP process, which programs the kernel. This package does no I/O.
+// The daemon sends the result to the process that manages the virtual IPs (the VIP process), which programs the kernel.
+// This package does no I/O.
 package forward
 
 import (
@@ -41,7 +42,8 @@ type Service struct {
 	// Shares splits the connections among several backends or clusters by weight. Peers then includes the peers of all shares.
 	// A peer that belongs to no share gets no new clients.
 	Shares []Share `json:"shares,omitempty"`
-	// BypassedNodePorts lead to pods that are now reached directly. They get no new connections, but keep their existing UDP flows.
+	// BypassedNodePorts are former peers: NodePorts that are no longer needed, because this host now reaches the pods directly.
+	// They get no new connections, but keep their existing UDP flows.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 	// Affinity is how long a client stays with its peer after its last new connection.
 	Affinity time.Duration `json:"affinity,omitempty"`
@@ -116,6 +118,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	for _, a := range m.ServiceAddresses {
 		desired.Addresses[a.Address] = a.Interface
 	}
+	// On an allocated address, the kernel blocks every port that has no Service. So add local Services for the ports of nginx.
 	desired.openProxyPorts(m)
 	slotsByNamespace := map[string]int{}
 	for _, stream := range m.Streams {
@@ -125,7 +128,9 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		service.Restricted = stream.Sources != nil && stream.ServerName == ""
 		if service.Restricted {
 			service.Sources = disjointPrefixes(stream.Sources, ip)
-			service.Sources = service.Sources[:min(len(service.Sources), MaxSources+1)] // Keep one too many, so that Validate rejects the service.
+			// Truncate a list that is too long, but leave it one over the limit. The later validation then rejects the service, instead
+			// of accepting an incomplete list.
+			service.Sources = service.Sources[:min(len(service.Sources), MaxSources+1)]
 		}
 		// A local port needs kernel rules only to filter clients, or if its address can move between hosts.
 		// In the second case, the rules keep its connections alive during a planned move.
@@ -178,6 +183,7 @@ func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
 		}
 	}
 	slices.SortFunc(sorted, func(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) })
+	// In this order, a prefix directly precedes the prefixes that it contains, so a comparison with the last kept prefix is enough.
 	for _, p := range sorted {
 		if len(list) == 0 || !list[len(list)-1].Overlaps(p) {
 			list = append(list, p)

@@ -2,11 +2,16 @@ package plan
 
 import "headgate/gateway/luastate"
 
+// This file chooses the size of the nginx shared dict into which the daemon pushes the routing configuration (the "state"). The dict
+// has two entries for each object: a pointer maps the object's name, such as "host/shop.test", to a hash, and that hash maps to the
+// object's JSON, its body. luastate.PointerBytes and luastate.BodyBytes return the memory that such an entry takes.
+
 // MaxStateBytes limits the nginx shared dict that holds the routing configuration to 1 TiB. A larger estimate must be wrong.
 const MaxStateBytes = int64(1) << 40
 
 // estimateDictBytes estimates the dict memory that an update needs. New values (bodies) are written before the old values are dropped,
 // so both must fit. A quarter is added for fragmentation, and for old values that the proxy keeps.
+// state is the new state, d lists the bodies that it drops, and the map gives the length of each current body.
 func estimateDictBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 	sum := state.DictBytes()
 	for _, hash := range d.DeleteBodies {
@@ -38,7 +43,8 @@ func DictSizeFor(pointers map[string]string, bodies map[string]int, minBytes int
 const maxOversizeFactor = 8
 
 // desiredDictBytes returns the size that the dict should have: the current one, doubled until the state fits, and doubled once more if
-// the proxy refused a push for lack of memory. It never shrinks.
+// the proxy refused a push for lack of memory. It never shrinks. applied is what nginx holds now, desired is what it should hold, and
+// delta is their difference. StateBytes is the size of the dict.
 func desiredDictBytes(applied Applied, desired Desired, delta Delta) int64 {
 	size := max(applied.StateBytes, desired.StateBytes, luastate.SlabPageBytes)
 	need := estimateDictBytes(applied.Bodies, desired.State, delta)

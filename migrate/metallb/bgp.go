@@ -23,7 +23,9 @@ func portablePeers(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 }
 
 // convertBGP returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP.
-// It reports the settings that cannot be converted.
+// s holds MetalLB's original objects, parsed is headgate's parsed form of them, and namespace is MetalLB's namespace.
+//
+// It also adds to the migration report: addNote gives advice, and reportNotServed lists what will no longer work.
 func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
 	if len(parsed.Peering.Advertisements) == 0 {
 		return nil
@@ -105,8 +107,9 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, de
 	return out
 }
 
-// convertAdvertisement converts an advertisement, and reports whether any converted peer receives it. If none does, the unknown peer names
-// are kept, so that headgate.yaml is rejected. An empty list would announce the pool to all peers.
+// convertAdvertisement converts an advertisement, and reports whether any converted peer receives it. It removes the names of peers
+// that were not converted, unless no name would remain, because an empty list would announce the pool to all peers. In that case the
+// unknown names stay, so that headgate rejects the configuration until the user corrects it.
 func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, hasPeer bool) {
 	// A parsed advertisement has address ranges instead of a pool's name, so find the pool by its first address.
 	poolIndex := slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })

@@ -16,6 +16,8 @@ func (r *checker) checkACMEFiles(context.Context) {
 	if !settings.Enabled() {
 		return
 	}
+	// The first argument of warn and fail is the suggested fix. A permission error is only a warning, because the user who runs the
+	// check may have fewer rights than the daemon.
 	reportError := func(key string, err error) {
 		if errors.Is(err, fs.ErrPermission) {
 			r.warn("run headgate check as root, or correct the file's mode", "acme.%s: %v", key, err)
@@ -26,7 +28,8 @@ func (r *checker) checkACMEFiles(context.Context) {
 	if settings.CAFile != "" {
 		_, err := acme.ReadRoots(settings.CAFile)
 		reportError("caFile", err)
-		if daemon, ok := r.daemonAccount(); ok { // ok is true if root checks a packaged installation.
+		// Root can read every file. So if root runs this check, also test the permissions of the daemon's own user account.
+		if daemon, ok := r.daemonAccount(); ok {
 			r.checkReadable(daemon, settings.CAFile, "the root of the CA")
 		}
 	}
@@ -44,7 +47,7 @@ func (r *checker) checkACMEFiles(context.Context) {
 		if credential.path != "" {
 			_, err := dns01.ReadCredential(credential.path)
 			reportError(credential.key, err)
-			r.checkSecretFile(credential.path, "a credential")
+			r.checkSecretFile(credential.path, "a credential") // The daemon must be able to read it, and other users must not.
 		}
 	}
 }

@@ -38,7 +38,7 @@ type Observations interface {
 
 // Events returns a Kubernetes Event for each route that keeps failing, and for each Ingress or route that headgate ignores although
 // clients request its host name. Application teams read the Events, so the messages contain no text from clients, and nothing about
-// another namespace.
+// another namespace. objects are the cluster's objects, and built is the routing configuration that was built from them.
 func Events(observations Observations, built *compose.Result, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
 	failures := observations.Failures()
 	for _, summary := range failures {
@@ -52,7 +52,8 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		}
 		diagnosis := summary.Explanation + ". " + summary.Advice
 		if len(events) < maxDetailedEvents {
-			missingEndpoints := whyNoEndpoints(summary, objects) // "" if it finds no cause, such as a wrong selector
+			// Prefer a reason why the Service has no endpoints, such as a wrong selector. It is "" if none is found.
+			missingEndpoints := whyNoEndpoints(summary, objects)
 			otherCause := describeCause(summary, observations, built.Model) + ". " + summary.Advice
 			diagnosis = cmp.Or(missingEndpoints, otherCause)
 		}
@@ -64,6 +65,7 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 				summary.Failed, summary.Requests, summary.Reason, diagnosis),
 		})
 	}
+	// The remaining Events are about ignored objects whose requests get 404. Without any failures, there are no such requests.
 	// While any object is shadowed, the other controller is responsible for the Ingresses that headgate ignores.
 	if len(failures) == 0 || len(built.Shadowed) > 0 {
 		return events

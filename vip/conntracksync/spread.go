@@ -25,6 +25,11 @@ import (
 // In a conntrack.Flow, Service is the spread address, and Source is the source address after NAT. State is 0 for UDP. TCP states below
 // Established belong to the opening handshake, and higher ones to the closing. Marked flows are the flows that headgate forwards, and
 // Movable flows are the flows that another host could take over.
+//
+// The Copier holds this host's replication state, and the sender is its goroutine that watches the local conntrack table. A link is the
+// connection to another host, over which records are sent. A record is a flow with an operation: opPut adds or renews the flow's entry
+// (a "copy"), opDelete removes it, and opFIN and opClosed tell the home about the first FIN and the end of the connection. A newly
+// connected host first gets a snapshot, which has an opPut for every flow.
 
 const (
 	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
@@ -183,7 +188,7 @@ func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	op := byte(opClosed)
 	home := s.Home(f.Source.Port())
-	if f.Open() { // only half closed
+	if f.Open() { // Only one side has sent its FIN.
 		op = opFIN
 	}
 	s.broadcast() // a queued copy of this flow must be sent first
@@ -212,14 +217,15 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 // sweepSpread lists the spread flows in the conntrack table. It renews the flows for which this host has seen packets, sends all flows
 // to newly connected hosts, and reports the FINs whose events were missed.
 func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
-	if !slices.ContainsFunc(s.Edge.Addresses(), s.Spread) {
+	hasSpreadAddress := slices.ContainsFunc(s.Edge.Addresses(), s.Spread)
+	if !hasSpreadAddress {
 		return nil
 	}
 	var snapshot []byte
 	var renewed []conntrack.Flow
 	listed := map[conntrack.Key]bool{}
 	homeFlows := int64(0)
-	// Active selects the flows that have seen no FIN yet.
+	// List the flows that headgate forwards (Mark) and that have seen no FIN yet (Active).
 	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
 		if _, isPending := s.pending[f.Key]; isPending || !s.Spread(f.Service.Addr()) || !worthCopying(f) {
 			return
@@ -282,10 +288,14 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 		if e.closing || idle {
 			return false
 		}
-		if copyTimeout > wantedTimeout/2+2*sweepInterval {
+		// The copies are renewed before half of their lifetime is over, with a margin of two sweeps.
+		renewalThreshold := wantedTimeout/2 + 2*sweepInterval
+		if copyTimeout > renewalThreshold {
 			return localTimeout < min(minLocalTimeout, copyTimeout) // the copies last long enough, but the local entry may not
 		}
 	}
+	// The registry is empty after a restart, while the kernel still has the copies from other hosts. An unused copy is recognized by
+	// its timeout, which the kernel would have replaced at the first packet.
 	hasTimeoutOfCopy := localTimeout > unacknowledgedTimeout && localTimeout <= spreadLifetime
 	if !known && hasTimeoutOfCopy && s.Home(f.Source.Port()) != s.Host {
 		return false // an unused copy from before a restart, whose connection may have ended since

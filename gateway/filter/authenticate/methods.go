@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/filter/authenticate/oidc"
 )
 
-// Spec is one element of the authenticate block, as users write it. Exactly one field must be set.
+// Spec is one element of the list spec.authenticate in an EdgePolicy, as users write it, such as {jwt: {...}}.
+// Exactly one field must be set.
 type Spec struct {
 	JWT *jwt.Spec `json:"jwt" doc:"Admits requests with a signed JSON Web Token. Its claims are those of the request, and it is passed on to the backend."`
 
@@ -58,11 +59,14 @@ func methodAdapters(s *Spec, m *Method) []methodAdapter {
 }
 
 // methodAdapter lets callers handle all authentication methods uniformly, although their types differ. Its functions do nothing
-// if the element uses another method. read reports whether the element uses this method.
+// if the element uses another method.
 type methodAdapter struct {
-	name     string
-	read     func(*filter.Block) bool
-	resolve  func(*filter.Env) error
+	name string
+	// read validates the Spec, records mistakes in the Block, and fills in the Method. It reports whether the element uses this method.
+	read func(*filter.Block) bool
+	// resolve completes the Method with data from other objects, such as Secrets.
+	resolve func(*filter.Env) error
+	// describe lists the settings for display.
 	describe func() filter.Settings
 }
 
@@ -75,6 +79,7 @@ type methodConf[C any] interface {
 
 // newMethodAdapter creates the adapter of one method. For jwt, S is jwt.Spec, C is jwt.Conf, and P is *jwt.Conf.
 // field points to the method's field of a Method, which receives the parsed and later the resolved settings.
+// P and *C are the same type, but generic code must convert a *C to P in order to call its methods.
 func newMethodAdapter[S, C any, P methodConf[C]](name string, spec *S, field **C, read func(*filter.Block, *S) P) methodAdapter {
 	return methodAdapter{
 		name: name,

@@ -14,6 +14,7 @@ local lower, sub = string.lower, string.sub
 
 local _M = {}
 
+-- strcspn returns the offset of the first character of `text` that is in `rejected`. pcall ignores a clash with an earlier declaration.
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
 --- The longest string that LuaJIT hashes whole.
@@ -102,7 +103,7 @@ end
 
 --- Copy the client's headers into the head.
 -- @tparam table dropped the headers to leave out: a result of names() that includes NOT_PASSED
--- @tparam cdata headers a C array from r.header_list(true). Each element has a key and a value, both with data and len.
+-- @tparam cdata headers the client's headers as a C array, indexed from 0. Each element has a key and a value, both with data and len.
 -- @tparam number n the length of that array
 function _M.pass_on(dropped, headers, n)
     for i = 0, n - 1 do
@@ -115,9 +116,10 @@ function _M.pass_on(dropped, headers, n)
     end
 end
 
---- @treturn table the head in pieces, without the empty line at its end
+--- Take the finished head out of the buffer.
+-- @treturn table a list of strings of at most PIECE bytes: the head without the empty line at its end
 function _M.finish()
-    local pieces = new_table(8, 0)
+    local pieces = new_table(8, 0) -- preallocates 8 list slots, which is enough for about 1 KB
     for i = 1, math.ceil(#out / PIECE) do
         pieces[i] = out:get(PIECE)
     end

@@ -5,8 +5,8 @@ local mt = { __index = _M }
 
 --- Create the affinity of an upstream.
 -- @tparam table options
---   kind  this module, by which affinity.lua recognizes an affinity of the same kind
---   key   builds a request's key (hash_key.lua), or nil
+--   kind  this module's own table; the caller compares it to tell whether an existing affinity is of the same kind
+--   key   an object whose read() returns the current request's hash key, such as the value of X-User; or nil for no key
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
     return setmetatable({ kind = options.kind, key = options.key }, mt)
