@@ -11,7 +11,8 @@ import (
 )
 
 // staleDetector counts stale requests: requests that reached an endpoint although they were sent after the proxy had confirmed the
-// endpoint's removal.
+// endpoint's removal. The benchmark keeps scaling one Service up and down. With n endpoints, that Service has the addresses
+// mainEndpoints(n), so mainEndpoints(maxEndpoints) lists every address that it can ever have.
 type staleDetector struct {
 	mu        sync.Mutex           // guards the fields below
 	removedAt map[string]time.Time // when the removal of each endpoint was confirmed

@@ -12,6 +12,10 @@ import (
 	"headgate/bench/stage"
 )
 
+// This file starts Traefik and Caddy with a configuration equivalent to headgate's, so that their CPU use can be compared.
+// A side is one of the compared proxies, and its site is the workload. site.hosts, site.upstreams and site.endpoints are counts:
+// with hosts = 2, the proxy serves h0.test and h1.test. The type object is a JSON object (map[string]any).
+
 // optionalPrograms lists the proxies that headgate is only compared with if they are on the PATH.
 // Debian 12 has no package for them, or only an old version.
 func optionalPrograms() []string { return []string{"traefik", "caddy"} }
@@ -88,7 +92,7 @@ func startCaddy(ctx context.Context, target side) (worker, error) {
 	}
 	apps := object{"http": object{"servers": object{"web": server}}}
 	if id := target.site.tls; id != nil {
-		server["tls_connection_policies"] = []object{{}}
+		server["tls_connection_policies"] = []object{{}} // one empty policy turns TLS on, with the default settings
 		apps["tls"] = object{"certificates": object{"load_pem": []object{{"certificate": string(id.certificate), "key": string(id.key)}}}}
 	}
 	logs := object{"default": object{"level": "ERROR", "exclude": []string{"http.log.access"}}}
@@ -165,12 +169,14 @@ func startOnOneCore(ctx context.Context, target side, argv ...string) (worker, e
 	if err != nil {
 		return worker{}, err
 	}
-	p, err := target.stage.Start(ctx, target.name, nil, append([]string{"env", "GOGC=400", "taskset", "-c", strconv.Itoa(core)}, argv...)...)
+	command := append([]string{"env", "GOGC=400", "taskset", "-c", strconv.Itoa(core)}, argv...)
+	// The stage owns the benchmark's processes and temporary folder. nil means that the program has no detached children to kill later.
+	p, err := target.stage.Start(ctx, target.name, nil, command...)
 	if err != nil {
 		return worker{}, err
 	}
 	err = p.Await(ctx, waitTimeout, func(ctx context.Context) error {
-		return keepAliveLoad().runSteps(ctx, target, 1)
+		return keepAliveLoad().runSteps(ctx, target, 1) // try one step of the benchmark's load
 	})
 	w := singleProcessWorker(p)
 	w.accessLog = target.accessLogFile()

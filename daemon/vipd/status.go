@@ -15,8 +15,8 @@ import (
 
 // transitionCounts counts the state changes of the VIPs by VIP, new state and reason.
 type transitionCounts struct {
-	mu     sync.Mutex // guards counts
-	counts map[vipclient.Count]uint64
+	mu     sync.Mutex                 // guards counts
+	counts map[vipclient.Count]uint64 // in the keys, the field Count is always 0; list fills it in
 }
 
 func newTransitionCounts() *transitionCounts {
@@ -53,7 +53,7 @@ func (p *Process) status() vipclient.Status {
 	s.Time = now
 	s.Scheduler = p.scheduler
 	s.Routes = p.countRoutes()
-	if p.speaker != nil {
+	if p.speaker != nil { // The speaker elects and announces the VIPs. It is nil if no VIP is configured.
 		s.Flows = p.drainer.status() // the VIPs whose connections are being drained
 		s.Hook = p.floating.status() // the state of vip.hook, which moves a provider's floating IPs
 		s.Counts = p.transitionCounts.list()
@@ -81,7 +81,7 @@ func (p *Process) groupStatus() vipclient.Status {
 		Counts: []vipclient.Count{}, Degraded: []string{},
 	}
 	if p.speaker == nil { // no VIP is configured
-		s.RoutesOnly = true
+		s.RoutesOnly = true // the process only maintains the kernel's routes to pods
 		s.Status = speaker.Status{
 			Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{},
 		}
@@ -103,7 +103,8 @@ func (p *Process) groupStatus() vipclient.Status {
 func toWallClock(s *vipclient.Status, now time.Time) {
 	adjust := func(t *time.Time) {
 		if !t.IsZero() {
-			*t = now.Add(t.Sub(now))
+			age := now.Sub(*t) // measured with the monotonic clock
+			*t = now.Add(-age)
 		}
 	}
 	// Copy the slices before changing them, because other goroutines read them too.

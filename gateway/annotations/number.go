@@ -12,20 +12,21 @@ import (
 // It calls set to store a valid value in the settings S. A sign is always rejected, even in "-0".
 func Number[S any](low, high int, set func(*S, int)) func(string, *S) error {
 	return func(value string, into *S) error {
-		n, err := strconv.ParseUint(value, 10, strconv.IntSize-1)
+		const bitsWithoutSign = strconv.IntSize - 1 // so that the result fits into an int
+		n, err := strconv.ParseUint(value, 10, bitsWithoutSign)
 		switch {
-		case errors.Is(err, strconv.ErrRange): // too large: reported as a rangeError below
+		case errors.Is(err, strconv.ErrRange): // n is now the largest int; reported as a rangeError below
 		case err != nil:
 			return fmt.Errorf("%s is not a whole number; write one from %d to %d", problem.Quote(value), low, high)
 		case n >= uint64(low) && n <= uint64(high):
 			set(into, int(n))
 			return nil
 		}
-		return rangeError{value, "a whole number", strconv.Itoa(low), strconv.Itoa(high), n > uint64(high)}
+		return rangeError{value: value, kind: "a whole number", low: strconv.Itoa(low), high: strconv.Itoa(high), tooLarge: n > uint64(high)}
 	}
 }
 
-// NumberValues documents the values of Number.
+// NumberValues describes the values that Number accepts, for the documentation of an annotation.
 func NumberValues(low, high int) string {
 	return fmt.Sprintf("a whole number from %d to %d", low, high)
 }

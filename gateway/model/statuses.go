@@ -12,7 +12,7 @@ type Statuses string
 // IsErrorStatus reports whether a status can have an error page. nginx reserves 499 for clients that have left.
 func IsErrorStatus(status int) bool { return status >= 400 && status <= 599 && status != 499 }
 
-// NewStatuses makes a set.
+// NewStatuses returns the set of the listed statuses, sorted and without duplicates: {500, 404, 500} gives "404,500".
 func NewStatuses(list []int) Statuses {
 	var words []string
 	for _, status := range slices.Compact(slices.Sorted(slices.Values(list))) {

@@ -12,8 +12,11 @@ import (
 
 // virtualServer converts a VirtualServer and the VirtualServerRoutes that it delegates paths to into HTTPRoutes.
 // Problems are reported on the input field: with Close if the route must reject all requests, and otherwise with Differs or Note.
+//
+// The VirtualServer and each VirtualServerRoute get a serverRoute, which is the future HTTPRoute. Each entry of their spec.routes or
+// spec.subroutes, such as {path: /tea, action: {pass: tea}}, becomes a location, which is a future rule of that HTTPRoute.
 type virtualServer struct {
-	server
+	server    // holds the VirtualServer object (root) and the host's serverRoutes
 	listeners []framework.Listener
 }
 
@@ -27,7 +30,7 @@ func (c *converter) convertVirtualServers() {
 		for _, route := range root.Get("spec.routes").Items() {
 			// An entry either has its own action, or delegates its path to the VirtualServerRoute that its field `route` names.
 			if !route.Get("route").Exists() {
-				v.convertRoute(&rootRoute, route, route)
+				v.convertRoute(&rootRoute, route, route) // a top-level route is its own parent
 				continue
 			}
 			child := v.convertDelegation(&rootRoute, route)
@@ -51,7 +54,7 @@ func (c *converter) convertVirtualServers() {
 		if owner := c.ownerOf(root, root.Get("spec.host").Text()); owner != root {
 			root.Get("spec.host").Close(hostConflictMessage, owner)
 		}
-		v.finish()
+		v.finish() // resolves the precedence among the locations, and stores their rules in the routes added above
 	}
 	for _, child := range c.Objects(kindServerRoute) {
 		if !referenced[child] {
@@ -147,7 +150,8 @@ func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) 
 	case strings.HasPrefix(path, "~*"):
 		l.matchRegex("(?i)", rest)
 	case strings.HasPrefix(path, "~"):
-		l.matchRegex("", rest)
+		const noFlags = ""
+		l.matchRegex(noFlags, rest)
 	case strings.HasPrefix(path, "="):
 		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact(rest)}
 	default:
@@ -171,7 +175,7 @@ func (v *virtualServer) convertRoute(target *serverRoute, route, parent framewor
 		}
 		return parent.Get(key)
 	}
-	previousRank := -1
+	previousRank := -1 // the Gateway API precedence of the previous match, where the highest wins; -1 before the first match
 	for _, routeOrMatch := range append(route.Get("matches").Items(), route) {
 		l := v.newLocation(target, route)
 		conditions := routeOrMatch.Get("conditions").Items()
@@ -185,7 +189,7 @@ func (v *virtualServer) convertRoute(target *serverRoute, route, parent framewor
 		previousRank = l.precedence()
 		l.convertAction(routeOrMatch)
 		l.applyPolicies(policyRefs(v.root.Get("spec.policies")), policyRefs(inherited("policies")))
-		// the default comes from the controller's ConfigMap
+		// If the object has no snippet, orDefault takes the entry with the given key from the controller's ConfigMap.
 		l.convertSnippet(v.orDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
 		l.convertSnippet(v.orDefault(inherited("location-snippets"), "location-snippets"))
 		target.locations = append(target.locations, l)
@@ -194,7 +198,8 @@ func (v *virtualServer) convertRoute(target *serverRoute, route, parent framewor
 
 func policyRefs(field framework.Field) (refs []policyRef) {
 	for _, item := range field.Items() {
-		refs = append(refs, policyRef{item, cmp.Or(item.Get("namespace").Text(), field.Object().Namespace), item.Get("name").Text()})
+		namespace := cmp.Or(item.Get("namespace").Text(), field.Object().Namespace)
+		refs = append(refs, policyRef{field: item, namespace: namespace, name: item.Get("name").Text()})
 	}
 	return refs
 }
@@ -221,6 +226,7 @@ func (c *converter) listenerPort(name framework.Field) int {
 func (c *converter) convertTransportServer(object *framework.Object) {
 	spec := object.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
+	// The route depends on the raw nginx snippets in the controller's ConfigMap (From), and fails closed if there are any.
 	route := &framework.Route{Source: object, Kind: "TLSRoute", From: c.globalSnippets(object)}
 	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(object)}
 	if host := spec.Get("host").Text(); host != "" {

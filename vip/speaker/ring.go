@@ -49,11 +49,13 @@ const silentHolderGrace = 10 * time.Second
 func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
-		// A host that is no longer alive may still drain connections for KeepFlows, the configured draining time.
+		// A host that is no longer alive may still drain connections for the configured draining time.
 		mayHaveConnections := peer.alive || now.Sub(peer.aliveChangedAt) < m.KeepFlows
 		if peer.lacksRingSupport && mayHaveConnections {
 			return nil
 		}
+		// Each host publishes a message with one entry per VIP. The entry's Claim is that host's state for the VIP, such as claimActive
+		// for the owner. During a handover, OfferedTo is the ID of the intended successor, and otherwise it is 0.
 		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
 		draining = draining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
@@ -95,7 +97,7 @@ func (m *member) isDraining(peerEntry *entry) bool {
 	return m.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == m.id
 }
 
-// updateRing calls Config.OnHoldersChange if the holders of a VIP have changed.
+// updateRing calls Config.OnHoldersChange if the holders of a VIP have changed. The callback sets up the forwarding.
 func (m *machine) updateRing(vip *vipState, now time.Time) {
 	// There is no ring if draining is turned off, and BGP VIPs use a tunnel instead. During the start-up wait, the list may be incomplete.
 	hasRing := m.KeepFlows != 0 && !vip.Mode.BGP()

@@ -1,6 +1,14 @@
 --- The methods of `r`, the request object that the hooks of filters receive. docs/internals/pdk.md is the full reference.
--- r.stamp identifies the configuration version for lookups. r.explaining is true for the test requests of `headgate explain`.
--- r.phase (route/guarded.lua) and r.runner (route/filters.lua) are private.
+-- For example, a filter that admits only some client IPs can write:
+--   if not r:client_in(list_name) then return r:answer(403, "forbidden") end
+--
+-- The methods use these fields of a request. `deps` is described at _M.metatable below.
+--   host, route  the host and the route that the request has matched. route.plan holds the hooks of the route's filters.
+--   get          reads an nginx variable: r.get("host") returns $host
+--   stamp        identifies the configuration version for lookups
+--   explaining   true for the test requests of `headgate explain`
+--   phase        private: the routing phase's functions that send error responses and record notes (route/guarded.lua)
+--   runner       private: runs the filters, and decides which restarts and calls they may make (route/filters.lua)
 local list_contains = require("headgate.http.address_list").admits
 local auth_reason = require "headgate.pdk.auth_reason"
 local exceptions = require "headgate.pdk.exceptions"
@@ -95,17 +103,19 @@ local function add_read_methods(request, deps)
     function request:exempt(entry)
         if not entry.except then
             return false
-        elseif not self.step then -- route/access.lua has not decided yet
+        elseif not self.step then -- No access check (step) has started yet, so search the list now.
             return exceptions.find(entry, self) ~= nil
         end
+        -- Before it starts the checks, route/access.lua stores the matching exceptions in self.exemptions, by policy.
         return self.exemptions ~= nil and self.exemptions[entry.policy] ~= nil
     end
 
     --- Return the client's claims for a policy. The authenticate filter stores them in the request, under the name of its policy.
     function request:claims_of(entry)
-        -- A policy may use the claims that another policy has verified. route.claims_from maps the first name to the second.
-        local from = self.route.claims_from
-        return from and self[from[entry.policy]]
+        -- A policy may use the claims that another policy has verified. With claims_from = { ["shop/admins"] = "shop/login" },
+        -- the policy "shop/admins" reads self["shop/login"].
+        local verifier_by_policy = self.route.claims_from
+        return verifier_by_policy and self[verifier_by_policy[entry.policy]]
     end
 
     -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed.
@@ -148,9 +158,9 @@ local function add_read_methods(request, deps)
     function request:routes_with_paths(filter)
         local routes = {}
         for _, host in ipairs((self:hosts())) do
-            local own = host["own " .. filter] -- see route/own_paths.lua
-            if own then
-                table.move(own.routes, 1, #own.routes, #routes + 1, routes)
+            local filter_paths = host["own " .. filter] -- route/own_paths.lua indexes them under keys such as "own authenticate"
+            if filter_paths then
+                table.move(filter_paths.routes, 1, #filter_paths.routes, #routes + 1, routes) -- append them to routes
             end
         end
         return self.runner.prepared(self.host, routes) -- builds their filters, and drops the routes for which that fails
@@ -220,7 +230,7 @@ local function add_modify_methods(request, deps)
     end
 
     --- Call change() after all response header hooks, so that no filter can undo it. It is called at once if no such hooks will run,
-    -- which is the case for early filters and for paths that a filter serves itself.
+    -- which is the case if all filters of the route run in the routing phase (plan.early), and for paths that a filter serves itself.
     function request:after_filters(change)
         local plan = self.route.plan
         if not plan or plan.early then
@@ -232,7 +242,7 @@ local function add_modify_methods(request, deps)
 
     -- Suppress the default Strict-Transport-Security header, because the filter has set its own.
     function request:replace_hsts()
-        if self.get("headgate_secure") == "1" then
+        if self.get("headgate_secure") == "1" then -- nginx.conf adds the default header only while this variable is "1"
             ngx.var.headgate_secure = ""
         end
     end
@@ -284,7 +294,8 @@ local function add_response_methods(request, deps)
         end
     end
 
-    -- Route the request again with a new path. `carried` becomes r.carried there. Return false if access control forbids the restart.
+    -- Route the request again with a new path. `carried` is any data that the filter wants to keep, and the restarted request
+    -- has it as r.carried. Return false if access control forbids the restart.
     function request:restart(path, carried)
         if not self.runner.leave(self, carried) then
             return false

@@ -11,12 +11,13 @@ local _M = { UNKNOWN_KEY = "the key of the token is unknown" }
 
 -- Rejecting a bad signature takes up to 1.3 ms, and the result is never cached. So each client IP may send only 10 bad signatures per
 -- second, with a burst of 50.
-local FAILURE_LIMIT = rate.bucket(10, 1, 50)
+local FAILURES_PER_PERIOD, PERIOD_SECONDS, FAILURE_BURST = 10, 1, 50
+local FAILURE_LIMIT = rate.bucket(FAILURES_PER_PERIOD, PERIOD_SECONDS, FAILURE_BURST)
 
 -- Add the field `usable` to a provider: the list of its parsed signing keys.
-local function parse_provider(pushed)
-    pushed.usable = keys.pushed(pushed.keys)
-    return pushed
+local function parse_provider(provider)
+    provider.usable = keys.pushed(provider.keys) -- parses keys in the format in which the daemon pushes them
+    return provider
 end
 
 --- Build an HTTP request for an endpoint of a provider. self.call describes the options.
@@ -94,11 +95,11 @@ function _M.new(pdk)
         -- client controls a whole /64.
         local client = "jwt " .. store.namespace .. " " .. provider.keysID
             .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
+        -- Test the limit by counting a failure and then taking it back. Real failures are counted below.
         local within_limit = count_failure(store, client)
         if not within_limit then
             return "too many invalid tokens came from this address", 429
         end
-        -- That call only tested the limit, so undo it. Real failures are counted below.
         rate.give_back(store, client, FAILURE_LIMIT)
         local key_list = key_cache.current(provider, r)
         local valid, tried = verify_with_keys(parsed, key_list)
@@ -115,7 +116,7 @@ function _M.new(pdk)
             local renewed = key_cache.renewed(provider, r)
             if renewed ~= key_list and verify_with_keys(parsed, renewed) then
                 return
-            elseif not renewed[1] then
+            elseif not renewed[1] then -- the list is empty
                 return "the keys of the issuer are not known yet", 503
             elseif tried == 0 then
                 count_failure(store, client)
@@ -126,6 +127,7 @@ function _M.new(pdk)
     end
 
     --- Verify a token. This function may yield. It checks the claims before the signature, because that is much cheaper.
+    -- @tparam string text the encoded JWT
     -- @tparam table|nil audiences the token must name one audience of this list
     -- @tparam table conf
     --   failures: the store that counts invalid tokens
@@ -151,10 +153,11 @@ function _M.new(pdk)
     -- @tparam table options method, and optionally body, timeout (in seconds) and headers (with lower-case names)
     -- @return the response with status, headers and body; or nil and an error
     function self.call(endpoint, r, options)
-        local upstream, request = build_request(endpoint, r, options)
+        local upstream, request_or_error = build_request(endpoint, r, options)
         if not upstream then
-            return nil, request -- `request` holds the error message in this case
+            return nil, request_or_error
         end
+        local request = request_or_error
         local response, err = pdk.call(upstream, request)
         r:refresh() -- pick up any configuration that was pushed during the wait
         -- pdk.call returns a response without a body if it could not read the whole body.

@@ -38,7 +38,8 @@ local function escape_for_url(value, name)
     return encode(value, "[%c #&;?]") -- only the characters that would change the URL's structure
 end
 
--- Vouch Proxy sends the three VOUCH_HEADERS with a 401, and its sign-in URL uses them as variables. Return a reader for the i-th.
+-- Vouch Proxy sends the three VOUCH_HEADERS with a 401, and its sign-in URL uses them as variables. Return a function that reads
+-- the i-th of them from r.auth, where the filter's handler stores the result of check().
 local function vouch_reader(i)
     return function(r) return r.auth and r.auth.vouch and r.auth.vouch[i] end
 end
@@ -65,20 +66,24 @@ local function needed_headers(conf)
             names[dashed] = true
         end
     end
-    return http.wanted(ALWAYS_READ, names, conf.cache and cache.READS)
+    local read_by_cache = conf.cache and cache.READS
+    return http.wanted(ALWAYS_READ, names, read_by_cache) -- merges the sets
 end
 
 --- Compile the settings in place.
--- @tparam table|nil verified the target (call.Target in Go) through which the server is called if its certificate must be verified
-function _M.build(conf, verified)
-    conf.through = verified
+-- @tparam table|nil verified_target set if the server's TLS certificate must be verified. The subrequest then goes through nginx,
+-- which makes the TLS connection to this target (call.Target in Go).
+function _M.build(conf, verified_target)
+    conf.through = verified_target
+    -- write_target(buffer, r) appends the URL's path and query to a buffer, with the variables of request r filled in.
     conf.write_target = template.writer(conf.target, escape_for_url, ENCODED)
     if not conf.relays then -- a relayed rejection needs all headers
         conf.wanted = needed_headers(conf) -- the response headers to parse
     end
     conf.fill_sign_in = conf.signIn and template.compile(conf.signIn, VOUCH_VARIABLES, escape_for_url)
     conf.write_key = conf.cache and cache.key_writer(conf.cache, conf.write_target)
-    conf.sent = subrequest.prepare(conf.headers, not conf.upstream) -- the compiled headers of the subrequest
+    local is_own_route = not conf.upstream
+    conf.subrequest_headers = subrequest.prepare(conf.headers, is_own_route)
     local keepalive = conf.keepalive -- { pool size, requests per connection, idle milliseconds }
     conf.pool = keepalive and { size = keepalive[1], requests = keepalive[2], seconds = keepalive[3] / 1000 }
     -- `dashed` has the names of `copied` in lower case, with "-" for "_".
@@ -88,7 +93,8 @@ function _M.build(conf, verified)
     end
 end
 
---- Reduce the server's response to a result that can be cached as JSON.
+--- Reduce the server's response to a result that can be cached as JSON. response.headers maps lower-case names to lists of values.
+-- For example, with conf.copied = { "X-User" }, a 204 with "X-User: ann" gives { status = 200, copied = { "ann" } }.
 local function result_of(conf, response)
     local headers = response.headers
     local result = { status = response.status, cookies = headers["set-cookie"] }
@@ -136,7 +142,7 @@ function _M.new(pdk)
             target = conf.upstream and scratch or scratch:get(), -- a route lookup needs a real string
             tls = conf.tls and not conf.through, -- with `through`, nginx makes the verified TLS connection
             through = conf.through,
-            host = conf.sent.host and conf.sent.host(r) or name, -- a configured Host header wins
+            host = conf.subrequest_headers.host and conf.subrequest_headers.host(r) or name, -- a configured Host header wins
             head = false, -- the request line and headers, which call_server fills in
             timeout = conf.timeoutMs / 1000,
             keepalive = conf.pool,
@@ -160,11 +166,12 @@ function _M.new(pdk)
         if get("hg_loop") == "" then -- $hg_loop is empty if CDN-Loop shows that the request is in a loop
             return nil, "it leads back to a path that needs authentication"
         end
-        local upstream, request = locate(conf, r)
+        local upstream, request_or_error = locate(conf, r)
         if not upstream then
-            return nil, request -- `request` holds the error message in this case
+            return nil, request_or_error
         end
-        request.head = subrequest.head(conf.sent, request, r)
+        local request = request_or_error
+        request.head = subrequest.head(conf.subrequest_headers, request, r)
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response, err = pdk.call(upstream, request)
         local status = response and response.status or 0

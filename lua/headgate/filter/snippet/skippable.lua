@@ -20,6 +20,7 @@ local function may_rewrite(scope, path, matches)
     return scope.target ~= nil -- proxy_pass with a path also changes the path
 end
 
+--- Report whether the authentication subrequest may skip the snippet.
 -- @tparam table conf the snippet of the authentication server's route. conf.restricts means that it can reject requests, and
 -- conf.everywhere that it can do so outside of a location block.
 -- @tparam table|nil client_snippet the snippet that the client's own request `r` has already passed
@@ -33,14 +34,14 @@ return function(conf, client_snippet, path, r)
         regex_error = regex_error or err
         return from or err
     end
-    local program = conf.program
+    local program = conf.program -- the parsed snippet: its blocks (scopes), each with a list of directives (actions)
     local next_location = scopes.locations(conf, path, matches)
     local location = next_location() -- the best matching location block, if any
     -- program.server is the snippet's server block, and program.paths is the block for the Ingress's own paths.
     if may_rewrite(program.server, path, matches) or may_rewrite(program.paths, path, matches) then
         return false
     end
-    -- A matching location must do nothing but pass the request on: it may not reject it, lack proxy_pass, or rewrite it.
+    -- A matching location must do nothing but pass the request on: it must have proxy_pass, and neither reject nor rewrite.
     if location then
         if conf.restricts or not location.proxies or may_rewrite(location, path, matches) then
             return false
