@@ -61,7 +61,8 @@ func (v VIP) WithoutControlPlane() VIP {
 	return v
 }
 
-// IsControlPlane reports whether g, one of the groups that v.All returns, is the control plane's VIP.
+// IsControlPlane reports whether g, one of the groups of addresses that fail over together, is the control plane's VIP.
+// v is the "vip" section of headgate.yaml.
 func (v VIP) IsControlPlane(g VIPGroup) bool {
 	return v.ControlPlane.Enabled() && slices.Contains(g.Addresses, v.ControlPlane.Address)
 }
@@ -119,7 +120,7 @@ func (g Gossip) hasMember(a netip.Addr) bool {
 func memberAddress(member string) netip.Addr {
 	host, _, err := net.SplitHostPort(member)
 	if err != nil {
-		host = strings.Trim(member, "[]")
+		host = strings.Trim(member, "[]") // The entry has no port. An IPv6 address may still be in brackets.
 	}
 	address, _ := netip.ParseAddr(host)
 	return address

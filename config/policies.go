@@ -23,6 +23,8 @@ func (checker *checker) validatePolicies(list []DefaultPolicy) {
 	checker.validatePolicyList("policies", list)
 }
 
+// validatePolicyList validates the top-level list of policies, or the list of an ingress class. listKey is the list's path in
+// headgate.yaml, for error messages. The last argument of each check tells the user what kind of value is expected.
 func (checker *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)

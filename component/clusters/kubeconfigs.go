@@ -11,7 +11,7 @@ import (
 
 // This file detects kubeconfigs that work, but point to the wrong Kubernetes cluster. That happens easily, because `headgate
 // bootstrap` uses kubectl's current context. A member is one of the configured clusters, and the home is the cluster that defines the
-// routes.
+// routes. A member's field endpoints holds what was last read from its cluster: the objects, and the hash of the API server's URL.
 
 // ownerOf returns the name of the cluster whose kubeconfig has this absolute path, or "".
 func (s *state) ownerOf(kubeconfig string) string {
@@ -32,9 +32,12 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	s := m.state.Load()
 	digest := digestOfServer(server)
 	own := s.members[s.ownerOf(path)]
-	// Accept the file if it belongs to no member, or if its API server is unchanged or was not known before.
-	if own == nil || slices.Contains([]string{"", digest}, own.endpoints.Load().ServerDigest) {
-		return nil
+	if own == nil {
+		return nil // The file belongs to no member.
+	}
+	previousDigest := own.endpoints.Load().ServerDigest
+	if previousDigest == "" || previousDigest == digest {
+		return nil // The API server was not known before, or is unchanged.
 	}
 	for name, other := range s.members {
 		if other.endpoints.Load().ServerDigest == digest {
@@ -45,8 +48,9 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	return nil
 }
 
-// duplicateOf reports whether a member is really the home, or a cluster that was added before it. It returns that cluster's name, or
-// "". Such a member looks healthy, but a migration to it would end in an outage when the "old" cluster is deleted.
+// duplicateOf detects that one cluster is configured under two names. If candidate is the same cluster as the home, or as a member that
+// was added earlier, it returns that other name. Otherwise it returns "".
+// A duplicate looks healthy, but a migration to it would end in an outage when the "old" cluster is deleted.
 func (s *state) duplicateOf(candidate *member, home string, homeObjects *snapshot.Snapshot) string {
 	objects := candidate.endpoints.Load().Objects
 	if sameCluster(objects, homeObjects) {

@@ -10,11 +10,19 @@ import (
 	"headgate/gateway/model"
 )
 
+// The gateway that is being migrated may listen on a port that the edge hosts (the machines that run headgate) need themselves, such
+// as port 22 for SSH. An HTTP, HTTPS or TLS listener on such a reserved port is dropped. For other conflicts, such as a TCP listener on
+// port 22, the Gateway needs an IP address of its own.
+//
+// A run is the state of the whole migration. A Conversion embeds it, and holds the converted routes and Gateways of one product.
+// On a field of an input object, Differs adds a warning to the migration report, and Note adds a remark.
+
 // schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP, which the kernel forwards.
 func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
-	return map[gatewayv1.ProtocolType]model.Scheme{
+	schemes := map[gatewayv1.ProtocolType]model.Scheme{
 		gatewayv1.HTTPProtocolType: model.HTTP, gatewayv1.HTTPSProtocolType: model.HTTPS, gatewayv1.TLSProtocolType: model.HTTPS,
-	}[protocol]
+	}
+	return schemes[protocol]
 }
 
 // reservedBy returns the setting of headgate.yaml that reserves a port for the edge hosts, such as that for SSH, or "".
@@ -47,9 +55,10 @@ func (c *Conversion) dropRefusedListeners() {
 			}
 			return why != ""
 		}
-		// r.On lists the listeners that would be generated for the route. A copied route has r.Parents instead, with the Gateway of each
-		// parent in r.Gateways.
+		// A route that was converted from the product's own resources lists the listeners that must be generated for it.
 		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return reportIfRefused(l.Port, l.Protocol) })
+		// A route that was copied from a Gateway API route has parentRefs instead. r.Gateways[i] is the Gateway of r.Parents[i].
+		// Iterate backwards, so that a deletion does not shift the remaining indexes.
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
 			// Find the parent's listeners that can serve this kind of route, and drop the parent if all of them are refused.
 			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
@@ -100,7 +109,7 @@ func Attaches(ref gatewayv1.ParentReference, l gatewayv1.Listener) bool {
 // whyOwnAddress explains why a Gateway or ListenerSet needs its own address, or returns "". It does if the edge hosts use one of its
 // ports for something else.
 func (r *run) whyOwnAddress(m *Manifest) string {
-	spec := Field{value: m.Body["spec"]}
+	spec := Field{value: m.Body["spec"]} // The Field only serves to navigate the untyped manifest.
 	for _, f := range spec.Key("listeners").Items() {
 		port := f.Key("port").Int()
 		protocol := gatewayv1.ProtocolType(f.Key("protocol").Text())

@@ -13,7 +13,9 @@ import (
 	"headgate/migrate/report"
 )
 
-// Route is a converter's description of a route. The framework writes it as one or more Gateway API routes.
+// Route is a converter's description of a route. A converter translates the objects of another gateway product, such as Traefik,
+// and adds its results to a Conversion. The framework then writes each Route as one or more Gateway API routes.
+// If the input already has Gateway API routes, the framework turns them into Routes itself. These are called "copied" routes.
 //
 // Routes, rules and Gateways list in From the input fields that they were made from. That decides what a finding of the migration
 // report affects. For example, if a middleware cannot be converted, only the rules that list it in From, or in the fields of one of
@@ -34,7 +36,7 @@ type Route struct {
 	Annotations map[string]string
 	// Installation is the deployment of the old gateway that serves the route. It may be nil for a copied Gateway API route.
 	Installation *Installation
-	// Parents and Gateways are parallel lists. Initially they are set only for a copied Gateway API route.
+	// Parents are the route's parentRefs, and Gateways[i] is the Gateway of Parents[i]. Initially, only a copied route has them.
 	Parents  []gatewayv1.ParentReference
 	Gateways []*Gateway
 
@@ -83,7 +85,7 @@ type Listener struct {
 	Gateway string
 }
 
-// IsHTTPS reports whether it speaks HTTP over TLS.
+// IsHTTPS reports whether the listener speaks HTTP over TLS.
 func (l Listener) IsHTTPS() bool { return l.Protocol == gatewayv1.HTTPSProtocolType }
 
 // HTTP returns a listener for HTTP on port 80.
@@ -120,10 +122,11 @@ func (c *Conversion) Policy(from Field, name string, spec Map) *Policy {
 // PolicyIn makes an EdgePolicy in another namespace.
 func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Map) *Policy {
 	namespace = cmp.Or(namespace, c.options.Gateway.Namespace)
-	checkNetworks(from, spec)
+	checkNetworks(from, spec) // If an IP range is malformed, this reports it and makes spec deny all clients.
 	if limits, has := spec["limits"].([]Map); has {
-		spec["limits"] = validLimits(from, limits)
+		spec["limits"] = validLimits(from, limits) // clamps the rate limits to the supported range
 	}
+	// Reuse an equal policy. The specs are compared as compact JSON.
 	at := slices.IndexFunc(c.policies, func(p *Policy) bool {
 		return p.Namespace == namespace && p.Name == name && report.Compact(p.Spec) == report.Compact(spec)
 	})
@@ -174,7 +177,7 @@ func pathMatch(kind gatewayv1.PathMatchType, value string) gatewayv1.HTTPRouteMa
 	return gatewayv1.HTTPRouteMatch{Path: &gatewayv1.HTTPPathMatch{Type: &kind, Value: &value}}
 }
 
-// Prefix matches whole elements of a path.
+// Prefix returns a match for whole path segments: "/api" matches "/api/v1", but not "/apis".
 func Prefix(path string) gatewayv1.HTTPRouteMatch {
 	return pathMatch(gatewayv1.PathMatchPathPrefix, path)
 }
@@ -195,7 +198,7 @@ func ToHTTPS(status int) gatewayv1.HTTPRouteFilter {
 	}
 }
 
-// Duration writes a time as Gateway API wants it: in whole units, of at most five digits each.
+// Duration formats d for Gateway API, which allows only whole numbers of at most five digits per unit. 1.5 s becomes "1s500ms".
 func Duration(d time.Duration) *gatewayv1.Duration {
 	text := ""
 	d = min(d, 99999*time.Hour)
@@ -209,14 +212,14 @@ func Duration(d time.Duration) *gatewayv1.Duration {
 	return new(gatewayv1.Duration(cmp.Or(text, "0s")))
 }
 
-// ensureFilter returns the rule's filter with the same type as empty. If there is none, it adds empty.
-func (r *Rule) ensureFilter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter {
-	if at := slices.IndexFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == empty.Type }); at >= 0 {
+// ensureFilter returns the rule's existing filter of newFilter's type. If there is none, it adds and returns newFilter.
+func (r *Rule) ensureFilter(newFilter gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter {
+	if at := slices.IndexFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == newFilter.Type }); at >= 0 {
 		return r.Filters[at]
 	}
 	// Clip makes append copy the list, which other rules may share.
-	r.Filters = append(slices.Clip(r.Filters), empty)
-	return empty
+	r.Filters = append(slices.Clip(r.Filters), newFilter)
+	return newFilter
 }
 
 // RequestHeaders returns the rule's RequestHeaderModifier, and adds one if needed.

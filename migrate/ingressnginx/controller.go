@@ -93,12 +93,14 @@ func commandLine(c corev1.Container) []string {
 			continue
 		}
 		script := strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(word) // joins continued lines, and drops quotes
+		// In the replacement, "$$" is a literal dollar sign, and "$1" is the variable's name.
 		script = shellVariable.ReplaceAllString(script, "$$($1)")
 		words = append(words, strings.Fields(script)...)
 	}
 	return words
 }
 
+// shellVariable matches $NAME and ${NAME}, and captures NAME.
 var shellVariable = regexp.MustCompile(`\$\{?(\w+)\}?`)
 
 // environment returns the container's environment variables whose values follow from the manifest alone. Variables that come from
@@ -112,7 +114,7 @@ func environment(c corev1.Container, namespace string) map[string]string {
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			env[v.Name] = namespace
 		default:
-			delete(env, v.Name)
+			delete(env, v.Name) // The unknown value overrides any earlier definition.
 		}
 	}
 	return env
@@ -199,7 +201,9 @@ func (in *Input) listControllers() string {
 
 // selectControllers returns the controller with the given [kind/]namespace/name, or all controllers if name is empty.
 func (in *Input) selectControllers(name string) ([]*controller, error) {
-	slices.SortFunc(in.controllers, func(a, b *controller) int { return Ref{a.kind, a.Key}.compare(Ref{b.kind, b.Key}) })
+	slices.SortFunc(in.controllers, func(a, b *controller) int {
+		return Ref{Kind: a.kind, Key: a.Key}.compare(Ref{Kind: b.kind, Key: b.Key})
+	})
 	var matches []*controller
 	for _, c := range in.controllers {
 		full := strings.ToLower(c.kind) + "/" + c.Key.String()
@@ -217,6 +221,7 @@ func (in *Input) selectControllers(name string) ([]*controller, error) {
 	}
 	text := "found no Deployment or DaemonSet that runs /" + controllerBinary +
 		"; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
+	// Append the problems from reading the input, because they may explain why no controller was found.
 	for _, f := range slices.Concat(in.findings, in.faultFindings()) {
 		text += "\n  " + report.Printable(f.Subject+": "+f.Message)
 	}
@@ -238,7 +243,8 @@ func (m *migration) reviewPod() {
 		}
 	}
 	for _, c := range m.input.controllers {
-		if c != m.controller && m.class == nil { // m.class is only set if all controllers are migrated together
+		migratesAllControllers := m.class != nil // Only such a migration sets m.class.
+		if c != m.controller && !migratesAllControllers {
 			m.addFinding(Alike, c.String(), fmt.Sprintf(
 				"this controller, of class %q, stays as it is; leave out --controller to move all of them together", c.class()))
 		}

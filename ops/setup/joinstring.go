@@ -28,8 +28,8 @@ type Join struct {
 	Groups    []config.VIPGroup
 	// GossipPort and VIPPort are the ports of the settings gossip.listen and vip.listen.
 	GossipPort, VIPPort uint16
-	MTU                 int // gossip.mtu, in bytes
-	DirectReturn        bool
+	MTU                 int  // gossip.mtu, in bytes
+	DirectReturn        bool // loadBalancer.directReturn: pods respond to clients without passing through the edge host
 	Secret              gossip.Secret
 	BGP                 config.BGP
 	ControlPlane        *config.ControlPlane // nil unless the hosts balance the Kubernetes API servers
@@ -76,7 +76,7 @@ func (j Join) Reveal() string {
 		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: bgpForJoinString(j.BGP), ControlPlane: j.ControlPlane,
 	}
 	for _, g := range j.Groups {
-		p.Groups = append(p.Groups, payloadVIPGroup{g.Name, g.Addresses})
+		p.Groups = append(p.Groups, payloadVIPGroup{Name: g.Name, Addresses: g.Addresses})
 	}
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -118,7 +118,7 @@ func parseJoin(text string) (Join, error) {
 	}
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) {
-			return -1
+			return -1 // drops the character
 		}
 		return r
 	}, text)

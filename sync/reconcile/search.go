@@ -22,6 +22,14 @@ import (
 // The search bisects the profiles, which takes several runs of nginx -t per faulty profile. It runs in the background, so that
 // endpoint updates continue. Until it ends, nginx.conf gets no untested profile, and virtual hosts that need one keep their previous
 // version.
+//
+// The search belongs to the Loop, which keeps nginx in line with the Kubernetes objects. In the Loop's methods below:
+//   - m is the desired routing model, and fullConf is the nginx.conf with all of its profiles.
+//   - l.applied describes what nginx runs now.
+//   - A plan.Plan says why a reload is needed (Reload), and how large nginx's shared dict must be (StateBytes).
+//   - A layout holds the options for rendering nginx.conf. Its Keep fields add profiles and features that the rendered model does not
+//     use. Rendering a model without hosts is therefore a way to choose the profiles.
+//   - Identities (TLS settings for backends) and FastCGI are settings that profiles refer to.
 type profileSearch struct {
 	generation string        // ID of the rejected nginx.conf
 	reasons    []plan.Reason // why the reload was needed
@@ -87,6 +95,7 @@ func (l *Loop) finishSearch(result searchResult) {
 	s := l.search
 	l.search = nil
 	s.cancel()
+	// errRebuild means success: the cause was found, and the next build leaves it out.
 	if err := l.rejectFaulty(result, s.confErr); !errors.Is(err, errRebuild) {
 		l.giveUp(s.generation, s.reasons, err)
 	}
@@ -96,7 +105,7 @@ func (l *Loop) finishSearch(result searchResult) {
 	for _, id := range result.validServers {
 		l.validProfiles[id] = true // this set holds the IDs of TLS servers too
 	}
-	l.debounce.noteChange(time.Now())
+	l.debounce.noteChange(time.Now()) // schedules the build
 }
 
 // searchSynchronously runs a search that blocks the loop. It is used if no nginx is running that would need updates meanwhile.
@@ -159,7 +168,7 @@ func (l *Loop) newProfileTester(
 	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
 ) func([]model.Profile) error {
 	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: fullConf.Identities, FastCGI: fullConf.FastCGI}
-	layout := l.layout(nil)
+	layout := l.layout(nil) // Each test sets its own profiles.
 	proxy := l.cfg.Proxy
 	return func(profiles []model.Profile) error {
 		layout.KeepProfiles = profiles
@@ -198,7 +207,7 @@ func searchProfiles(suspects, others []model.Profile, test func([]model.Profile)
 
 // bisectProfiles returns the profiles that nginx rejects individually.
 func bisectProfiles(profiles []model.Profile, test func([]model.Profile) error) (found []faultyProfile, err error) {
-	err = bisect(profiles, test, func(p model.Profile, why string) { found = append(found, faultyProfile{p, why}) })
+	err = bisect(profiles, test, func(p model.Profile, why string) { found = append(found, faultyProfile{profile: p, reason: why}) })
 	return found, err
 }
 
@@ -209,7 +218,7 @@ func bisect[T any](parts []T, test func([]T) error, onFaulty func(part T, why st
 	}
 	var confErr *nginxproc.ConfError
 	if err := test(parts); !errors.As(err, &confErr) {
-		return err
+		return err // nil if all these parts are valid
 	}
 	if len(parts) == 1 {
 		onFaulty(parts[0], strings.TrimSpace(confErr.Message))
@@ -239,7 +248,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	layout.KeepIdentities = slices.Concat(running.Identities, fullConf.Identities)
 	layout.KeepFastCGI = slices.Concat(running.FastCGI, fullConf.FastCGI)
 	layout.KeepLogPhase = running.LogPhase || m.LogPhase()
-	layout.KeepLimited = running.Limited || fullConf.Limited
+	layout.KeepLimited = running.Limited || fullConf.Limited // the locations for concurrency limits
 	layout.KeepPassthrough = running.Passthrough || fullConf.Passthrough
 	// Add the new profiles that have been validated.
 	for _, profile := range fullConf.ProfileList {
@@ -247,6 +256,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
+	// Likewise, a hostname gets its new client CAs and ciphers only if nginx is known to accept them.
 	hostTLS := l.hostTLSDuringSearch(m.HostTLS)
 	// If neither profiles nor TLS settings would change, only the other reasons justify a reload.
 	if len(layout.KeepProfiles) == len(running.ProfileList) && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
@@ -260,6 +270,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	if err != nil {
 		return err
 	}
+	// Back off if this very configuration has failed recently.
 	if err := l.failedReload.recentError(config.Generation); err != nil {
 		return err
 	}
@@ -283,8 +294,9 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
+	// Postpone copies the model. In the copy, a route whose profile is missing keeps its previous profile, or else responds with 503.
 	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
-	// Postpone has removed the new profiles from all hosts. Undo that for the unprotected hosts, which freezeWaitingHosts handles.
+	// Undo that for the unprotected hosts, which freezeWaitingHosts handles.
 	for i, h := range m.Hosts {
 		if h.Listener == "" && !slices.ContainsFunc(h.Routes, restrictsAccess) { // only the hosts of Gateways have a Listener
 			next.Hosts[i] = h
@@ -309,8 +321,8 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
-	// Start with all of nginx's objects that others can refer to, and strike out those that are still desired. Keep marks an object that
-	// nginx leaves unchanged.
+	// Find the removed objects that a frozen host may need. Start with all objects in nginx. Drop those that refer to other objects, such
+	// as hosts, and then those that are still desired. The flag Keep makes nginx leave an object unchanged.
 	removedDeps := maps.Clone(l.applied.Pointers)
 	maps.DeleteFunc(removedDeps, func(pointer, _ string) bool { return luastate.HasReferences(pointer) })
 	objects := desired.Objects()

@@ -1,26 +1,34 @@
 --- Records the decisions of access policies in the metrics and logs: which user was allowed, and why a request was rejected.
 -- Filters use it as pdk.verdicts. The access log reads the results from $headgate_user and $headgate_refusal.
+--
+-- `r` is the request object that filters receive: r.get reads an nginx variable, and r.phase.set writes one.
+-- `policy` is the name of an EdgePolicy.
 local _M = {}
 
 local WEAK_VALUES = { __mode = "v" }
 -- A worker logs at most one refusal of a policy in this time, so that no client floods the journal.
 local LOG_SECONDS = 1
+local MAX_REQUEST_ID_BYTES = 64
 
 --- A client can choose the ID of its request, so only a short and harmless form of it is logged.
 local function request_id(r)
-    return ((r.get("headgate_request_id") or ""):sub(1, 64):gsub("[^%w._-]", "?"))
+    local id = r.get("headgate_request_id") or ""
+    local sanitized = id:sub(1, MAX_REQUEST_ID_BYTES):gsub("[^%w._-]", "?")
+    return sanitized
 end
 
---- @tparam table deps
+--- Create the recorder of one nginx worker.
+-- @tparam table deps
 --   ngx: the nginx API
 --   now: returns monotonic seconds
---   counter: function(name, ...), creates a Prometheus counter with the given label values
+--   counter: function(name, ...), returns a function that increments the Prometheus counter with the given label values
 --   has_access_log: whether the access log is enabled
 -- @treturn table has_access_log, admitted and refused
 function _M.new(deps)
     local self = { has_access_log = deps.has_access_log }
-    local counters = setmetatable({}, WEAK_VALUES)
-    local logged, logged_since = {}, -LOG_SECONDS -- the policies that were already logged in the current interval
+    local counters = setmetatable({}, WEAK_VALUES) -- a weak cache, so that entries for deleted policies do not pile up
+    local logged = {} -- the policies that were already logged in the current interval
+    local interval_start = -LOG_SECONDS -- so long ago that the first refusal starts a new interval
 
     local function count(policy, check, reason)
         local key = policy .. " " .. check .. " " .. reason
@@ -30,8 +38,9 @@ function _M.new(deps)
     end
 
     local function may_log(policy)
-        if deps.now() - logged_since >= LOG_SECONDS then
-            logged, logged_since = {}, deps.now()
+        if deps.now() - interval_start >= LOG_SECONDS then
+            logged = {}
+            interval_start = deps.now()
         end
         local first = not logged[policy]
         logged[policy] = true
@@ -40,7 +49,7 @@ function _M.new(deps)
 
     --- Name the user in the access log. Call it only if has_access_log is true.
     function self.admitted(r, user)
-        r.phase.set("headgate_user", user) -- sets an nginx variable
+        r.phase.set("headgate_user", user)
     end
 
     --- Count a refusal, and put it into the access log.

@@ -60,7 +60,7 @@ func IntendedPrefix(pattern string) string {
 	depth := 0
 	for i := 0; i < len(pattern); i++ {
 		switch pattern[i] {
-		case '\\':
+		case '\\': // Skip the escaped character.
 			i++
 		case '(':
 			depth++
@@ -78,8 +78,9 @@ func IntendedPrefix(pattern string) string {
 	return "/"
 }
 
-// ProvenPrefix returns a prefix that every matching path is guaranteed to have. IntendedPrefix is only a guess, which a pattern such
-// as "/a/[(]|/b" can mislead. Go's parser must therefore agree with it. For syntax that only PCRE supports, the result is "/".
+// ProvenPrefix returns a prefix that every matching path is guaranteed to have. IntendedPrefix is only a guess: in "/a/[(]|/b",
+// it takes the "(" for the start of a group, and so overlooks the alternative "/b". ProvenPrefix therefore checks the guess against
+// Go's regex parser. For syntax that only PCRE supports, the result is "/".
 func ProvenPrefix(pattern string) string {
 	re, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
@@ -111,6 +112,6 @@ func ProvenPrefix(pattern string) string {
 	return "/"
 }
 
-// RegexForms returns a pattern as written, and wrapped in a group. Both forms must compile: "a)(b" compiles only when wrapped, and
-// "\Qa" only as written.
+// RegexForms returns a pattern as written, and wrapped in a group. A pattern is valid only if both forms compile.
+// For example, "a)(b" compiles only when wrapped. "\Qa" compiles only as written, because \Q would also quote the closing parenthesis.
 func RegexForms(pattern string) []string { return []string{pattern, model.WholeRegex(pattern)} }

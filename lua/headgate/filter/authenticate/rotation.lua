@@ -22,14 +22,14 @@ local _M = {}
 -- All times are in seconds.
 local MIN_FETCH_INTERVAL = 10
 local TIMEOUT = 5
-local MAX_AGE = 600 -- older keys are refetched even if no token has an unknown key
+local MAX_AGE = 600 -- keys of this age are refetched in the background, even if they still verify all tokens
 local POLL_INTERVAL = 0.02 -- how often a waiting request checks whether the fetch has ended
 local REQUEST = { method = "GET", timeout = TIMEOUT }
 
 -- Return the usable public keys of a JWKS document, or nil if it has none.
 local function parse_jwks(body)
-    local set = body and json.object(body)
-    local list = set and keys.published(set.keys)
+    local document = body and json.object(body) -- decodes a JSON object
+    local list = document and keys.published(document.keys) -- parses the keys that the provider has published
     if list and #list > 0 then
         return list
     end
@@ -109,6 +109,7 @@ function _M.new(deps)
     end
 
     --- Refetch the keys, unless that was tried recently, wait for any running fetch, and return the keys.
+    -- This is called when no known key verifies a token, because the provider may have rotated its keys.
     function self.renewed(provider, r)
         if provider.jwks and not r.explaining then
             start_fetch(provider, r)
