@@ -46,13 +46,16 @@ end
 `
 
 // runWrk sends the site's requests to all of its hostnames over keep-alive connections, as fast as the proxy responds.
+// target is the proxy under test. target.sent counts its requests across runs, so that no serial number is used twice.
 func runWrk(ctx context.Context, target side, duration time.Duration) (loadResult, error) {
 	var list strings.Builder
 	for i := range target.site.hosts {
 		for _, r := range target.site.requestsOrDefault() {
 			lines := append([]string{"GET " + r.path + " HTTP/1.1", "Host: " + target.site.host(i)}, r.headers...)
+			requestText := strings.Join(lines, "\r\n") + "\r\n\r\n"
+			// Write the request as a Lua table, split at the placeholder for its serial number: {"GET /item/"," HTTP/1.1\r\n...",},
 			list.WriteString("{")
-			for part := range strings.SplitSeq(strings.Join(lines, "\r\n")+"\r\n\r\n", serial) {
+			for part := range strings.SplitSeq(requestText, serial) {
 				fmt.Fprintf(&list, "%q,", part)
 			}
 			list.WriteString("},\n")

@@ -30,6 +30,7 @@ func currentOrigin(ctx context.Context) (origin, error) {
 		return origin{}, err
 	}
 	// Ignore the files that this command generates, so that a single benchmark can be repeated after a complete run.
+	// In a Git pathspec, the prefix ":!" excludes a path.
 	changes, err := outputOf(ctx, "git", "status", "--porcelain", "--", ":!"+pageFile, ":!"+chartFile, ":!"+readmeFile, ":!bench/report")
 	if err != nil {
 		return origin{}, err
@@ -51,7 +52,7 @@ func currentOrigin(ctx context.Context) (origin, error) {
 func machineHash() string {
 	name, _ := os.Hostname()
 	id, _ := os.ReadFile("/etc/machine-id")
-	return fmt.Sprintf("%.4x", sha256.Sum256(append(id, name...)))
+	return fmt.Sprintf("%.4x", sha256.Sum256(append(id, name...))) // the first 4 bytes, as 8 hex digits
 }
 
 func outputOf(ctx context.Context, command ...string) (string, error) {

@@ -28,8 +28,8 @@ const (
 )
 
 // `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that
-// Ingress gets a warning with one of these two prefixes. ProbeResponse is followed by the address that was called, because an API
-// server may still use a previous registration.
+// Ingress gets a warning. The warning starts with ProbeResponse, or with NotChecked if the check has failed. ProbeResponse is followed
+// by the address that the API server has called, which reveals an API server that still uses an old ValidatingWebhookConfiguration.
 const (
 	ProbeName     = "headgate-webhook-probe"
 	ProbeResponse = "headgate: the webhook answers at "
@@ -89,8 +89,8 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	return response, admitted
 }
 
-// inScope reports whether the webhook should check the request. It repeats the registration's rules, because somebody may have widened
-// them.
+// inScope reports whether the webhook should check the request. It repeats the rules of the ValidatingWebhookConfiguration,
+// because somebody may have widened them.
 func (s *Server) inScope(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	isWrite := r.Operation == admissionv1.Create || r.Operation == admissionv1.Update
@@ -113,7 +113,7 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		// Decode with the Go type for the request's API version.
+		// A Kind's List determines its Go type. Use the type for the request's API version, such as v1beta1.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)
@@ -160,6 +160,7 @@ func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (l
 	// v.Built is the configuration that would be served with the change.
 	for _, path := range routecheck.CheckedPaths(v.Built, isOwnRouteWithPolicy) {
 		for i, c := range path.Checks {
+			// c.Object is the policy as "namespace/name", and c.Except describes the requests that it exempts.
 			fromOtherNamespace := !strings.HasPrefix(c.Object, key.Namespace+"/")
 			if c.Except != "" && fromOtherNamespace {
 				path.Checks[i].Except = "some requests"

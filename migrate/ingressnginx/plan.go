@@ -27,6 +27,12 @@ func (m *migration) addStep(forward, rollback Step) {
 }
 
 // buildPlan writes the instructions, with shell commands, by which the user moves traffic from ingress-nginx to headgate.
+// Each Step has an instruction (Text) and its commands (Lines). The steps are derived from these fields of the migration:
+//   - controller: the Deployment or DaemonSet of ingress-nginx, with its command-line flags
+//   - exposure: the Service and the addresses through which clients reach that controller today
+//   - file: the generated headgate.yaml
+//   - effective: the same configuration, plus the settings from the ingress-nginx ConfigMap
+//   - class: the controller's ingress class in headgate.yaml; nil unless several controllers are migrated together
 func (m *migration) buildPlan() {
 	m.planManualChanges()
 	m.planSideBySide(m.compareCommand())
@@ -54,7 +60,7 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		},
 	}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
-	// m.file is the generated headgate.yaml. If it has no virtual IP (VIP) yet, the user must add one.
+	// If headgate.yaml has no virtual IP (VIP) yet, the user must add one.
 	if len(m.vips()) == 0 {
 		addresses := "a free address for their VIP"
 		if len(m.file.IngressClasses) > 0 {
@@ -104,6 +110,7 @@ func (m *migration) newAddress() string {
 func (m *migration) oldAddress() string {
 	if s := m.exposure.service; s != nil && s.Spec.Type == corev1.ServiceTypeNodePort && len(s.Spec.ExternalIPs) == 0 {
 		ports := map[string]string{"http": "HTTP-NODEPORT", "https": "HTTPS-NODEPORT"}
+		// Find the NodePorts that lead to the controller's --http-port and --https-port.
 		for _, p := range s.Spec.Ports {
 			for scheme := range ports {
 				if p.NodePort != 0 && m.controller.targetPort(p) == m.controller.flag(scheme+"-port") {
@@ -201,6 +208,7 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	clearIfSet("loadBalancerClass", s.Spec.LoadBalancerClass)
 	clearIfSet("loadBalancerSourceRanges", s.Spec.LoadBalancerSourceRanges)
 	clearIfSet("allocateLoadBalancerNodePorts", s.Spec.AllocateLoadBalancerNodePorts)
+	// A Service can request a specific address in its spec, or by an annotation of MetalLB, Cilium or kube-vip.
 	requestsAddress := s.Spec.LoadBalancerIP != "" || pinnedAddresses(s) != ""
 	assigned := s.Status.LoadBalancer.Ingress
 	if !requestsAddress && len(assigned) == 1 {
@@ -229,7 +237,7 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
 	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
-	// commandLine splits such a script into words, which changes their number.
+	// commandLine splits such a script into words, so ["sh", "-c", "controller --a --b"] no longer has three elements.
 	container := m.controller.container()
 	usesShellScript := len(commandLine(*container)) != len(container.Command)+len(container.Args)
 	if len(container.Args) > 0 && !usesShellScript {
@@ -263,7 +271,8 @@ func (m *migration) planRemoval() {
 				"spec": jsonObject{"template": jsonObject{"spec": jsonObject{"nodeSelector": jsonObject{"headgate.io/stopped": value}}}},
 			})
 		}
-		stop.Lines, start.Lines = []string{setNodeSelector("true")}, []string{setNodeSelector(nil)}
+		stop.Lines = []string{setNodeSelector("true")}
+		start.Lines = []string{setNodeSelector(nil)} // null removes the selector
 	}
 	start.Lines = append(start.Lines,
 		report.Kubectl(m.controller.Namespace, "rollout", "status", strings.ToLower(m.controller.kind), m.controller.Name))

@@ -31,7 +31,7 @@ func (c *Copier) copyBindings(ctx context.Context) {
 	var previousDuration time.Duration
 	pause := bindingPollInterval
 	for retry.Sleep(ctx, pause) {
-		if c.resendBindings.Swap(false) { // a snapshot was requested, for example for a newly connected host
+		if c.resendBindings.Swap(false) { // all bindings must be sent again, for example for a newly connected host
 			sent = nil
 		}
 		c.mu.Lock()
@@ -53,7 +53,7 @@ func (c *Copier) copyBindings(ctx context.Context) {
 		var records []byte
 		records, sent = c.changedBindings(bindings, received, sent, began)
 		if len(records) > 0 {
-			c.eachLink(func(l *link) { l.send(records) })
+			c.eachLink(func(l *link) { l.send(records) }) // a link is the connection to one other host
 		}
 
 		// The shorter of the last two rounds counts, because a single round may have been starved of CPU.
@@ -63,8 +63,8 @@ func (c *Copier) copyBindings(ctx context.Context) {
 	}
 }
 
-// changedBindings encodes the bindings that must be sent, and returns the new state of the other hosts. A binding is sent if it is
-// new, has a new backend, or if client activity has extended its lifetime by more than a tenth.
+// changedBindings encodes the bindings that must be sent, and returns all bindings as the other hosts will then know them.
+// A binding is sent if it is new, has a new backend, or if client activity has extended its lifetime by more than a tenth.
 //
 // On an address that all hosts serve at once (Spread), a binding that has just been received is not sent back. Otherwise the hosts
 // would keep renewing each other's copies, and the binding would never expire.
@@ -94,7 +94,10 @@ func (c *Copier) changedBindings(bindings []conntrack.Flow, received map[conntra
 // queueBinding stores a received binding for the next round of copyBindings. It accepts the binding only from the host that owns the
 // service's address. Any sender is accepted if all hosts serve the address, or if the owner is not known yet, as right after a start.
 func (r *receiver) queueBinding(b conntrack.Flow) {
-	if owner, _ := r.Edge.Owner(b.Service.Addr()); owner != r.host && owner != "" && !r.Spread(b.Service.Addr()) {
+	sender := r.host // each receiver handles the records of one other host
+	owner, _ := r.Edge.Owner(b.Service.Addr())
+	ownedByAnotherHost := owner != sender && owner != ""
+	if ownedByAnotherHost && !r.Spread(b.Service.Addr()) {
 		return
 	}
 	r.mu.Lock()

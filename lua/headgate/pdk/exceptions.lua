@@ -4,7 +4,8 @@
 --
 -- Terms: `entry` is the configuration of one check, with the fields policy and except. `r` is the request (pdk/request.lua).
 -- A "target" is the path that the backend receives. route.steps holds the route's filters, where `rules` stands for nginx snippets.
--- readings.of_path() lists the interpretations of a path, and readings.has_parent_segment() detects ".." traversal.
+-- readings.of_path() lists the interpretations of a path. For example, some backends read /admin;x as /admin.
+-- readings.has_parent_segment() detects ".." traversal.
 local escape = require("headgate.http.spelling").escape
 local readings = require "headgate.http.readings"
 local rewrite = require "headgate.http.rewrite"
@@ -28,6 +29,8 @@ local function is_at_or_below(path, prefix)
 end
 
 --- Report whether a rewrite could cause path traversal. It can turn two dots anywhere in the path into a ".." segment.
+-- For example, removing "/public/v" from /public/v../admin leaves ../admin.
+-- A rewrite comes from the annotation rewrite-target (route.rewrite), from the rewrite filter, or from a snippet.
 local function may_traverse(route, path)
     local may_rewrite = route.rewrite or route.steps.rewrite or route.steps.rules
     return may_rewrite and find(path, "..", 1, true)
@@ -38,8 +41,8 @@ local function covers_path(prefix, r)
     if not is_at_or_below(r.path, prefix) then
         return false
     end
-    local target = r.get("request_uri")
-    local paths = byte(target) == SLASH and readings.of_path(target)
+    local request_uri = r.get("request_uri")
+    local paths = byte(request_uri) == SLASH and readings.of_path(request_uri)
     if not paths then
         return false
     end
@@ -72,8 +75,12 @@ local function has_method_parameter(query)
     if not query:find("%", 1, true) and not query:lower():find("method", 1, true) then
         return false
     end
+    -- Visit the name of each parameter. Both "&" and ";" separate parameters.
     for name in tostring(query):gmatch("([^&;=]*)[^&;]*") do
-        -- The pattern allows leading spaces, "+" and "[", and needs a bracket or NUL after the name. The appended "[" stands for its end.
+        -- The pattern has three parts:
+        --   ^[ +[]*     any number of leading spaces, "+" and "["
+        --   [_.]method  "_method" or ".method"
+        --   [][%z]      "]", "[" or a NUL byte. We append a "[", so that a name that simply ends here matches too.
         if find(targets.decode(name):lower() .. "[", "^[ +[]*[_.]method[][%z]") then
             return true
         end
@@ -157,8 +164,8 @@ function _M.is_checked_target(entry, r, upstream, target)
     return false
 end
 
---- Does the rewrite only replace a prefix, and keep the part of the path that makes it exempt?
--- With "except: /api/healthz", stripping "/api" does, and stripping "/api/healthz" does not.
+--- Report whether the rewrite only replaces a prefix, and keeps the part of the path that makes the request exempt.
+-- With "except: /api/healthz", the result is true for a rewrite that strips "/api", and false for one that strips "/api/healthz".
 local function keeps_exempt_part(entry, r, upstream, target)
     local path = tostring(r.path)
     for _, source in ipairs(rewrites.sources(r:hosts(), entry.policy, upstream, target)) do
@@ -182,7 +189,8 @@ function _M.planned_target(r)
     elseif route.steps.rewrite then
         return targets.decoded_path(targets.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
-        -- The annotation rewrite-target applies, because it is no redirect (origin) and no snippet overrides it (keeps_path).
+        -- Apply the annotation rewrite-target. It does not change the backend's path if it is a redirect to another URL (route.origin),
+        -- or if a snippet has overridden it (r.keeps_path).
         local rewritten = tostring(rewrite.path(route.rewrite, r.captures))
         return (rewritten:gsub("//+", "/")), true
     end
@@ -207,7 +215,7 @@ end
 --- Find the exception that covers a request.
 -- @tparam table r see pdk/request.lua
 -- @treturn table|nil an element of entry.except
--- @treturn boolean|nil true if there is none only because of a rewrite
+-- @treturn boolean|nil true if an exception matches the requested path, but the rewritten path is not exempt
 function _M.find(entry, r)
     local lost_by_rewrite
     for _, exception in ipairs(entry.except) do

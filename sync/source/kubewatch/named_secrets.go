@@ -20,11 +20,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// headgate lists all Secrets of the type kubernetes.io/tls, but reads any other Secret only once an object refers to it by name.
+// Each of these "named" Secrets gets an informer of its own. The informers belong to a "session", which is one Kubernetes client.
+
 // maxNamed limits the number of Secrets that are watched individually by name. Anyone who can write an Ingress can cause such a watch.
 // If more Secrets are referenced, each namespace gets a fair share of the limit.
 const maxNamed = 600
 
-// namedTimeout is how long a new connection waits for these Secrets after everything else has been listed.
+// namedTimeout is how long a new session waits for these Secrets after everything else has been listed.
 const namedTimeout = 5 * time.Second
 
 // isNeededSecretEntry reports whether an entry of a Secret must be kept in memory: certificate data, or an entry that a request filter
@@ -53,7 +56,7 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 	return known
 }
 
-// namedSecrets manages the individual Secret watches of a session (a Kubernetes client with its informers). It stores the Secrets in
+// namedSecrets manages the individual Secret watches of a session. It stores the Secrets in
 // the session's tables, from which snapshots of the cluster are made.
 type namedSecrets struct {
 	client           kubernetes.Interface
@@ -62,9 +65,9 @@ type namedSecrets struct {
 	objects          *objectCache
 	changed          func() // called when the tables change
 	onWatchError     cache.WatchErrorHandlerWithContext
-	metalLBNamespace string // Config.MetalLBNamespace
+	metalLBNamespace string // the namespace that holds MetalLB's BGP passwords
 
-	namespaces []string // Config.Namespaces
+	namespaces []string // the watched namespaces; empty for all
 
 	mu sync.Mutex // guards the fields below
 	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
@@ -193,7 +196,8 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overL
 	return watched, overLimit
 }
 
-// setOverLimit stores a fault for each Secret that exceeds the limit. It logs a warning when the limit is first exceeded.
+// setOverLimit puts a placeholder with an error message into the tables for each Secret that exceeds the limit, and removes the
+// previous placeholders. It logs a warning when the limit is first exceeded.
 func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 	if slices.Equal(overLimit, n.overLimit) {
 		return
@@ -226,7 +230,7 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
 	requests := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
 	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(requests, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
-	h := &namedHandler{handler{kind: namedKind, tables: n.tables, objects: n.objects, changed: n.changed}, n, w}
+	h := &namedHandler{handler: handler{kind: namedKind, tables: n.tables, objects: n.objects, changed: n.changed}, named: n, watch: w}
 	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)
 	err = errors.Join(err, w.informer.SetTransform(n.objects.transformNamed), w.informer.SetWatchErrorHandlerWithContext(n.onWatchError))
@@ -237,7 +241,8 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	ctx, cancel := context.WithCancel(n.runCtx)
 	w.cancel = cancel
 	if len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace) {
-		// A 403 is not a connection fault. The periodic permission check handles a revoked permission.
+		// Mark the requests, so that a 403 does not count as a connection fault. In a watched namespace, the periodic permission check
+		// handles a revoked permission.
 		ctx = context.WithValue(ctx, refusalExpected{}, true)
 	}
 	n.running.Go(func() { w.informer.RunWithContext(ctx) })

@@ -22,7 +22,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxWarnedRules limits the warnings about a hostname that an Ingress has won: only the routes of this many rules get one.
+// This file decides who serves a hostname that several objects claim on the same port. It uses these terms:
+//   - A "route" is a Gateway API object, such as an HTTPRoute or a TLSRoute.
+//   - A "host" is a virtual host, identified by a model.HostKey. The key of a route's host is name.On(listener), and the key of an
+//     Ingress's host has no listener. Stage.rules.Hosts holds the former, and Stage.ingresses.Hosts the latter.
+//   - A core.Entry holds the versions of one object. Newest is the latest edit. Served is the version in use, which is the last good
+//     version while the newest one is invalid.
+
+// maxWarnedRules limits the warnings when an Ingress wins a hostname. A route is warned only if it has one of the losing host's first
+// 16 rules, or is the oldest route.
 const maxWarnedRules = 16
 
 // hostNames tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
@@ -60,7 +68,10 @@ type reservation struct {
 
 // sharedHostKey returns the key of an Ingress host on the shared addresses. Only these hosts can conflict with Gateway API routes,
 // because Gateways are never served on the dedicated addresses of an ingress class.
-func sharedHostKey(name model.HostName) model.HostKey { return name.In("") }
+func sharedHostKey(name model.HostName) model.HostKey {
+	const noIngressClass = ""
+	return name.In(noIngressClass)
+}
 
 // UpdateListeners finds the ports that have several owners. Call it after the listeners have changed.
 func (st *Stage) UpdateListeners() {
@@ -68,6 +79,7 @@ func (st *Stage) UpdateListeners() {
 	// A slot is one address and port, with the listeners on it.
 	for _, s := range st.placement.Gateways.Slots.ServedByProxy() {
 		for _, l := range s.Listeners {
+			// Look up the Gateway or ListenerSet that declares the listener, and fall back to the listener's Gateway.
 			ownerKey := claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}
 			owner := cmp.Or(st.Inputs.Entries[ownerKey], l.Gateway)
 			owners[l.ID] = listenerOwner{Object: l.Owner, field: l.Field, created: owner.Parsed.Meta.Created, gateway: l.Gateway.Parsed.Meta.Key}
@@ -95,7 +107,8 @@ func (st *Stage) UpdateListeners() {
 	}
 }
 
-// UpdateTLSRoutes records the server names of TLSRoutes after the streams have been built again.
+// UpdateTLSRoutes records the server names (SNI) of TLSRoutes. Call it after the TCP, UDP and TLS routes have been rebuilt.
+// routes holds all three kinds, keyed by listener and server name.
 func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 	// Drop TCPRoutes and UDPRoutes, which have no server name.
 	maps.DeleteFunc(routes, func(at l4.RouteSlot, _ *core.Entry) bool { return at.Name == "" })
@@ -157,7 +170,7 @@ type nameContest struct {
 func (st *Stage) assignHostName(name model.HostName) {
 	names := &st.names
 	c := nameContest{Stage: st, name: name}
-	c.placeSolvers() // Copies the routes of ACME solvers to the listeners.
+	c.placeSolvers() // Copy the challenge paths of ACME solvers to the listeners.
 	for _, port := range names.contested {
 		c.assignOnPort(port)
 	}
@@ -167,17 +180,19 @@ func (st *Stage) assignHostName(name model.HostName) {
 		names.reservations[name] = c.reservations
 	}
 	// Pass the conflicts on to CloseGaps, which checks that the winner does not bypass the access control of the loser.
-	st.Gaps.SetConflicts("names", sharedHostKey(name), c.conflicts)
-	st.AllProblems.Set("names", string(name), c.problems)
+	const buildStep = "names" // both calls replace what this step of the build has reported before
+	st.Gaps.SetConflicts(buildStep, sharedHostKey(name), c.conflicts)
+	st.AllProblems.Set(buildStep, string(name), c.problems)
 }
 
 // assignOnPort decides whether an Ingress or a Gateway listener gets the hostname on one port. The older object wins, unless a
-// delegation policy denies the hostname to the Ingress.
+// delegation policy, which restricts who may use a hostname, denies it to the Ingress.
 func (c *nameContest) assignOnPort(port *model.Port) {
 	id, mustReserve := c.chooseListener(port)
 	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
-		// An Ingress that only responds to ACME challenges does not compete. If no other is left, the listener already has the hostname.
+		// An Ingress that only responds to ACME challenges does not compete. If there is no other Ingress, competingIngress itself
+		// assigns the hostname to the listener, and returns nil.
 		ingress = c.competingIngress(port, id, ingress)
 		if ingress == nil {
 			return
@@ -219,12 +234,13 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		c.conflicts = append(c.conflicts, conflict)
 		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))
 		if denialReason != "" {
-			lost = attach.NeedsWholeHost(ingress, denialReason, c.name)
+			lost = attach.NeedsWholeHost(ingress, denialReason, c.name) // report the policy's denial instead of the route's age
 		}
 		c.problems = append(c.problems, lost)
 		c.warnOfPassthrough(port, id, ingress)
 	}
-	c.reservations = append(c.reservations, reservation{port.Address, c.name, id, route.Meta.Created})
+	// The route has won, so tell the proxy to use its listener.
+	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: id, since: route.Meta.Created})
 }
 
 // winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
@@ -248,7 +264,7 @@ func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 	if key.Listener == "" {
 		entries = slices.Clone(c.Inputs.ByHost[key])
 	} else if host := c.rules.Hosts[key]; host != nil {
-		for name := range host.Parts {
+		for name := range host.Parts { // one part for each route
 			entries = append(entries, c.Inputs.RoutesByName[name])
 		}
 	}
@@ -346,7 +362,7 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 	if oldestFirst := c.Inputs.ByHost[key]; len(oldestFirst) > 0 {
 		return oldestFirst[0].Served, name
 	}
-	// The host exists only as an alias.
+	// No Ingress has a rule for the host, so it exists only as an alias of another host.
 	return c.Inputs.ByAlias[key][0].Entry.Served, name
 }
 
@@ -370,6 +386,7 @@ func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
 func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	routes := []*versions.Version{c.oldestRoute(id)}
 	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
+		// host.Order lists the rules by precedence, and r.Part.Version is a rule's route. AppendChanged skips consecutive duplicates.
 		for _, r := range host.Order[:min(len(host.Order), maxWarnedRules)] {
 			routes = collection.AppendChanged(routes, r.Part.Version)
 		}
@@ -405,7 +422,7 @@ func (n *hostNames) withReservations() *model.Gateways {
 			bytesLeft -= placement.NameBytes(name, id)
 		}
 		slices.SortFunc(list, func(x, y reservation) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
-		gateways.Ports[i] = new(*port)
+		gateways.Ports[i] = new(*port) // a copy, so that the input stays unchanged
 		gateways.Ports[i].Kept = map[model.HostName]model.ListenerID{}
 		for _, reserved := range list {
 			bytesLeft -= placement.NameBytes(reserved.name, reserved.listener)

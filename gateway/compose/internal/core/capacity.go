@@ -10,7 +10,7 @@ type Capacity struct {
 	SlowRegexes       int64 // regular expressions of one host that are run one by one
 	TotalProfiles     int64 // profiles (sets of proxy settings) in nginx.conf
 	NamespaceProfiles int   // profiles of one namespace
-	PolicyBytes       int64 // bytes of the keys, pages and lists in one namespace's policies
+	PolicyBytes       int64 // bytes of data, such as API keys and IP lists, in one namespace's policies
 }
 
 const (
@@ -20,6 +20,7 @@ const (
 	stateGrowthFactor = 16
 )
 
+// capacityFor returns the limits for a proxy that is configured with stateMemory bytes of memory for its routing state.
 func capacityFor(stateMemory int64) Capacity {
 	return Capacity{
 		HostBytes:         luastate.MaxHostRouteBytes,
@@ -36,8 +37,8 @@ func capacityFor(stateMemory int64) Capacity {
 // the Service's endpoints, so a thousand Ingresses could otherwise turn a few thousand endpoints into millions.
 const maxEndpoints = 1_000_000
 
-// MaxSlowRegexes limits the regexes of a host that the proxy must run one by one, because it cannot combine them with others (see
-// model.Joins). Each blocks an nginx worker for a few microseconds per request.
+// MaxSlowRegexes limits the regexes of a host that the proxy must run one by one, because it cannot combine them with others into
+// a single pattern. Each blocks an nginx worker for a few microseconds per request.
 const MaxSlowRegexes = 256
 
 // MaxProfiles limits the profiles of one namespace. Each profile adds about 2 ms and 100 KiB to every nginx reload, so without a
@@ -47,6 +48,6 @@ const MaxProfiles = 500
 // maxTotalProfiles limits the profiles of all namespaces together.
 const maxTotalProfiles = 4000
 
-// maxPolicyBytes limits the keys, pages and lists in the policies of one namespace. They need their own limit because they are sent to
-// the proxy once, and do not count towards the size of any route.
+// maxPolicyBytes limits the data that the EdgePolicies of one namespace refer to, such as API keys and IP lists. That data needs its own
+// limit because it is sent to the proxy separately, and does not count towards the size of any route.
 const maxPolicyBytes = 64 << 20
