@@ -14,7 +14,7 @@ import (
 // Overview is the response of GET /clusters. Clusters is empty if the configuration lists none.
 type Overview struct {
 	Clusters []Details `json:"clusters"`
-	// Shifted is the time of the last shift. It is missing while the weights of the configuration file apply.
+	// Shifted is the time of the last shift. It is omitted while the weights of the configuration file apply.
 	Shifted time.Time `json:"shifted,omitzero"`
 	// Hosts are the other hosts of the group.
 	Hosts []Partner `json:"hosts,omitempty"`
@@ -63,8 +63,8 @@ type Partner struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Shift is the body of POST /clusters/shift. The response is the Overview once the shift is in force. A shift that needs Force is refused
-// with status 409.
+// Shift is the body of POST /clusters/shift. The response is the Overview once the shift is in force. An unsafe shift is refused
+// with status 409, unless Force is set.
 type Shift struct {
 	// Percent has the new percentages of some clusters. The other clusters divide the rest in their present proportions.
 	Percent map[string]int `json:"percent,omitempty"`

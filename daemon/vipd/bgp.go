@@ -20,7 +20,9 @@ func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
 	s := p.bgp.Status()
 	for i := range s.Sessions {
 		// Recompute the time from the monotonic clock, so that it stays consistent with now after the wall clock has been adjusted.
-		s.Sessions[i].Since = now.Add(s.Sessions[i].Since.Sub(now))
+		// Sub uses the monotonic readings of both times, and Add applies the result to the current wall clock.
+		offsetFromNow := s.Sessions[i].Since.Sub(now)
+		s.Sessions[i].Since = now.Add(offsetFromNow)
 	}
 	return s
 }
@@ -35,6 +37,7 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	}
 	if p.bgp != nil {
 		response.Routes = append(response.Routes, p.bgp.Routes()...)
+		// Report whether some addresses are announced both ways: the host that owns them by ARP also advertises them by BGP.
 		response.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
 			return ad.From == bgpconfig.ARPOwner
 		})
@@ -58,10 +61,11 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.configuredBGP = next.BGPPlan()
-	// If the TCP and UDP services are known, and were set up with other BGP settings, set them up again.
 	s.updateBGPPlan()
+	// s.desired holds the TCP and UDP services that the daemon has requested, and is nil until they are known. If they were set up with
+	// other BGP settings (another "plan"), set them up again.
 	if s.desired != nil && !s.served.Load().plan.Equal(s.bgpPlan()) {
-		s.reconcile(ctx, nil)
+		s.reconcile(ctx, nil) // nil lets reconcile work out the placement of the addresses itself
 	}
 	return "the BGP settings are in force", nil
 }

@@ -11,6 +11,12 @@ import (
 
 // This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
 // disabling rules by ID. Custom rules are never run.
+//
+// The translation x has the Ingress's annotations in x.in, the current snippet in x.src, and that snippet's errors in x.failures.
+// Its results are x.Engine, x.CoreRules and x.Tuning. x.Rules.Summary describes them for `headgate explain`. A block embeds the
+// translation, so b.Engine is the same field as x.Engine.
+
+// maxSkippedRules limits the IDs and ranges of IDs that a snippet may disable.
 const maxSkippedRules = 200
 
 var (
@@ -77,6 +83,7 @@ func (x *translation) readModSecurity() {
 		}
 	}
 	// Protection is lost only if the engine would block requests, and a line that is not harmless could not be translated.
+	// "restricts" means that the snippet may restrict access, so that the Ingress's paths must reject all requests without it.
 	engineBlocks := x.Engine != "off" && x.Engine != "detectiononly"
 	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
 	x.src.restricts = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
@@ -88,6 +95,7 @@ func (x *translation) readModSecurity() {
 		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || turnsEngineOn})
 	} else {
 		if !modSecurityEnabled && x.Engine != "off" {
+			// A remark is only a warning.
 			x.failures = append(x.failures, failure{src: x.src, err: remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)})
 		}
 		x.reportFailures()

@@ -115,7 +115,8 @@ func between(low, high int) valueRule {
 // maxEntries bounds a list or a mapping.
 func maxEntries(limit int) valueRule {
 	return func(value any) string {
-		if len(as[[]any](value))+len(as[map[string]any](value)) > limit {
+		list, mapping := as[[]any](value), as[map[string]any](value) // at least one of them is nil
+		if len(list)+len(mapping) > limit {
 			return fmt.Sprintf("write at most %d entries", limit)
 		}
 		return ""

@@ -18,6 +18,14 @@ import (
 	"headgate/vip/drain"
 )
 
+// This file writes the nftables objects that load-balance one service, such as TCP on 192.0.2.10:5432. Each service has two chains:
+// "screen" filters and counts every packet, and "pick" chooses the backend of a new connection. Four table-wide objects are keyed by
+// the service's address, protocol and port: screenMap and pickMap jump to these chains, serviceSet lists all services, and kernelSet
+// lists the services that the kernel forwards to backends.
+//
+// A rule is a sequence of parts, each of which is a match or an action. Parts pass values through the registers regFirst and regSpare.
+// For example, addRule(notInSet(t.loadIP(source, regFirst), "x"), drop()) is "ip saddr != @x drop".
+
 const (
 	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that they choose
 	// alike.
@@ -41,10 +49,11 @@ func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	if len(words) != 4 {
 		return k, "", false
 	}
-	ip, ipErr := netip.ParseAddr(strings.ReplaceAll(words[1], "_", ":"))
-	number, err := strconv.ParseUint(words[2], 10, 16)
-	k = forward.Key{Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(words[0])}
-	return k, words[3], ipErr == nil && err == nil
+	transport, ipText, portText, objectKind := words[0], words[1], words[2], words[3]
+	ip, ipErr := netip.ParseAddr(strings.ReplaceAll(ipText, "_", ":"))
+	number, err := strconv.ParseUint(portText, 10, 16)
+	k = forward.Key{Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(transport)}
+	return k, objectKind, ipErr == nil && err == nil
 }
 
 // slotsName returns the name of the map from slots to backends. It includes the size, because the size of a map cannot change.
@@ -128,7 +137,7 @@ func (t *table) registerService(k forward.Key) {
 // deleteService removes a service's objects. It removes each reference before the object that it refers to.
 func (t *table) deleteService(k forward.Key) {
 	t.clearAffinityChain()
-	t.registerService(k)
+	t.registerService(k) // makes sure that the elements exist, so that deleting them cannot fail
 	key, suffix := serviceSetKey(k)
 	for _, set := range []string{serviceSet, kernelSet, screenMap, pickMap} {
 		t.deleteElements(set+suffix, nftables.SetElement{Key: key})
@@ -143,7 +152,7 @@ func (t *table) deleteService(k forward.Key) {
 	for _, objectKind := range serviceCounters() {
 		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(k, objectKind)})
 	}
-	t.weight += 10 * ruleWeight // a rough estimate of the kernel's work for the deletions
+	t.weight += 10 * ruleWeight // weight estimates the size of the pending transaction; the deletions count as ten rules
 	delete(t.services, k)
 }
 
@@ -163,9 +172,10 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	// With direct server return, jump to its chains, which normally take the packet.
 	sets = append(sets, t.writeDirect(s, addRule)...)
 	if !s.Local {
-		// Invalid and untracked packets are not translated, and would reach the host itself.
+		// Invalid and untracked packets are not translated, and would reach the host itself, so drop them. The exception is a TCP packet
+		// that is marked as UnknownFlow. It may belong to a connection of another gateway host, and vip/drain passes it on.
 		untranslated := ctState(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
-		addRule(untranslated, protocol(unix.IPPROTO_TCP), hasDrainMark(drain.UnknownFlow), accept()) // vip/drain passes it to the other hosts
+		addRule(untranslated, protocol(unix.IPPROTO_TCP), hasDrainMark(drain.UnknownFlow), accept())
 		addRule(untranslated, drop())
 	}
 	addRule(count(serviceObjectName(s.Key, "in")), accept())
@@ -184,10 +194,11 @@ func intervalElements(networks []netip.Prefix) []nftables.SetElement {
 	return list
 }
 
+// lastAddress sets all host bits of a prefix. For example, it returns 10.0.0.255 for 10.0.0.0/24.
 func lastAddress(p netip.Prefix) netip.Addr {
 	b := p.Addr().AsSlice()
 	for bit := p.Bits(); bit < 8*len(b); bit++ {
-		b[bit/8] |= 0x80 >> (bit % 8)
+		b[bit/8] |= 0x80 >> (bit % 8) // bits are counted from the most significant one
 	}
 	a, _ := netip.AddrFromSlice(b)
 	return a
@@ -214,8 +225,10 @@ func (t *table) writePick(s *forward.Service) []string {
 	t.writeSlots(s, nil)
 
 	client := t.loadIP(source, regFirst)
+	// Hash the client's address and port to a slot number, which slotHash leaves in the packet's priority field. Then load that field.
 	hash := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
 	transport := protocol(protocolOf(s.Key))
+	// The lookup in the slot map leaves the backend's address in regFirst, and its port in the register after the address.
 	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: t.regAfterAddress()}}
 	// Mark the connection as headgate's. The bit Active lets it use the virtual IP address (sharedSet) as its NAT source. Without that
 	// bit, it gets the host's own address.
@@ -232,11 +245,13 @@ func (t *table) writePick(s *forward.Service) []string {
 			})
 		}
 		sets = append(sets, clients[:]...)
-		addRule(transport, lookupInMap(client, clients[1], regSpare), lookupInMap(client, clients[0], regFirst),
+		loadBackendPort := lookupInMap(client, clients[1], regSpare)
+		loadBackendIP := lookupInMap(client, clients[0], regFirst)
+		addRule(transport, loadBackendPort, loadBackendIP,
 			part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare}})
 	}
 	addRule(transport, lookupInMap(hash, slots, regFirst), dnat)
-	// The slot has no backend.
+	// The last rule is reached only if the slot has no backend. It responds with a TCP reset, or with an ICMP error for UDP.
 	refuse := reset()
 	if s.Transport == model.UDP {
 		refuse = part{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: t.unreachable}}

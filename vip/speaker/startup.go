@@ -10,21 +10,25 @@ import (
 
 // start initializes the state machine. It notes which virtual IPs (VIPs) the previous process has left in the kernel, so that this
 // process can adopt them without an interruption.
+//
+// Each VIP begins in the state Init. After the start-up wait, it becomes Active if this host owns it, and Backup otherwise.
 func (m *machine) start(now time.Time) {
 	m.started = now
 	m.lastStep = now
-	m.linksStale = true
+	m.linksStale = true // the network interfaces have yet to be read
 	m.beginStartupWait(now)
 	held, err := m.Kernel.Held()
 	if err != nil {
 		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
 	}
 	isMissing := missingFrom(held)
-	// Add the VIPs whose addresses change at run time. Only addresses that are not in the kernel yet must be probed first.
+	// Add the groups, which are VIPs whose addresses change at run time. An address that is not in the kernel yet is probed first, to
+	// make sure that no other machine uses it.
 	m.setGroups(now, m.Groups, isMissing)
 	for _, vip := range m.vipStates {
 		vip.since = now
-		// If a previous process has served the BGP VIPs, this host may still have their connections, and drains them for KeepFlows.
+		// If a previous process has served the BGP VIPs (Resumed), this host may still have their connections. It keeps serving these
+		// connections for the duration KeepFlows.
 		if vip.Mode.BGP() && m.Resumed {
 			vip.drainUntil = now.Add(m.KeepFlows)
 		}
@@ -40,7 +44,7 @@ func (m *machine) start(now time.Time) {
 // The timeout has a per-host jitter. If two hosts get no heartbeats from each other, one takes the VIP first, and the other then finds
 // the address in use.
 func (m *machine) beginStartupWait(now time.Time) {
-	const maxJitter = 150 // ms
+	const maxJitter = 150
 	m.startupWaitOver = false
 	m.startupWaitEnd = now
 	if m.ExpectedMembers > 0 {
@@ -109,6 +113,7 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 			alive++
 		}
 	}
+	// Why is the reason for which the proxy is not ready. MustNotServe rules this host out even as the last resort.
 	if !m.proxyHealthKnown || m.proxyHealth.Why == MustNotServe || alive < m.ExpectedMembers {
 		return false
 	}
@@ -120,7 +125,7 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 // period, so that queued events are processed before a VIP is taken. If the addresses have expired in the kernel because they were not
 // refreshed, it gives up all VIPs and repeats the start-up wait.
 func (m *machine) handleStall(now time.Time) {
-	const stallThreshold = maxSleep + 100*time.Millisecond
+	const stallThreshold = maxSleep + 100*time.Millisecond // the state machine normally runs at least once per maxSleep
 	const grace = 100 * time.Millisecond
 	if now.Sub(m.lastStep) > stallThreshold {
 		m.stallGraceUntil = now.Add(grace)

@@ -47,6 +47,7 @@ return function()
     --- Start the reserve if a listening connection is the control socket.
     -- @treturn boolean true if the listener is the control socket
     function _M.adopt(listener)
+        -- This is a sockaddr_un. The last byte is not offered to getsockname, so that the path always ends in a NUL byte.
         local address = ffi.new("struct { uint16_t family; char path[110]; }")
         local length = ffi.new("uint32_t[1]", ffi.sizeof(address) - 1)
         if C.getsockname(listener.fd, address, length) ~= 0 or address.family ~= AF_UNIX

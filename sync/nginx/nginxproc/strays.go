@@ -62,6 +62,7 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 			continue
 		}
 		p.cfg.Log.Warn("ending a second master of the proxy", "pid", candidate.pid, "keptPid", p.master.pid)
+		// kill ends only the master, and waits up to the given time for its exit. Its workers become orphans, which are stopped below.
 		if err := candidate.kill(ctx, maxRestartDelay); err != nil {
 			return err
 		}
@@ -73,7 +74,8 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 	if err != nil || len(orphans) == 0 || !hasActiveWorker(p.master) {
 		return err
 	}
-	defer wakeup.Send(p.changed) // a push may have gone to the orphans instead of the current master
+	// Notify the daemon afterwards, because a route update may have reached the orphans instead of the current master's workers.
+	defer wakeup.Send(p.changed)
 	return p.stopOrphansIf(ctx, func(o process) bool { return containsProcess(orphans, o) })
 }
 

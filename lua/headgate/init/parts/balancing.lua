@@ -1,5 +1,12 @@
 --- Creates the objects that send a request to a backend: upstreams and the runtime state of their
 -- endpoints, sticky sessions, retries and the response cache.
+--
+-- This file only wires modules together. Each constructor takes a table of dependencies, in which these keys recur:
+--   get    reads an nginx variable of the current request
+--   now    the monotonic clock
+--   dict   the shared dict in which the module keeps its state
+--   later  runs a function from a timer
+--   peers  the registry of backend endpoints
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_balancer = require "ngx.balancer"
@@ -44,7 +51,7 @@ local group = core.group -- replicates state to the other edge hosts, or nil
 local function report_port_error(id)
     local increment = filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)
     increment()
-    tally(core.meta, "source port errors")
+    tally(core.meta, "source port errors") -- adds 1; core.meta is a shared dict that never evicts entries
     core.meta:safe_set("source port error at", ngx.time())
     core.meta:safe_set("source port error upstream", id)
 end
@@ -58,8 +65,8 @@ local peer_registry = peers.new({
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
-    -- A client has left before the endpoint responded, so the endpoint may hang.
-    on_abandoned = function(runtime, peer, read) detector:suspect(runtime, peer, read) end,
+    -- A client has left before the endpoint responded, so the endpoint may hang. `runtime` is the state of its upstream.
+    on_abandoned = function(runtime, peer, read_variable) detector:suspect(runtime, peer, read_variable) end,
 })
 detector = hang_detector.new({
     peers = peer_registry, ngx = ngx, semaphore = semaphore, later = core.timers.later,
@@ -67,7 +74,8 @@ detector = hang_detector.new({
 })
 -- Scans the requests in flight once a second.
 local requests = open_requests.new({
-    handover = handover, peers = peer_registry, hang_detector = detector, limited = config.limited,
+    handover = handover, peers = peer_registry, hang_detector = detector,
+    limited = config.limited, -- whether nginx.conf has locations for upstreams with concurrency limits
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
 -- Closes idle keepalive connections that several workers hold to the same endpoint.
@@ -103,7 +111,7 @@ end
 
 --- Like ngx.crc32_long, but also accepts a span (a pointer and a length, see span.lua).
 local function crc32(text)
-    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text) -- the variable avoids a tail call
+    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text) -- the variable avoids a tail call that LuaJIT cannot compile
     return sum
 end
 
@@ -126,7 +134,7 @@ local retries = tries.new({
 local response_cache = config.cache_folder and cached.new({
     ngx = ngx, get = get_variable, set = variables.set, handover = handover, peers = peer_registry,
     tries = retries, space = config.cache_space, later = core.timers.later,
-    free = function() return bodies.free(config.cache_folder) end,
+    free = function() return bodies.free(config.cache_folder) end, -- the free disk space in bytes
 })
 
 -- Detects whether this nginx build grants an extra try when a backend drops a keepalive connection.
