@@ -18,7 +18,7 @@ import (
 const (
 	procDir        = "/proc"
 	sampleInterval = 2 * time.Second
-	// A busy proxy may miss a request. Its last report is then used for up to this long.
+	// A busy proxy may fail to send its resource report in time. Its previous report is then used for up to this long.
 	maxReportAge = 30 * time.Second
 )
 
@@ -47,6 +47,8 @@ type monitor struct {
 	droppedLogLines atomic.Uint64
 }
 
+// sampleResources measures all resources every sampleInterval, until ctx ends. A sample collects the inputs of one measurement, and its
+// method resources computes the usage of each resource.
 func (m *monitor) sampleResources(ctx context.Context) error {
 	var s sample
 	var reportedAt time.Time
@@ -61,7 +63,7 @@ func (m *monitor) sampleResources(ctx context.Context) error {
 		}
 		s = sample{proc: procDir, config: m.host.CurrentConfig(), proxy: report, busiest: *m.busiest.Load()}
 		s.conntrackUsers = *m.conntrackUsers.Load()
-		if result := m.host.LoopStatus().Result; result != nil {
+		if result := m.host.LoopStatus().Result; result != nil { // nil until the proxy's configuration has been built
 			s.model = result.Model
 		}
 		m.newest.Store(new(s.resources()))

@@ -12,6 +12,9 @@ import (
 // Convert converts the spec of an Ingress that belongs to another product, such as Traefik. It adds a route for each host, and passes
 // it to hook, in which that product's converter applies its annotations. To find the origin of a rule, hook can read rule.From[0],
 // which is the field of the Ingress's path, or spec.defaultBackend.
+//
+// object is the Ingress as a tree of fields, which Key and Get navigate. Two methods of a field add a finding to the migration report:
+// Note only informs the user, while Close also makes the rules that come from the field reject all requests.
 func Convert(c *framework.Conversion, object *framework.Object, hook func(*framework.Route)) {
 	parsedIngress := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: object.Namespace, Name: object.Name}}}
 	object.Key("spec").Decode(&parsedIngress.Spec)
@@ -32,12 +35,12 @@ func Convert(c *framework.Conversion, object *framework.Object, hook func(*frame
 		// On lists the listeners on which the route is served.
 		r := &framework.Route{Source: object, On: []framework.Listener{framework.HTTP()}}
 		if len(hosts) > 1 {
-			r.Name = object.Name + "-" + h.label()
+			r.Name = object.Name + "-" + h.label() // the hostname, in a form that is valid in an object's name
 		}
 		if h.name != model.AnyHost {
 			r.Hostnames = []string{string(h.name)}
 		}
-		if h.tlsIngress != nil {
+		if h.tlsIngress != nil { // the Ingress enables TLS for this host
 			r.On = append(r.On, framework.HTTPS(object.Namespace, h.secret.Name))
 		}
 		for _, p := range h.paths {

@@ -49,7 +49,7 @@ func Compare(ctx context.Context, current Applied, folders []string, daemon Daem
 	objects.ClusterTestNetworks = current.ClusterTestNetworks
 	store, storeErr := manifeststore.Open(current.StateDir)
 	if storeErr == nil {
-		objects = store.Over(objects)
+		objects = store.Over(objects) // adds the objects of `headgate apply`
 	}
 	if current.ACMEDir != "" {
 		objects, err = acme.ReadOver(current.ACMEDir, objects)
@@ -71,7 +71,7 @@ func compareObjects(
 ) (diffreport.Report, *compose.Result, error) {
 	report := diffreport.Report{Revision: current.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
 		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
-	objects := new(*s)
+	objects := new(*s) // a shallow copy, so that the caller's snapshot stays unchanged
 	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
 	objects.Resolutions = current.Resolutions
 	objects.Verdicts = current.Verdicts
@@ -87,6 +87,7 @@ func compareObjects(
 	}
 	p := plan.Diff(c.appliedState(), desired)
 	c.reportReloads(p, desired)
+	// Pushed objects refer to proxy settings and to client IP lists by ID. references resolves those IDs for the report.
 	references := c.references(ctx, desired, result.Model.Settings.DefaultProfile)
 	c.reportPushes(ctx, p.Delta, desired.State, references)
 	report.Pushes = append(report.Pushes, PortChanges(current.Streams, result.Model.Streams)...)
@@ -112,7 +113,7 @@ func readManifests(current Applied, folders []string, now time.Time) (*snapshot.
 
 // comparison holds the state of one call to Compare.
 type comparison struct {
-	current Applied
+	current Applied // the state that the daemon has applied to nginx, and the inputs of the daemon's build
 	daemon  Daemon
 	report  *diffreport.Report
 	// fetchCount is the number of calls to fetchObject so far.
@@ -126,13 +127,14 @@ func (c *comparison) addNote(format string, args ...any) {
 // build computes the routing model for the objects with the daemon's options. It adds a note to the report for each input that it
 // cannot reproduce.
 func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now time.Time) *compose.Result {
-	configMapProblems := c.useConfigMap(ctx, objects)
+	configMapProblems := c.useConfigMap(ctx, objects) // applies the settings of an ingress-nginx ConfigMap to c.current
 	options := c.current.Options.Options
-	options.ProfileName = nginxconf.ProfileName
-	options.Addresses.ByStatus = false // show new IP addresses as served without waiting for the Kubernetes status
+	options.ProfileName = nginxconf.ProfileName // a function, so it is missing from the options that the daemon sends as JSON
+	options.Addresses.ByStatus = false          // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
-	if c.current.Ways != nil { // Reach the pods as the daemon does: directly, or through NodePorts.
-		builder.UseWays(c.current.Ways, nil)
+	// Ways is the daemon's table of how it reaches the pods of each node, for example directly or through NodePorts.
+	if c.current.Ways != nil {
+		builder.UseWays(c.current.Ways, nil) // without the problems that the daemon has found with nodes
 	}
 	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
 	lastGood, err := lastgood.Read(c.current.LastGood)
@@ -141,7 +143,8 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
 	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they have now.
-	if len(objects.HTTPRoutes)+len(objects.GRPCRoutes)+len(objects.TLSRoutes)+len(objects.TCPRoutes)+len(objects.UDPRoutes) > 0 {
+	routeCount := len(objects.HTTPRoutes) + len(objects.GRPCRoutes) + len(objects.TLSRoutes) + len(objects.TCPRoutes) + len(objects.UDPRoutes)
+	if routeCount > 0 { // A route that is valid now becomes the last good version if the new manifests break it.
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
 	builder.Restore(lastGood)
@@ -221,7 +224,7 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 			detail = strings.Join(names, ", ")
 		case plan.Listener:
 			detail = strings.Join(diffLists(c.current.Config.Listeners, desired.Config.Listeners), ", ")
-		case plan.Resize:
+		case plan.Resize: // the objects do not fit into the shared memory, so the plan has a larger size than desired
 			detail = fmt.Sprintf("%d MiB to %d MiB", desired.StateBytes>>20, p.StateBytes>>20)
 		default: // the other reasons need no details
 		}
@@ -247,6 +250,7 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 		change.Kind, change.Name = displayName(p.Name)
 		change.Details = []string{}
 		if old != nil || !exists { // An edit has no details if the old version could not be fetched.
+			// A part is a named group of readable settings. A nil object has no parts, so everything shows as added.
 			oldParts := old.parts(p.Name, references)
 			newParts := objectOf(bodies[p.Name]).parts(p.Name, references)
 			change.Details = diffParts(oldParts, newParts)

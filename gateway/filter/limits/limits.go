@@ -14,9 +14,12 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		// AdmitsAll: a limit identifies no client. Skippable: it does not apply to the gateway's own calls to an authentication server.
-		Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true,
-		Policy: filter.ReadsBlock("limits", readBlock),
+		Zero:      Filter{},
+		Access:    filter.Restricts,
+		AdmitsAll: true,             // a limit does not check who the client is, so it cannot replace another access check
+		Module:    "limits.handler", // the Lua module that runs the filter
+		Skippable: true,             // limits do not apply to the gateway's own calls to an authentication server
+		Policy:    filter.ReadsBlock("limits", readBlock),
 	}
 }
 
@@ -42,7 +45,7 @@ type Filter struct {
 
 // Limit is one entry of a policy.
 type Limit struct {
-	filter.Origin
+	filter.Origin // its field Policy names the EdgePolicy
 	// Counters is the ID of this limit's counters. It is part of their keys on disk, so changing counterID would reset all quotas.
 	Counters   string            `json:"counters" show:"plain"`
 	Requests   int64             `json:"requests"`
@@ -57,7 +60,7 @@ type Limit struct {
 const (
 	// Values of Limit.By.
 	byAddress  = "address"
-	byConsumer = "sub"
+	byConsumer = "sub" // the claim that names the authenticated user
 
 	maxLimits = 16
 	maxRate   = 1_000_000     // per second or minute
@@ -68,6 +71,8 @@ const (
 	ipv6Length     = 128
 )
 
+// readBlock validates the limits of one policy, and adds their filter to b. The methods of b take the path of a field, relative to the
+// position of b: for example ".requests", or "" for that position itself. Refuse reports an error that makes the policy invalid.
 func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxLimits)
 	var f Filter
@@ -102,7 +107,7 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 	case byAddress: // valid as it is
 	case "consumer":
 		limit.By = byConsumer
-	case "ip", "IP", "client", "addresses":
+	case "ip", "IP", "client", "addresses": // valid claim names, but probably mistakes for "address"
 		b.Warn(".by", fmt.Sprintf("%q is taken for the name of a claim; to count the addresses of clients, write address", spec.By))
 	default:
 		if err := claims.CheckName(spec.By); err != nil {
@@ -121,7 +126,7 @@ func counterID(l *Limit) string {
 		prefix = l.IPv6Prefix
 	}
 	var conditions []string
-	for _, condition := range l.Claims {
+	for _, condition := range l.Claims { // for example ["plan", "free", "trial"]
 		name := condition[0]
 		values := slices.Sorted(slices.Values(condition[1:]))
 		conditions = append(conditions, fmt.Sprintf("%q %q", name, values))
@@ -137,6 +142,8 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
+// Describe lists the limits for users, such as "limits[0] of shop/api" with the value "10 per second by address". Add takes a name, a
+// value and its default. Derived adds a computed value, which is only reported when it changes.
 func (f Filter) Describe() filter.Settings {
 	var settings filter.Settings
 	countByPolicy := map[string]int{}

@@ -13,9 +13,11 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		// Ignored names the JSON fields that do not change who is admitted.
-		Zero: Filter{}, Access: filter.Restricts, Module: "maintenance.handler", Ignored: []string{"retryAfter", "summary"},
-		Policy: filter.ReadsBlock("maintenance", readBlock),
+		Zero:    Filter{},
+		Access:  filter.Restricts,
+		Module:  "maintenance.handler",             // the Lua module that runs the filter
+		Ignored: []string{"retryAfter", "summary"}, // the JSON fields that do not change who is admitted
+		Policy:  filter.ReadsBlock("maintenance", readBlock),
 	}
 }
 
@@ -38,13 +40,15 @@ type Filter struct {
 
 // Entry is the maintenance block of one policy.
 type Entry struct {
-	filter.Origin
+	filter.Origin                   // its field Policy names the EdgePolicy
 	RetryAfterSeconds int64         `json:"retryAfter,omitzero"`
 	Bypass            *clients.List `json:"bypass,omitzero"`
 }
 
+// readBlock validates the block of one policy, and adds its filter to b. Errors are recorded in b, under a field path such as ".bypass".
 func readBlock(b *filter.Block, spec *Spec) {
-	wait := b.Duration(".retryAfter", spec.RetryAfter, time.Second, 7*24*time.Hour)
+	const minWait, maxWait = time.Second, 7 * 24 * time.Hour
+	wait := b.Duration(".retryAfter", spec.RetryAfter, minWait, maxWait)
 	b.Add(Filter{
 		List: []Entry{{Origin: b.Origin, RetryAfterSeconds: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}},
 	})
@@ -52,7 +56,8 @@ func readBlock(b *filter.Block, spec *Spec) {
 
 func (Filter) Kind() string { return "maintenance" }
 
-// Resolve returns a copy of the filter whose bypass lists have been pushed to the proxy. A list may be nil.
+// Resolve registers the networks of each bypass list in env, so that they are sent to the proxy, and returns a copy of the filter that
+// refers to them. It fails if a list names countries and this host has no GeoIP database. A nil list stays nil.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	f.List = slices.Clone(f.List)
 	for i, e := range f.List {
@@ -69,10 +74,11 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
+// Describe lists the settings for users. Add takes a name, a value and its default.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, e := range f.List {
-		s = s.Add("maintenance of "+e.Policy, "on", "").Add("maintenance.retryAfter of "+e.Policy,
-			filter.Milliseconds(1000*e.RetryAfterSeconds), "0s")
+		s = s.Add("maintenance of "+e.Policy, "on", "")
+		s = s.Add("maintenance.retryAfter of "+e.Policy, filter.Milliseconds(1000*e.RetryAfterSeconds), "0s")
 		s = e.Bypass.Describe(s, "maintenance.bypass of "+e.Policy)
 	}
 	return s

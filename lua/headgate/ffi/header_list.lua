@@ -2,6 +2,8 @@
 --
 -- nginx fills a C array with one entry per header, and each entry begins with the length of the header's name. To find a header,
 -- we treat the array as a list of ints ("words") and let C's wmemchr search for that length. A Lua loop would split the JIT trace.
+-- For example, to find "cookie", wmemchr looks for the int 6. A hit counts only if it is at the start of an entry, because the length
+-- of a value may be 6 too.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
@@ -34,12 +36,12 @@ function _M.new(deps)
 
     local function list(raw)
         local request = get_request()
-        local header_count = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated)
+        local header_count = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated) -- 0: no limit on the number of headers
         if header_count > capacity then
             capacity = 2 * header_count
             headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
         end
-        raw = raw and 1 or 0
+        raw = raw and 1 or 0 -- the C function takes an int, and returns 0 on success
         if header_count <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, header_count, raw) ~= 0 then
             header_count = 0
         end
@@ -52,7 +54,7 @@ function _M.new(deps)
         local first = cast(WORDS, entries)
         local found = C.wmemchr(first, #name, header_count * words_per_header)
         -- A match that is not the first word of an entry is something else, such as the length of a value, so search on.
-        -- One more search is enough, because the result may be a false positive.
+        -- One more search is enough, because this function is allowed to return true for an absent header.
         if found ~= nil and (found - first) % words_per_header ~= 0 then
             local words_left = header_count * words_per_header - (found + 1 - first)
             found = C.wmemchr(found + 1, #name, words_left)
@@ -61,7 +63,7 @@ function _M.new(deps)
     end
 
     --- Search the headers from index `from` on. Returns the index of the first match and the number of matches.
-    -- The arguments `first` and `count` carry the results so far.
+    -- It calls itself in place of a loop. The arguments `first` and `count` carry the results so far, and start as nil and 0.
     local function search(name, header_count, from, first, count)
         local start = cast(WORDS, headers)
         local found = C.wmemchr(start + from * words_per_header, #name, (header_count - from) * words_per_header)

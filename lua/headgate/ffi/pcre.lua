@@ -37,6 +37,8 @@ _M.STACK_BYTES = 128 * 1024
 
 local JIT = 4 -- the Lua module's flag for JIT compilation
 local ERROR_BYTES = 256
+-- Arguments of the match functions: no special options, and the offset in the subject at which the match starts.
+local NO_FLAGS, START_OFFSET = 0, 0
 -- Map the option letters of ngx.re to PCRE's flags. Our extra letter "C" inserts a callout before each item of the pattern.
 local PCRE_OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
 local PCRE2_OPTIONS = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
@@ -45,21 +47,22 @@ local PCRE2_OPTIONS = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
 local function new_pcre_matcher(C, callout)
     return function(regex, data, length)
         C.pcre_callout = callout
-        local count = C.ngx_http_lua_ffi_exec_regex(regex, 0, data, length, 0)
+        local count = C.ngx_http_lua_ffi_exec_regex(regex, NO_FLAGS, data, length, START_OFFSET)
         C.pcre_callout = nil
         return count
     end
 end
 
 --- PCRE2 takes the callout from a match context. The Lua module does not expose its context, so we create our own.
+-- Passing nil for `memory` selects the default allocator.
 local function new_pcre2_matcher(C, callout)
     local context = C.pcre2_match_context_create_8(nil)
     C.pcre2_set_callout_8(context, callout, nil)
     local stack = C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil)
     C.pcre2_jit_stack_assign_8(context, nil, stack)
     return function(regex, data, length)
-        local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil)
-        local count = C.pcre2_match_8(regex.regex, data, length, 0, 0, match_data, context)
+        local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil) -- the groups, plus the whole match
+        local count = C.pcre2_match_8(regex.regex, data, length, START_OFFSET, NO_FLAGS, match_data, context)
         -- Copy the start and end offset of each group to the place where the Lua module's own matcher stores them.
         for i = 0, 2 * count - 1 do
             regex.captures[i] = C.pcre2_get_ovector_pointer_8(match_data)[i]
@@ -71,14 +74,14 @@ end
 
 --- Create a regex engine.
 -- @tparam table deps
---   nginx  the C functions of nginx (ffi.C)
---   go_on  is called at each callout of watch(), and returns false to abort the match. It must not raise an error.
+--   nginx            the C functions of nginx (ffi.C)
+--   should_continue  is called at each callout of watch(), and returns false to abort the match. It must not raise an error.
 -- @treturn table with these functions:
 --   compile(pattern, options)   returns a regex, or nil and an error
---   run(regex, data, length)    fills regex.captures, and returns the same value as pcre_exec()
---   watch(regex, data, length)  is like run, but go_on can abort it
+--   run(regex, data, length)    fills regex.captures, and returns the number of offset pairs in it, or a negative code such as NO_MATCH
+--   watch(regex, data, length)  is like run, but should_continue can abort it
 function _M.new(deps)
-    local C, should_continue = deps.nginx, deps.go_on
+    local C, should_continue = deps.nginx, deps.should_continue
     local version = ffi.string(C.ngx_http_lua_ffi_pcre_version())
     local is_pcre2 = tonumber(version:match("^%d+")) >= 10 -- PCRE2's versions start at 10
     local callout = ffi.cast("headgate_callout", function() return should_continue() and 0 or STOPPED end)
@@ -103,7 +106,8 @@ function _M.new(deps)
     end
 
     function self.run(regex, data, length)
-        local count = C.ngx_http_lua_ffi_exec_regex(regex, 0, data, length, 0) -- the variable avoids a tail call
+        -- The variable avoids a tail call to C, which LuaJIT cannot compile.
+        local count = C.ngx_http_lua_ffi_exec_regex(regex, NO_FLAGS, data, length, START_OFFSET)
         return count
     end
 

@@ -1,6 +1,9 @@
 --- The HTTP client for requests that the proxy itself sends to an upstream, for example to an authentication server.
 -- It speaks HTTP/1.1 over a cosocket, so the worker serves other requests while it waits. It never resolves a name, and connects
--- only to peers (endpoints) that the daemon has pushed, which have passed the deny-list.
+-- only to peers (endpoints) that the daemon has sent, after checking them against its list of forbidden addresses.
+--
+-- The "head" of a message is its first line and its headers. _M.new() at the end of the file describes the fields of a request. Each try
+-- picks a peer (try_one_peer), and then writes the request and reads the response (exchange).
 local buffer = require "string.buffer"
 local http_body = require "headgate.upstream.client_body"
 local pick = require("headgate.upstream.balancer").pick
@@ -18,7 +21,8 @@ local TRIES = 3
 local MAX_HEAD = 64 * 1024
 -- An unwanted response body is read only so that the connection can be reused. Beyond these limits, the connection is closed instead.
 local MAX_BODY, BODY_SECONDS = 16 * 1024, 0.05
--- This many bytes of a response head are read as short strings, because long ones collide in LuaJIT's string table (call_head.lua).
+-- This many bytes of a response head are read in chunks of SHORT_STRING_BYTES. LuaJIT hashes only a part of a longer string, so
+-- heads that differ only in a few bytes would collide in its string table, which is slow.
 local SHORT_READ_BYTES = 2048
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
 -- The maximum number of spare buffers, and the largest buffer that is kept as a spare.
@@ -33,7 +37,8 @@ local spare_buffers = {}
 --   socket          the connection of the current try
 --   socket_timeout  the timeout that update_timeout() last set on that socket, in seconds; false if it has set none
 --   tries           how many tries have failed
---   tried, any      for the balancer's pick(): the set of failed addresses, and whether ejected peers may be picked
+--   tried           the set of addresses that have failed, which the balancer's pick() avoids
+--   any             whether pick() may also return peers that were ejected after failures
 
 --- Set the socket's timeout to the time that remains until the call's deadline.
 -- @treturn boolean whether any time remains
@@ -97,12 +102,14 @@ local function allows_keepalive(response)
     return not asks_to_close
 end
 
+--- Read the response body into response.body, or pass it to request.sink. body_start is the part that arrived together with the head.
 local function read_body(call, response, body_start)
-    return http_body.read(response, body_start, function()
+    local function receive_chunk()
         if update_timeout(call) then
             return call.socket:receiveany(MAX_BODY)
         end
-    end, call.request.max_answer, call.request.sink)
+    end
+    return http_body.read(response, body_start, receive_chunk, call.request.max_answer, call.request.sink)
 end
 
 --- Read the rest of the response body.
@@ -114,13 +121,13 @@ local function drain_body(call, response, input)
     if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then
         return bytes_read == 0 and not chunked
     end
-    if call.request.max_answer then
+    if call.request.max_answer then -- the caller wants the body, up to this size
         return read_body(call, response, input:get())
     end
     -- The caller does not want the body. Read and discard it only if it has a known, small length and is still incomplete.
     local length = not chunked and answer_head.content_length(response)
     if not length or length > MAX_BODY or length <= bytes_read then
-        return length == bytes_read
+        return length == bytes_read -- true only if exactly the whole body arrived together with the head
     end
     call.deadline = call.now() + BODY_SECONDS
     while bytes_read < length do
@@ -158,7 +165,8 @@ local function write_request(call)
     local request = call.request
     local body, pieces = request.body, request.head
     local is_streamed = type(body) == "function"
-    local n = #pieces -- append to the list, because sending a nested table costs 25 % more
+    -- request.head is a list of strings. Append to it for the duration of the send, because sending a nested table costs 25 % more.
+    local n = #pieces
     pieces[n + 1] = end_of_head(request)
     if body and not is_streamed then
         pieces[n + 2] = body
@@ -185,7 +193,8 @@ local function exchange(call, reuse_count)
     if request.tls and reuse_count == 0 then
         -- Like nginx's proxy_pass, this does not verify the certificate. The pattern leaves out SNI if the host is an IP address.
         local server_name = match(request.host, "^[%d.-]*%a[%w.-]*")
-        ok, err = socket:sslhandshake(false, server_name, false)
+        local reuse_session, verify_certificate = false, false
+        ok, err = socket:sslhandshake(reuse_session, server_name, verify_certificate)
     end
     if ok then
         ok, err = write_request(call)
@@ -225,7 +234,7 @@ local function new_socket(deps, call)
     return socket
 end
 
--- The arguments of connect, by peer.
+-- Caches the result of destination() for each peer. The keys are weak, so an entry disappears with its peer.
 local destinations = setmetatable({}, { __mode = "k" })
 
 --- Return the arguments for connecting to a peer. Requests share a pool only if address, pool size and TLS server name are equal.
@@ -275,7 +284,7 @@ local function try_one_peer(deps, call, upstream)
     runtime:sync_health() -- applies the ejections that other workers have published
     local peer = pick(upstream, call)
     if not peer then
-        return nil, nil, false
+        return nil, nil, false -- no peer is left, so there is no new error and no further try
     end
     local socket = new_socket(deps, call)
     local target = destination(peer, call.request)

@@ -15,6 +15,7 @@ import (
 // NoSecretsRole is the name of the ClusterRole without rules. It exists only if Secrets are granted by namespace.
 func (a Account) NoSecretsRole() string { return a.Name + "-no-secrets" }
 
+// grantedSecretsRoles returns the two ClusterRoles described above. The text in why is printed as a comment above the role.
 func (o Options) grantedSecretsRoles() []role {
 	if !o.GrantedSecrets {
 		return nil
@@ -26,7 +27,7 @@ func (o Options) grantedSecretsRoles() []role {
 		rules: []Rule{o.watchRule(kind)},
 	}, {
 		name:    o.Account.NoSecretsRole(),
-		binding: o.Account.SecretsRole(),
+		binding: o.Account.SecretsRole(), // the binding deliberately has the name of the binding that would grant all Secrets
 		why:     "This role grants nothing. Its binding keeps a later kubectl apply from granting all Secrets under the same name.",
 	}}
 }

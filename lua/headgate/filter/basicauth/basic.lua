@@ -48,7 +48,8 @@ function _M.new(deps)
         return match(text, "^([^:]*):(.*)$")
     end
 
-    --- Compare two password hashes, and cache the result. Both are hashed again with a secret key, so the timing reveals nothing.
+    --- Compare the hash of the client's password with the stored hash, and cache the result. Both are hashed again with a secret key,
+    -- so the time that the comparison takes reveals nothing.
     local function compare_and_cache(store, key, hash, stored_hash)
         local correct = sign(hash) == sign(stored_hash)
         store:set(key, correct, correct and CORRECT_TTL or WRONG_TTL)
@@ -78,7 +79,7 @@ function _M.new(deps)
         if correct ~= nil then
             return correct
         end
-        if sub(stored_hash, 1, 1) == "{" then -- {SHA}, {SSHA} and {PLAIN} take a microsecond
+        if sub(stored_hash, 1, 1) == "{" then -- the schemes {SHA}, {SSHA} and {PLAIN} take a microsecond, so they skip the queue
             return compare_and_cache(store, key, crypt.hash(password, stored_hash), stored_hash)
         end
         return deps.hasher:run({
@@ -87,6 +88,7 @@ function _M.new(deps)
         })
     end
 
+    -- Authenticate an Authorization header. Return the HTTP status, the WWW-Authenticate challenge for a 401, and the user for a 200.
     local function check(conf, users, header)
         local user, password = parse_header(header)
         local stored_hash = user and users[user]
@@ -105,7 +107,8 @@ function _M.new(deps)
     end
 
     return function(conf, users, r)
-        -- The header may already have been removed from the request ("withheld") to hide it from the backend.
+        -- The header may already have been removed from the request ("withheld") to hide it from the backend. withheld() returns
+        -- the removed value in that case.
         local header = withheld(r, "authorization")
         -- Copy the header into a reusable buffer. r.append reads an nginx variable without creating a Lua string.
         header_buffer:reset()

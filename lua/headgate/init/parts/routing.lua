@@ -45,7 +45,7 @@ local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C 
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
 -- All regexes of routes run through this timer, which limits the CPU time that they may take for one request.
 local regex_timer = regex_time.new({
-    pcre = function(may_continue) return pcre.new({ nginx = ffi.C, go_on = may_continue }) end,
+    pcre = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
     data = span.data, place = handover.place, clocks = stall.CLOCKS,
 })
 local re = regex.new(regex_timer.run)

@@ -1,6 +1,13 @@
 --- Adapts each kind of session affinity (affinity.lua) to an upstream in several clusters. New sessions follow the weights of
 -- the clusters, and existing sessions stay with their peer (endpoint).
--- ctx.cluster is only set for a test request, which selects a cluster with the header Headgate-Cluster.
+-- For example, after all weight has moved from the cluster "blue" to "green", a client with a cookie for a blue pod keeps that pod.
+--
+-- Each pick_* function replaces the method `pick` of an ordinary affinity object, which is its `self`:
+--   self.jar           reads and writes the affinity cookie
+--   self.ring          a consistent-hash ring; pick_ready(key, ctx) returns the ready peer for a key
+--   ctx                the balancer's state for the request. ctx.cluster is only set for a test request, which selects a cluster
+--                      with the header Headgate-Cluster.
+--   pick_by_algorithm  picks a peer without affinity, for example by round robin
 local affinity = require "headgate.upstream.affinity"
 local balanced_cookie = require "headgate.upstream.clusters.balanced_cookie"
 local client_address = require "headgate.upstream.affinity.client_address"
@@ -13,8 +20,8 @@ local _M = {}
 --- A persistent cookie names its peer, whichever cluster the peer is in. But cookies in ingress-nginx's format are hashes without
 -- a secret, so a client can forge them. They are replaced with cookies in headgate's format, and never lead to a cluster with weight 0.
 local function pick_persistent(self, upstream, ctx, pick_by_algorithm)
-    local name, is_forgeable = self.jar:read() -- the second result is true for ingress-nginx's format
-    local bound_peer = name and self:find(name, is_forgeable)
+    local peer_name, is_forgeable = self.jar:read() -- the second result is true for ingress-nginx's format
+    local bound_peer = peer_name and self:find(peer_name, is_forgeable)
     if bound_peer then
         local tests_other_cluster = ctx.cluster and ctx.cluster ~= bound_peer.cluster
         local may_be_forged_for_unused_cluster = is_forgeable and not bound_peer.cluster.in_use
@@ -50,6 +57,7 @@ local function new_client_ip(options)
         return #cluster.ready > 0 and ring_of(cluster, crc32):pick_ready(address, ctx)
     end
     -- Replace the hash ring of all peers: a new client first gets a cluster, and then a peer from that cluster's ring.
+    -- choice:search() calls pick_in_cluster for each cluster, the best one first, until it gets a peer.
     options.ring = {
         pick_ready = function(_, address, ctx) return choice:search(ctx, address, pick_in_cluster) end,
     }
