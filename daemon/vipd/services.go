@@ -40,10 +40,13 @@ const (
 // addresses to the speaker, the state machine that moves VIPs between hosts. For example, a LoadBalancer Service on 192.0.2.20:53
 // becomes nftables rules that forward the port to the pods, and a VIP 192.0.2.20 that the speaker adds to one of the hosts.
 // None of this work runs in the goroutines of the speaker or the heartbeats, so it cannot block a failover.
+//
+// A placement assigns each service address to a network interface and to a failover group, whose addresses move together. It also
+// records the addresses that cannot be served, with the reason. A placement is immutable, so comparing pointers detects a change.
 type services struct {
 	p              *Process
 	log            *slog.Logger
-	server         *forwarding.Server
+	server         *forwarding.Server    // receives the desired services from the daemon, and stores them on disk
 	flowReplicator *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
 	direct         *dsr.Manager          // manages direct server return (DSR)
 	// controlPlane balances the Kubernetes API servers. It is nil unless vip.controlPlane is configured.
@@ -51,12 +54,12 @@ type services struct {
 
 	// These three pointers are never nil. Their values are immutable, and are replaced as a whole.
 	served   atomic.Pointer[serviceState]
-	blocked  atomic.Pointer[blockedServices]
-	counters atomic.Pointer[counters]
+	blocked  atomic.Pointer[blockedServices] // valid services that a setting of this host keeps from working
+	counters atomic.Pointer[counters]        // the last reading of the kernel's counters
 
 	replicationError atomic.Value  // holds a string
 	hasStaleFlows    atomic.Bool   // some conntrack flows may no longer match their service
-	changed          chan struct{} // signals a new value of served; capacity 1
+	changed          chan struct{} // signals a new serviceState; capacity 1
 	watcherReady     chan struct{} // closed once hostWatcher is set
 
 	mu               sync.Mutex       // guards the fields below
@@ -68,7 +71,7 @@ type services struct {
 	speakerPlacement *placement       // the addresses and groups that the speaker was last given
 	flushes          int              // how often another program has removed the rules
 	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
-	sourcePortRange  [2]uint16        // for addresses that several hosts serve at once (ECMP)
+	sourcePortRange  [2]uint16        // first and last NAT source port, for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
@@ -88,16 +91,19 @@ type serviceState struct {
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watcherReady: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Yield: p.throttle.yield, Log: s.log}
-	s.speakerPlacement = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil)
+	s.speakerPlacement = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil) // no service addresses yet
 	s.configuredBGP = p.config.BGPPlan()
 	s.served.Store(&serviceState{placement: s.speakerPlacement})
 	s.blocked.Store(new(blockedServices))
 	s.counters.Store(new(counters))
+	// Replicate conntrack entries to the other hosts, so that connections survive a failover. p.gossip is nil on a single host.
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.flowReplicator = conntracksync.New(conntracksync.Config{
 			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Yield: p.throttle.yield,
-			Log:  p.log.With("component", "flowsync"),
-			Host: p.host, Spread: s.isECMP, Home: p.rehash.ownerOfPort,
+			Log:    p.log.With("component", "flowsync"),
+			Host:   p.host,
+			Spread: s.isECMP,             // reports whether all hosts serve a VIP at once
+			Home:   p.rehash.ownerOfPort, // returns the host that allocates a NAT source port of such a VIP
 		})
 	}
 	s.openDirect()
@@ -135,7 +141,9 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 // the addresses is reused unless the addresses or the BGP plan have changed. The caller holds s.mu.
 func (s *services) reconcile(ctx context.Context, placed *placement) {
 	old := s.served.Load()
-	next := &serviceState{placement: old.placement, desired: *s.desired, services: old.services, validated: old.validated, flushes: s.flushes}
+	next := &serviceState{
+		placement: old.placement, desired: *s.desired, services: old.services, validated: old.validated, flushes: s.flushes,
+	}
 	next.err = s.ensureOpen()
 	if next.err == nil {
 		if placed != nil {
@@ -148,7 +156,7 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 		s.adaptDirect(next)
 		// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
 		if next.placement != old.placement && old.err == nil {
-			s.checkObstacles(ctx, next, nil)
+			s.checkObstacles(ctx, next, nil) // nil: writing the rules has not failed
 		}
 		next.err = s.install(ctx, next)
 		if next.err == nil {
@@ -159,7 +167,7 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	}
 	// Publish the state, and notify the parts that depend on it: the tunnel between the hosts, BGP, and the cleanup of flows.
 	s.served.Store(next)
-	s.p.rehash.refresh()
+	s.p.rehash.refresh() // The tunnel keeps connections alive when BGP routers pick another host.
 	if s.p.routers != nil {
 		s.p.routers.setServices(next)
 	}
@@ -196,7 +204,8 @@ func (s *services) ensureOpen() (err error) {
 		_ = s.rules.SetPorts(s.sourcePortRange[0], s.sourcePortRange[1]) // cannot fail, because nothing is written before the first Apply
 	}
 	if s.hostWatcher == nil && !s.desired.Empty() {
-		if s.hostWatcher, err = hostnet.NewWatcher(s.speakerPlacement.network.VIPs, func() {}, s.log); err != nil {
+		onChange := func() {} // checkNetwork polls the watcher, so it needs no notification.
+		if s.hostWatcher, err = hostnet.NewWatcher(s.speakerPlacement.network.VIPs, onChange, s.log); err != nil {
 			return err
 		}
 		close(s.watcherReady)
@@ -278,8 +287,8 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	}
 }
 
-// install writes the rules and updates the speaker. The rules block all ports of a pool address that belong to no service. They do so
-// before the address is added to the host, and until after it is removed.
+// install writes the rules and updates the speaker. On an address from a LoadBalancer pool, the rules block all ports that belong to
+// no service, such as the host's own SSH port. So they must be in place before the address is added, and stay until it is removed.
 func (s *services) install(ctx context.Context, state *serviceState) error {
 	if state.placement != s.speakerPlacement {
 		// The addresses have changed. Cover both the old and the new pool addresses with rules until the speaker has switched.
@@ -298,7 +307,9 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 	if err := s.rules.Apply(state.services, state.network); err != nil {
 		return err
 	}
-	if s.p.drainer != nil { // must come last: only now do the rules exempt the forwarded traffic of the new addresses
+	// The drainer keeps connections alive after an address has moved, by forwarding their packets to the previous host. It must be
+	// updated last, because only now do the rules exempt that traffic for the new addresses.
+	if s.p.drainer != nil {
 		s.p.drainer.setGroups(state.groups, state.services)
 	}
 	return nil
@@ -354,6 +365,7 @@ func (s *services) run(ctx context.Context) error {
 
 // watchTables repairs the tables when another program has changed them.
 func (s *services) watchTables(ctx context.Context) error {
+	// nat.Watch calls check when the rules change. The pause limits how often that happens, and also sets the pace of the polling below.
 	check := func() {
 		s.checkTables(ctx)
 		select {

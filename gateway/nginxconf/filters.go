@@ -9,7 +9,8 @@ const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 // writeFilterPhases writes the Lua phases of a profile's location. A profile is a set of proxy settings that routes share,
 // and p.Steps says whether those routes have filters.
 func (c conf) writeFilterPhases(w *writer, p profile) {
-	// A buffered response may need a Lua call that reserves disk space. Without filters, that call is the whole header filter.
+	// A buffered response may need a Lua call that reserves disk space, in nginx's header_filter phase. For routes without filters,
+	// writeBufferingPhase writes that call alone. For the other routes, the call is appended to the Lua code of the same phase below.
 	if !p.Steps {
 		c.writeBufferingPhase(w, p)
 		return
@@ -24,7 +25,7 @@ func (c conf) writeFilterPhases(w *writer, p profile) {
 	writeErrorPages(w, p)
 }
 
-// writeResponsePhases writes the header filter and log phases, which override the server's phases.
+// writeResponsePhases writes the Lua code for nginx's header_filter and log phases, which overrides that of the server block.
 // Every location in which a request with filters can end needs them.
 func (c conf) writeResponsePhases(w *writer) { c.writeResponsePhasesWith(w, "") }
 
@@ -55,7 +56,7 @@ func (c conf) writeFilterLocations(w *writer) {
 }
 
 // writePlainFilterProfile tells Lua which profile differs from the default only by having filters.
-// For that profile, the router can often run the filters itself and skip the internal redirect.
+// For that profile, the router can often run the filters itself and skip the internal redirect to the profile's location.
 func (c conf) writePlainFilterProfile(w *writer) {
 	plain := c.settings.DefaultProfile
 	plain.Steps = true
@@ -68,7 +69,10 @@ func (c conf) hasFilters() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }
 
-// mayHashPasswords reports whether any route may check passwords. Profiles with only Gateway API filters (p.Filters) never do.
+// mayHashPasswords reports whether any route may check passwords. Routes that have only Gateway API filters never do.
 func (c conf) mayHashPasswords() bool {
-	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps && !p.Filters })
+	return slices.ContainsFunc(c.profiles, func(p profile) bool {
+		hasFilters, onlyGatewayAPIFilters := p.Steps, p.Filters
+		return hasFilters && !onlyGatewayAPIFilters
+	})
 }

@@ -78,7 +78,8 @@ func lockExclusively(fd int) error {
 
 // readPID returns the PID that the holder has written into the lock file.
 func readPID(lock *os.File) string {
-	text := make([]byte, 20)
+	const maxPIDBytes = 20
+	text := make([]byte, maxPIDBytes)
 	n, _ := lock.ReadAt(text, 0) // the PID is only for messages
 	return strings.TrimSpace(string(text[:n]))
 }
@@ -201,7 +202,7 @@ func Call(ctx context.Context, req Request) (int, []byte, error) {
 		return 0, nil, fmt.Errorf("make request: %w", err)
 	}
 	maps.Copy(httpRequest.Header, req.Header)
-	SetUserHeader(httpRequest)
+	SetUserHeader(httpRequest) // tells the server which user asks for a change
 	res, err := Client(req.Socket, req.Timeout).Do(httpRequest)
 	if err != nil {
 		return 0, nil, err

@@ -62,6 +62,7 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 	} else if served.ReadyNodes < served.Nodes {
 		nodesNote = fmt.Sprintf(", and %d of %d nodes are Ready", served.ReadyNodes, served.Nodes)
 	}
+	// For example: "most endpoints vanished at <time>: 3 of 40 are left, and no node is Ready; ...". Routes get no note about nodes.
 	const format = "most %s vanished at %s: %d of %d are left%s; if that is intended, run `headgate accept`"
 	if d := l.routes; d.isLost() {
 		list.Add(health.MostRoutesLost, format, "routes", d.lostAt.UTC().Format(time.RFC3339), served.Routes, d.before, "")
@@ -70,7 +71,8 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
 		list.Add(health.NoEndpoints, "no route has an endpoint%s", nodesNote)
 	case d.isLost() && !l.routes.isLost(): // deleted routes take their endpoints with them
-		list.Add(health.MostEndpointsLost, format, "endpoints", d.lostAt.UTC().Format(time.RFC3339), served.Endpoints, d.before, nodesNote)
+		lostAt := d.lostAt.UTC().Format(time.RFC3339)
+		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, d.before, nodesNote)
 	}
 	return list
 }
@@ -93,7 +95,10 @@ type ReportedLosses struct {
 
 // Reported returns the losses that are being reported.
 func (l *LossDetector) Reported() ReportedLosses {
-	return ReportedLosses{l.routes.before, l.routes.lostAt, l.endpoints.before, l.endpoints.lostAt}
+	return ReportedLosses{
+		RoutesBefore: l.routes.before, RoutesLostAt: l.routes.lostAt,
+		EndpointsBefore: l.endpoints.before, EndpointsLostAt: l.endpoints.lostAt,
+	}
 }
 
 // Restore loads the losses that were reported before a restart. The next call of Observe clears any loss that no longer applies.

@@ -14,7 +14,8 @@ import (
 type storedConfig struct {
 	// Generation is the ID of the nginx.conf.
 	Generation string `json:"generation"`
-	// ProfileList has the combinations of buffer, protocol and TLS settings that routes use. Profiles maps their names to hashes.
+	// A profile is a combination of buffer, protocol and TLS settings that routes share. Profiles maps the name of each profile to its
+	// hash, and ProfileList has the profiles themselves.
 	Profiles    map[string]string `json:"profiles"`
 	ProfileList []model.Profile   `json:"profileList"`
 	// Identities (TLS settings for backends) and FastCGI are the objects that the profiles refer to.
@@ -41,7 +42,7 @@ func newStoredConfig(c nginxconf.Config, defaultProfile model.Profile, stateByte
 		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
 	for _, i := range c.Identities {
-		stored.Identities = append(stored.Identities, storedIdentity{*i, i.Certificate, i.Key, i.CA})
+		stored.Identities = append(stored.Identities, storedIdentity{Identity: *i, Certificate: i.Certificate, Key: i.Key, CA: i.CA})
 	}
 	return stored
 }
@@ -55,6 +56,7 @@ type storedIdentity struct {
 	CA          []byte `json:"CA"`
 }
 
+// profileDependencies returns the objects that the profiles refer to. It puts the stored certificate, key and CA back into each identity.
 func (c storedConfig) profileDependencies() profileDeps {
 	p := profileDeps{fastcgi: c.FastCGI}
 	for _, i := range c.Identities {

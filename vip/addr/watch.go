@@ -8,7 +8,7 @@ import (
 	"math"
 	"net/netip"
 
-	events "github.com/mdlayher/netlink"
+	netlinksocket "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/net/bpf"
@@ -22,10 +22,14 @@ const eventBufferBytes = 1 << 20
 
 // eventSocket is a netlink socket that receives the kernel's address and link events. A Set uses it to notice when one of its virtual
 // IP addresses (VIPs) is removed, or when an interface changes.
-type eventSocket = events.Conn
+//
+// Events are compared with two maps of the Set. s.owned lists, for each VIP, the interfaces to which the Set has added it. s.links holds
+// the last known state of each watched interface by name; a Link that has only a name stands for a missing interface.
+type eventSocket = netlinksocket.Conn
 
 func subscribe() (*eventSocket, error) {
-	conn, err := events.Dial(unix.NETLINK_ROUTE, &events.Config{Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR})
+	const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
+	conn, err := netlinksocket.Dial(unix.NETLINK_ROUTE, &netlinksocket.Config{Groups: groups})
 	if err != nil {
 		return nil, fmt.Errorf("subscribe to addresses and links: %w", err)
 	}
@@ -86,9 +90,9 @@ func (s *Set) listen() error {
 // notify signals the Changes channel without blocking.
 func (s *Set) notify() { wakeup.Send(s.changes) }
 
-// isRelevant reports whether an event affects a VIP or a watched interface. Changes that Apply makes itself do not count: Apply
+// isRelevant reports whether an event affects a VIP or a watched interface. Changes that the Set makes itself do not count: Set.Apply
 // deletes a removed address from s.owned before the event is handled, and the BPF filter drops additions.
-func (s *Set) isRelevant(m events.Message) bool {
+func (s *Set) isRelevant(m netlinksocket.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch m.Header.Type { //nolint:exhaustive // other message types are irrelevant
@@ -120,7 +124,8 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 	}
 	head := nl.DeserializeIfAddrmsg(data)
 	if head.Family == unix.AF_INET && head.Prefixlen < 32 && s.isWatched(int(head.Index)) {
-		return true // a /32 VIP may have needed the subnet route of this address; see UnreachableReason
+		// Removing 192.0.2.5/24, for example, also removes the route to that subnet, which the VIP 192.0.2.10/32 may have needed.
+		return true
 	}
 	attributes, err := nl.ParseRouteAttr(data[head.Len():])
 	if err != nil {
@@ -144,7 +149,7 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 	return false
 }
 
-func parseLink(m events.Message) (Link, bool) {
+func parseLink(m netlinksocket.Message) (Link, bool) {
 	if len(m.Data) < unix.SizeofIfInfomsg || nl.DeserializeIfInfomsg(m.Data).Family != unix.AF_UNSPEC {
 		// Bridges send the same message type for their ports, but with another address family. Those messages are ignored.
 		return Link{}, false

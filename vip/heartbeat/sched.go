@@ -5,7 +5,8 @@ import "golang.org/x/sys/unix"
 // hasRealTimeScheduling reports whether the process runs under SCHED_FIFO or SCHED_RR (see sched(7)). Such a process is rarely delayed
 // by other load, so it can use a shorter heartbeat interval.
 func hasRealTimeScheduling() bool {
-	attr, err := unix.SchedGetAttr(0, 0)
+	const callingThread, noFlags = 0, 0
+	attr, err := unix.SchedGetAttr(callingThread, noFlags)
 	if err != nil {
 		return false
 	}

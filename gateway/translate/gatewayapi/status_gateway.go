@@ -1,7 +1,8 @@
 package gatewayapi
 
 // This file computes the status of Gateways, ListenerSets and their listeners. A fault holds the reason and the message for one
-// condition, and nil means that all is well. cmp.Or picks the first fault that is set.
+// condition, and nil means that all is well. cmp.Or picks the first fault that is set. The first argument of newFault is the path of the
+// field at fault, or "" if there is no single field. A parent is an object with listeners: a Gateway or a ListenerSet.
 
 import (
 	"cmp"
@@ -64,7 +65,8 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	case verdict.refused != nil:
 		verdict.invalid = newFault(verdict.refused.field, gatewayv1.ListenerReasonInvalid, verdict.refused.message)
 	case verdict.unresolved != nil:
-		// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
+		// An unresolved reference makes the listener invalid only if it leaves the listener without a certificate, or closed,
+		// which means that the listener serves nothing.
 		if l.translated.Closed || placementErrors.Closed || l.lacksCertificate() {
 			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
 		}
@@ -188,8 +190,14 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 			conditionTrue(meta, conditionDefault, newFault("", conditionDefault, "the Gateway has the default scope All")))
 	}
 	s := &Status[gatewayv1.GatewayStatus]{
-		Meta:   meta,
-		Parent: &Parent{Gateway: g.gateway, OnHosts: outcome.OnHosts, Wishes: g.addressVerdicts(&outcome.Placement), Shadow: g.claim.Shadow},
+		Meta: meta,
+		// Parent holds further facts, which are not written to Kubernetes.
+		Parent: &Parent{
+			Gateway: g.gateway,
+			OnHosts: outcome.OnHosts,
+			Wishes:  g.addressVerdicts(&outcome.Placement), // the result for each entry of spec.addresses
+			Shadow:  g.claim.Shadow,                        // another controller still writes this Gateway's status
+		},
 		Status: gatewayv1.GatewayStatus{
 			Addresses: g.statusAddresses(&outcome.Placement), Conditions: conditions, AttachedListenerSets: new(outcome.acceptedSets),
 		},
@@ -227,7 +235,7 @@ func (c *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 
 func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *gatewayOutcome) gatewayv1.ListenerStatus {
 	verdict := outcome.evaluateListener(l)
-	// Conflicted is a negative condition: it is normally False, with the reason NoConflicts.
+	// Conflicted is a negative condition: it is normally False, with the reason NoConflicts. Passing a fault makes it False.
 	conflicted := conditionTrueUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
 	if verdict.conflict != nil {
 		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)

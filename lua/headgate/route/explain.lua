@@ -1,11 +1,16 @@
 --- Serves `headgate explain`, which shows how a request would be routed. The command sends the request to separate sockets, where the
 -- real request handler runs with wrappers around the router and the upstreams. The wrappers forward each call and record its result.
 -- So no routing decision is implemented twice, and the handler that serves clients has no code for explain.
+--
+-- The recorded results form the "report", which the command receives as JSON. The wrappers pass `stamp`, the version of the
+-- configuration, through unchanged. A deny prefix is a path prefix that one rule protects with an access check: requests under it are
+-- rejected if they match another rule that lacks the check.
 local find, pairs, ipairs = string.find, pairs, ipairs
 
 local _M = {}
 
---- Find the rule of a virtual host that leads to a route. host.paths maps each path to the key of its route in the host table.
+--- Find the rule of a virtual host that leads to a route. This reverses the router's lookup, in which the route for the exact path
+-- /cart, for example, is host[host.paths.exact["/cart"]].
 -- @treturn string|nil the type: "exact", "prefix", "regex", or "rest" for the fallback route
 -- @treturn string|nil the rule's path; a prefix has no trailing slash
 local function find_rule(host, route)
@@ -14,7 +19,7 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- paths.elder holds the prefixes that one of the host's regexes may outrank.
+    -- paths.elder, which may be nil, has the same form as paths. It holds the paths that one of the host's regexes may outrank.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_key in pairs(paths[kind] or {}) do
@@ -24,17 +29,18 @@ local function find_rule(host, route)
             end
         end
     end
-    -- Each regex rule is { pattern, route key }.
     for _, regex_rule in ipairs(host.paths.regex or {}) do
-        if host[regex_rule[2]] == route then
-            return "regex", regex_rule[1]
+        local pattern, route_key = regex_rule[1], regex_rule[2]
+        if host[route_key] == route then
+            return "regex", pattern
         end
     end
 end
 _M.rule = find_rule
 
 --- Describe a route for the report.
--- @tparam string|nil request_path is reported for paths that a filter serves itself (own_paths.lua), because they share one route
+-- @tparam string|nil request_path is needed if route.own is set. That route stands for all paths that a filter serves itself, such as
+-- the callback URL of a login, so it has no rule from which to take the path.
 local function describe(host, route, request_path)
     local kind, path = "exact", request_path
     if not route.own then
@@ -42,11 +48,14 @@ local function describe(host, route, request_path)
     end
     return {
         type = kind, path = path, source = route.source,
-        protected = route.protected,
-        unavailable = route.unavailable == true or nil, maxBody = route.maxBody,
-        policy = route.policy, profile = route.profile,
+        protected = route.protected, -- the request is rejected, so that it cannot bypass an access check
+        unavailable = route.unavailable == true or nil, -- the route's objects are invalid; nil omits the field
+        maxBody = route.maxBody,
+        policy = route.policy, -- the timeouts and the number of tries
+        profile = route.profile, -- the nginx location that proxies the request
         redirects = (route.redirect or route.to_https) ~= nil, rewrites = route.rewrite ~= nil,
-        backends = route.backends, when = route.rule and route.rule.when,
+        backends = route.backends,
+        when = route.rule and route.rule.when, -- further match conditions, such as headers
     }
 end
 
@@ -104,7 +113,7 @@ function _M.watch(deps)
     function router.closing(_, route, path)
         local closed = deps.router:closing(route, path)
         if closed then
-            report.route = describe(nil, closed)
+            report.route = describe(nil, closed) -- no host is needed, because this route carries its own description
             deps.publish(report)
         end
         return closed
@@ -127,12 +136,14 @@ function _M.watch(deps)
         return deps.clients:get(name, stamp)
     end
 
+    -- Record what a filter did.
     local function note(text)
         report.notes = report.notes or {}
         report.notes[#report.notes + 1] = text
         deps.publish(report)
     end
 
+    -- Record that the request was rejected, because a backend could read it as a request with different access control.
     local function ambiguous(reason)
         report.ambiguity = reason
         deps.publish(report)

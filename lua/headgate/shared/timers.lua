@@ -26,6 +26,7 @@ function _M.new(deps)
 
     --- Call run(premature, ...) once in a timer. Arguments and results are those of ngx.timer.at.
     function self.later(seconds, run, ...)
+        -- job[1], job[2] and so on hold the arguments. Their count is stored, because an argument may be nil.
         local job = { run = run, argument_count = select("#", ...), ... }
         local ok, err = deps.at(seconds, start, job)
         if ok then

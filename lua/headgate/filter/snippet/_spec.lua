@@ -17,7 +17,7 @@ describe("the flags of cookies", function()
             end
             return name == "session" or nil
         end
-        response.received({ re = { find = find } },
+        response.edit_backend_headers({ re = { find = find } },
             { cookies = { { pattern = "", remove = {}, append = "; Secure" } } })
         return ngx.header["Set-Cookie"]
     end

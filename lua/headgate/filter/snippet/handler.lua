@@ -178,7 +178,7 @@ function _M.new(pdk)
     end
 
     function hooks.received(conf, r)
-        response.received(r, state_of(conf, r).scope)
+        response.edit_backend_headers(r, state_of(conf, r).scope)
     end
 
     function hooks.header(conf, r)

@@ -14,6 +14,7 @@ local SUCCESS_STATUSES = {
     [303] = true, [304] = true, [307] = true, [308] = true,
 }
 local DAY = 86400
+local MAX_EXPIRES_SECONDS = 2 ^ 31 - 1
 local UNIT_SECONDS = {
     [""] = 1, s = 1, m = 60, h = 3600, d = DAY, w = 7 * DAY, M = 30 * DAY, y = 365 * DAY,
 }
@@ -30,12 +31,12 @@ local MAX_SEARCH_BYTES = 255
 local function with_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
         local cookie_name = match(cookie, "^%s*([^=%s]*)")
-        local found, _, err = re.find(cookie_name, rule.pattern, "jo")
+        local found, _, err = re.find(cookie_name, rule.pattern, "jo") -- the options: use the JIT, and compile only once
         if err then
             return nil
         elseif found then
-            -- Remove the listed attributes, and then append the new ones, such as "; Secure". The pattern matches "; Name" or ";
-            -- Name=value".
+            -- Remove the listed attributes, and then append the new ones, such as "; Secure". The pattern matches one attribute,
+            -- either "; Name" or "; Name=value". gsub keeps the attribute if the callback returns nothing.
             for _, flag in ipairs(rule.remove) do
                 cookie = gsub(cookie, ";%s*([^;=%s]*)[^;]*", function(name)
                     if lower(name) == flag then
@@ -50,14 +51,17 @@ local function with_flags(re, cookie, rules)
 end
 
 --- Apply proxy_hide_header and proxy_cookie_flags to the backend's response, before any filter adds headers.
-function _M.received(r, scope)
+function _M.edit_backend_headers(r, scope)
     for _, name in ipairs(scope.hide or EMPTY) do
         ngx.header[name] = nil
     end
     local cookies = scope.cookies and ngx.header["Set-Cookie"]
     if cookies then
         local flagged = {}
-        for _, cookie in ipairs(type(cookies) == "table" and cookies or { cookies }) do
+        if type(cookies) ~= "table" then -- nginx returns a single header as a string
+            cookies = { cookies }
+        end
+        for _, cookie in ipairs(cookies) do
             local flagged_cookie = with_flags(r.re, cookie, scope.cookies)
             if flagged_cookie then
                 flagged[#flagged + 1] = flagged_cookie
@@ -74,12 +78,13 @@ local function set_expires(time)
         local is_negative = find(time, "^%-")
         local seconds = 0
         for number, unit in gmatch(time, "(%d+)(%a*)") do
-            seconds = math.min(seconds + number * (UNIT_SECONDS[unit] or 0), 2 ^ 31 - 1)
+            seconds = math.min(seconds + number * (UNIT_SECONDS[unit] or 0), MAX_EXPIRES_SECONDS)
         end
-        values = {
-            ngx.http_time(ngx.time() + (is_negative and -seconds or seconds)),
-            is_negative and "no-cache" or "max-age=" .. floor(seconds),
-        }
+        if is_negative then
+            values = { ngx.http_time(ngx.time() - seconds), "no-cache" }
+        else
+            values = { ngx.http_time(ngx.time() + seconds), "max-age=" .. floor(seconds) }
+        end
     end
     if values then
         ngx.header["Expires"], ngx.header["Cache-Control"] = values[1], values[2]
@@ -87,6 +92,7 @@ local function set_expires(time)
 end
 
 --- Apply sub_filter. nginx.conf has generic sub_filter directives that read their texts from the variables set here.
+-- For example, the first directive replaces $headgate_find_1 with $headgate_put_1.
 local function set_sub_filters(r, scope)
     local types = scope.replaceTypes or EMPTY
     local media_type = headers.media_type(ngx.header["Content-Type"])
@@ -109,7 +115,8 @@ end
 --- Apply the directives that affect every response, whether it comes from the backend or from the gateway.
 function _M.filter(r, scope)
     local is_success = SUCCESS_STATUSES[ngx.status]
-    headers.each(r, scope, "set", headers.set) -- more_set_headers and more_clear_headers
+    -- more_set_headers and more_clear_headers: call headers.set for each rule in scope.set, including those of the enclosing blocks.
+    headers.each(r, scope, "set", headers.set)
     if is_success and scope.expires then
         set_expires(scope.expires(r))
     end
