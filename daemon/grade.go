@@ -16,6 +16,12 @@ import (
 	"headgate/vip/served"
 )
 
+// This file reports the host's "grade", its health level. The VIP process, which manages the virtual IPs (VIPs), long-polls the daemon
+// for the grade. It moves VIPs away from a host whose grade is worse than that of another host.
+//
+// An Assessment is a grade with its reasons. With(fact, detail) adds a reason, such as grade.Starting, and lowers the grade to match.
+// The detail may be empty. The reporter is the part of the daemon that collects the status of all other parts.
+
 const (
 	// gradeInterval is how often the host's health is fully assessed while the VIP process waits for a change.
 	gradeInterval = 2 * time.Second
@@ -25,10 +31,9 @@ const (
 	fastSampleInterval = 100 * time.Millisecond
 )
 
-// grading holds the signals for reporting the host's "grade", its health level. The VIP process long-polls the daemon for the grade,
-// and moves virtual IPs (VIPs) away from a host whose grade is worse than that of another host.
+// grading holds the channels through which awaitGrade communicates with the rest of the daemon.
 type grading struct {
-	faulty  chan struct{} // signals that a fault was found; capacity 1
+	faulty  chan struct{} // wakes the goroutine in handover.go when this host has a fault; capacity 1
 	stopped chan struct{} // closed when the admin socket stops
 }
 
@@ -64,8 +69,10 @@ func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment
 
 // healthSample holds the facts that are urgent and cheap to read. Any change to them triggers a full assessment immediately.
 type healthSample struct {
-	sourceFails, starting, openingPorts bool
-	groupComparison                     served.Finding // result of comparing this host's routes with other hosts
+	sourceFails     bool           // the source of the Kubernetes objects, such as the API server, reports an error
+	starting        bool           // the reconcile loop has not completed a pass yet
+	openingPorts    bool           // nginx is being reloaded with new listeners
+	groupComparison served.Finding // result of comparing this host's routes with other hosts
 }
 
 func (rp *reporter) sampleHealth(loop reconcile.Status, finding served.Finding) healthSample {
@@ -93,6 +100,7 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 	var nextAssessment time.Time
 	for waited := false; ; waited = true { // waited is false only in the first round.
 		loop := rp.syncer.loop.Status()
+		// The hosts exchange summaries of the objects that they serve. finding says how this host compares with the others.
 		servedSummary, finding := rp.components.servedSummary()
 		sample := rp.sampleHealth(loop, finding)
 		assessmentIsDue := time.Since(nextAssessment) >= 0
@@ -105,15 +113,15 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 			}
 			// A host that is Preparing keeps its VIPs, but takes none from an equally healthy host.
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.MissingFilesUnknown}
-			// The host does not know yet whether it lacks files that other hosts have. Shortly after the start, it will probably find out soon,
-			// so assess again at the next tick.
+			// The host does not know yet whether it lacks files, such as plugins, that other hosts have. A daemon that has just started
+			// will probably find out soon, so assess again at the next tick.
 			if s.Group.MissingFilesUnknown && time.Since(s.Started) < time.Minute {
 				nextAssessment = time.Time{}
 			}
 		}
 		// In a busy cluster, the summary of served objects changes constantly. If nothing else has changed, report it only after one
 		// interval, so that the two processes do not spin.
-		report.Serves = known.Serves
+		report.Serves = known.Serves // makes the next comparison ignore the summary
 		changedBesidesSummary := !report.Equal(known)
 		if waited || changedBesidesSummary {
 			report.Serves = servedSummary

@@ -12,7 +12,7 @@ import (
 
 // Env is the context in which a filter is resolved, which means that the Secrets, Services and other objects that it names
 // are looked up. Claim is the parsed Ingress or route object, Path is one of its paths, and Route is the proxy route being built
-// for that path. In the Resolve of a policy's filter, Claim represents the policy, and Path and Route are nil.
+// for that path. While a filter of an EdgePolicy is resolved, Claim represents the policy, and Path and Route are nil.
 type Env struct {
 	World
 	Claim *claim.Claim
@@ -64,7 +64,7 @@ type World interface {
 	// FirstPort returns the upstream of a Service's first TCP port, or "" with a warning. protected is set if the Service,
 	// or the target of its ExternalName, is the backend of this path or of a path with access control.
 	FirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
-	// Remote finds the upstream behind a URL. The caller completes the problems and reports them.
+	// Remote finds the upstream behind a URL. It returns its problems unreported, so that the caller can add to them first.
 	Remote(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
 	// Server is like Remote, but connects as an ordinary client would: it uses TLS even if the server is this gateway.
 	// Any problem other than a warning means that the server cannot be used. The caller reports the problems.
@@ -103,7 +103,8 @@ func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missin
 	message = setting.Title + ": " + message
 	p := e.Claim.Problem(setting.Field, reason, message)
 	p.Missing = missing
-	if e.Path != nil { // for a policy, the outcome depends on the block, and gateway/compose adds it
+	// Add the consequence to the problem. For an EdgePolicy, gateway/compose adds it later, because it depends on the feature that failed.
+	if e.Path != nil {
 		p = p.Until(problem.PathsClosed) // tells the user that the paths fail closed until the problem is fixed
 	}
 	e.Report(p)
@@ -113,7 +114,8 @@ func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missin
 // RefuseConfigMap is Refuse for the content of a ConfigMap.
 func (e *Env) RefuseConfigMap(key snapshot.Key, setting claim.Setting, message string) error {
 	summary := "ConfigMap " + key.String() + " cannot be used"
-	_ = e.Refuse(setting, problem.InvalidConfigMap, summary+": "+message) // the route gets the shorter reason
+	// The reported problem has the full message. The returned error, which says why the route fails closed, has only the summary.
+	_ = e.Refuse(setting, problem.InvalidConfigMap, summary+": "+message)
 	return errors.New(summary)
 }
 

@@ -12,6 +12,9 @@ import (
 //   - The candidates are all addresses that it may try, for example the 40 pods of a node.
 //   - The sample is the start of that list, for example 12 pods of different Services. It is tried without pauses.
 //   - The targets are the (at most 3) candidates to which the prober opens TCP connections in the current round.
+//
+// This file opens no connections. The Planner chooses the targets, a separate prober tries them, and the results come back in
+// p.in.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
 type probeCheck struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
@@ -27,7 +30,7 @@ type probeCheck struct {
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly      bool
 	nextRotation time.Time // the earliest time to rotate to other candidates; the prober tries new targets at once
-	result       Probe     // has no attempts before the first round
+	result       Probe     // the prober's last result; it has no attempts before the first round
 }
 
 func (c *probeCheck) active() bool { return len(c.targets) > 0 }
@@ -66,6 +69,7 @@ func intersect(list, others []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return !slices.Contains(others, a) })
 }
 
+// stopCheck discards the targets and results of a check.
 func (p *Planner) stopCheck(c *probeCheck) {
 	if c.active() {
 		p.targetsChanged = true
@@ -106,7 +110,7 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 	p.setTargets(c, append(preferred, c.candidates...))
 }
 
-// sampledBackends is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four timeouts.
+// sampledBackends is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four rounds.
 const sampledBackends = 4 * MaxProbeTargets
 
 // candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
@@ -116,7 +120,7 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 	var onePerNamespace, onePerBackend, rest []netip.AddrPort
 	listed := make(map[netip.AddrPort]bool, len(endpoints))
 	namespaces := map[string]bool{}
-	backends := make(map[*BackendSettings]bool, len(endpoints))
+	backends := make(map[*BackendSettings]bool, len(endpoints)) // the pointer endpoint.settings identifies a backend
 	for _, endpoint := range endpoints {
 		list := &rest
 		namespace := endpoint.settings.namespace()
@@ -150,7 +154,7 @@ func (p *Planner) setTargets(c *probeCheck, list []netip.AddrPort) {
 		}
 	}
 	// Probe a NodePort several times per round. A single failure means little, because kube-proxy may have chosen a pod on a dead node.
-	probesNodePort := strings.HasPrefix(c.key.Path, string(WayNodePort))
+	probesNodePort := strings.HasPrefix(c.key.Path, string(WayNodePort)) // Path begins with the name of the method
 	for probesNodePort && len(targets) > 0 && len(targets) < MaxProbeTargets {
 		targets = append(targets, targets[0])
 	}
@@ -205,10 +209,11 @@ func (p *Planner) rotateTargets(c *probeCheck) {
 	case c.searching():
 		untried := without(sample, c.failed)
 		p.setTargets(c, append(untried, c.candidates...))
-		if c.result.Up && !c.everAccepted { // resets count as success, so the prober would otherwise wait a whole interval
+		// So far there were only TCP resets. The prober counts them as success, and would wait a whole interval before the next round.
+		if c.result.Up && !c.everAccepted {
 			p.recheck = append(p.recheck, c.key)
 		}
-	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation):
+	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation): // waitingUntil also schedules a new plan for that time
 		// The whole sample has failed. Continue after the last target, and wrap around at the end of the candidates.
 		c.nextRotation = p.in.Now.Add(p.in.Options.ProbeInterval)
 		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1

@@ -47,16 +47,17 @@ func OnlyHeaders(names []string) []string {
 	return names
 }
 
-// SetRetry makes a rule retry failed connections and the given status codes. Unsupported values are reported at the input field from.
-func (r *Rule) SetRetry(from Field, attempts int, codes []int) {
+// SetRetry makes a rule retry failed connections and the given status codes. sourceField is the old gateway's setting that asks for
+// retries. For an unsupported value, Differs adds a warning about that field to the migration report.
+func (r *Rule) SetRetry(sourceField Field, attempts int, codes []int) {
 	const maxAttempts = 8
 	if attempts > maxAttempts {
-		from.Differs("a request is retried at most %d times", maxAttempts)
+		sourceField.Differs("a request is retried at most %d times", maxAttempts)
 	}
 	r.Retry = &gatewayv1.HTTPRouteRetry{Attempts: new(min(attempts, maxAttempts))}
 	for _, code := range codes {
 		if code < 400 || code > 599 {
-			from.Differs("status %d is not retried; headgate retries only 400 to 599", code)
+			sourceField.Differs("status %d is not retried; headgate retries only 400 to 599", code)
 			continue
 		}
 		r.Retry.Codes = append(r.Retry.Codes, gatewayv1.HTTPRouteRetryStatusCode(code))

@@ -44,10 +44,11 @@ func compilePathRegex(pattern string) *regexp.Regexp {
 	return matcher
 }
 
+// lookaround matches the start of an assertion: "(?=", "(?!", "(?<=" or "(?<!".
 var lookaround = regexp.MustCompile(`\(\?<?[!=]`)
 
 // withoutLookarounds removes lookahead and lookbehind assertions, which Go's regexp lacks. A sample may then not match the original
-// pattern, but it is still a valid test, because both gateways get the same request.
+// pattern, but it is still a valid test, because the two gateways under comparison get the same request.
 func withoutLookarounds(pattern string) string {
 	for {
 		at := lookaround.FindStringIndex(pattern)
@@ -59,7 +60,7 @@ func withoutLookarounds(pattern string) string {
 		for depth := 1; depth > 0 && end < len(pattern); end++ {
 			switch pattern[end] {
 			case '\\':
-				end++
+				end++ // skip the escaped character
 			case '(':
 				depth++
 			case ')':
@@ -76,11 +77,12 @@ type sampler struct {
 	text            strings.Builder
 }
 
+// write appends a text that matches re.
 func (s *sampler) write(re *syntax.Regexp) {
 	if s.text.Len() > maxSampleLength {
 		return
 	}
-	times := 1
+	times := 1 // how often the loop at the end writes the subexpressions; literals and classes have none
 	switch re.Op {
 	case syntax.OpLiteral:
 		text := string(re.Rune)
@@ -102,7 +104,7 @@ func (s *sampler) write(re *syntax.Regexp) {
 		if re.Max != 0 { // x{0} must not be written at all.
 			times = max(times, s.repeats)
 		}
-	default:
+	default: // Concatenations, groups and x+ are written once. Anchors write nothing.
 	}
 	for range times {
 		for _, sub := range re.Sub {
@@ -120,5 +122,8 @@ func pickFromClass(ranges []rune) rune {
 			}
 		}
 	}
-	return append(ranges, unicode.ReplacementChar)[0] // the class's first character, unless the class is empty
+	if len(ranges) == 0 {
+		return unicode.ReplacementChar
+	}
+	return ranges[0]
 }

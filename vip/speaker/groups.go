@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// The Speaker decides which virtual IPs this host owns, and announces them. Its state machine (type machine) runs in one goroutine,
+// and has a vipState for each VIP. That state is Active if this host owns the VIP, and Backup if it does not. A "configured" VIP comes
+// from headgate.yaml. This file handles the other kind, the address groups.
+
 // addressGroup is the state of a virtual IP (VIP) whose list of addresses changes at run time. All its addresses move between hosts
 // together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
 // uses it. That way, one occupied address cannot block the failover of the others.
@@ -30,7 +34,8 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 		return err
 	}
 	return s.runInLoop(ctx, func(now time.Time) error {
-		s.machine.setGroups(now, groups, func(Address) bool { return true })
+		alwaysProbe := func(Address) bool { return true }
+		s.machine.setGroups(now, groups, alwaysProbe)
 		s.machine.step(now) // applies the change to the kernel
 		return nil
 	})
@@ -105,8 +110,8 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	vip := newVIPState(spec)
 	vip.group = &addressGroup{}
 	vip.since = now
-	// Pick up the facts that were known before the VIP: whether this host cannot fully serve it, and until when the connections from a
-	// previous process are drained.
+	// The machine may already know two things about this name. The VIP is "impeded" if this host cannot fully serve it. And a previous
+	// process may have left connections to the VIP, which may finish until the drain deadline.
 	vip.impeded = slices.Contains(m.Impeded, spec.Name)
 	vip.drainUntil = m.DrainDeadlines[spec.Name]
 	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
@@ -155,7 +160,7 @@ func (m *machine) probePending(vip *vipState, now time.Time) {
 	if isProbing || now.Before(g.probeAt) {
 		return
 	}
-	m.probeToken++
+	m.probeToken++ // the token matches the result, which arrives later, to this probe
 	g.probe.token = m.probeToken
 	var pending []Address
 	for _, a := range g.wanted {
@@ -181,7 +186,8 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	m.excludeOccupied(vip, result)
 	// If this host owns the VIP, announce the new addresses with ARP or NDP.
 	if vip.state == Active && len(vip.Addresses) > admittedBefore {
-		vip.scheduleAnnounces(now, 0)
+		const noContest = 0 // no previous owner may still respond for these addresses, so no extra announcements are needed
+		vip.scheduleAnnounces(now, noContest)
 	}
 }
 

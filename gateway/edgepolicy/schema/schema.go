@@ -15,14 +15,16 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// fieldsOfSpec lists the top-level fields of the spec: the blocks in the order in which they run, then general fields such as except.
+// fieldsOfSpec lists the top-level fields of the spec: the blocks in the order in which they run, then general fields such as "except".
 func fieldsOfSpec() (fields []filter.SpecField) {
 	for _, kind := range all.Kinds() {
+		// Each kind of filter may declare one block. block.Spec is the Go type into which the block is decoded.
 		if block := kind.Policy; block.Name != "" {
 			fields = append(fields, filter.SpecField{Name: block.Name, Doc: docOf(block.Spec), Type: block.Spec})
 		}
 	}
-	return append(fields, filter.SpecFields(reflect.TypeFor[edgepolicy.Frame]())...)
+	generalFields := filter.SpecFields(reflect.TypeFor[edgepolicy.Frame]())
+	return append(fields, generalFields...)
 }
 
 // docOf returns the result of a type's Doc method. For a slice without that method, it uses the element type.

@@ -1,5 +1,8 @@
 // Package blocktest helps to test a filter's EdgePolicy block, such as "cache". It parses the block from YAML,
 // and resolves it against a fake cluster. The policy is always named "p", in the namespace "shop".
+//
+// To "resolve" a filter means to look up the Secrets, ConfigMaps and servers that it names. It does so through the interface
+// filter.World. A filter may also "share" a value, which is then sent to the proxy once for all routes.
 package blocktest
 
 import (
@@ -19,7 +22,7 @@ import (
 
 func policy() *snapshot.Meta { return &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}} }
 
-// Read reads the value of a block from YAML.
+// Read reads the value of a block from YAML. The outcome has the block's filters and problems.
 func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
 	t.Helper()
 	asJSON, err := yaml.YAMLToJSON([]byte(text))
@@ -65,7 +68,8 @@ type World struct {
 	Problems []problem.Problem
 }
 
-// Env returns the environment for resolving the policy's filters. To call Fit, also set its Path and Route.
+// Env returns the environment for resolving the policy's filters. To test a filter's Fit method, which adapts the filter to one
+// route, also set the environment's Path and Route.
 func (w *World) Env() *filter.Env {
 	return &filter.Env{World: w, Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: policy()}, Memo: filter.Memo{}}
 }
@@ -91,7 +95,7 @@ func (w *World) Resolve(t testing.TB, kind filter.Kind, text string) (resolved [
 	return resolved, nil
 }
 
-// Pushed gives the JSON of the resolved filters of a block, one on each line.
+// Pushed resolves a block, and returns the JSON that the proxy would get, with one filter on each line.
 func (w *World) Pushed(t testing.TB, kind filter.Kind, text string) (lines []byte) {
 	t.Helper()
 	filters, err := w.Resolve(t, kind, text)
@@ -109,6 +113,7 @@ func (w *World) Pushed(t testing.TB, kind filter.Kind, text string) (lines []byt
 
 func (w *World) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
 
+// Secret returns a Secret from w.Secrets. If it is missing, the error names the referencing field s and the expected content.
 func (w *World) Secret(ref claim.Ref, s claim.Setting, content string) (*snapshot.Secret, error) {
 	entries, found := w.Secrets[ref.Name]
 	if !found {
@@ -144,7 +149,7 @@ func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem
 	}, nil, nil
 }
 
-// Server is like Remote.
+// Server is like Remote, but returns only the upstream's ID, and turns the error into a problem.
 func (w *World) Server(url *claim.URL, s claim.Setting) (model.UpstreamID, []problem.Problem) {
 	to, _, err := w.Remote(url, s)
 	if err != nil {
@@ -153,7 +158,8 @@ func (w *World) Server(url *claim.URL, s claim.Setting) (model.UpstreamID, []pro
 	return to.Upstream, nil
 }
 
-// OwnListener always returns "", because it only applies to hostnames that do not resolve.
+// OwnListener always returns "". The real method falls back on the gateway's own listener for a hostname that is missing in DNS,
+// and the fake does not simulate such names.
 func (w *World) OwnListener(*claim.URL) model.UpstreamID { return "" }
 
 func (w *World) Provider(string) *snapshot.Provider { return w.Fetched }
@@ -165,6 +171,7 @@ func (w *World) Share(name string, value func() any) {
 	w.Shared[name] = value()
 }
 
+// ShareClients records an IP allow-list in w.Shared, and returns its name there.
 func (w *World) ShareClients(c *model.IPAllowList) string {
 	if c == nil {
 		return ""

@@ -8,11 +8,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind tells the gateway how to read this filter from an EdgePolicy, and how to run it.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Restricts, Module: "clients.handler", Ignored: []string{"summary"},
-		Policy: filter.ReadsBlock("clients", readBlock),
+		Zero:    Filter{},            // identifies the Go type
+		Access:  filter.Restricts,    // the filter is an access check
+		Module:  "clients.handler",   // the Lua module that runs the filter
+		Ignored: []string{"summary"}, // the JSON fields that do not affect which clients are allowed
+		Policy:  filter.ReadsBlock("clients", readBlock),
 	}
 }
 
@@ -35,11 +38,14 @@ type Filter struct {
 
 // Entry is the clients block of one policy. At least one of Allow and Deny is set.
 type Entry struct {
-	filter.Origin
+	filter.Origin // names the policy, in the field Policy
+	// Each List holds networks and countries.
 	Allow *List `json:"allow,omitzero"`
 	Deny  *List `json:"deny,omitzero"`
 }
 
+// readBlock validates the block, and adds its filter to the policy. Field names such as ".allow" are relative to the block, and ""
+// is the block itself.
 func readBlock(b *filter.Block, spec *Spec) {
 	if spec.Allow == nil && spec.Deny == nil {
 		b.Refuse("", "the block is empty; write allow or deny")

@@ -3,7 +3,7 @@
 -- its own copy of those settings, so the header filter can write a new value for every response.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
-local fits = require("headgate.ffi.layout").fits
+local fits = require("headgate.ffi.layout").fits -- says which of our C declarations match the running nginx
 
 local cast = ffi.cast
 
@@ -13,12 +13,18 @@ local REQUEST = ffi.typeof("headgate_request *")
 local SETTINGS = ffi.typeof("headgate_upstream_settings *")
 local WORDS = ffi.typeof("void **")
 local MIB = 1024 * 1024
--- The offset of the settings pointer in ngx_http_upstream_t depends on the nginx build. We find it by the three words before it,
--- which end the "writer" struct: the backend connection, the request's pool and a limit. These constants bound the search, in words.
+-- The offset of the settings pointer in ngx_http_upstream_t depends on the nginx build. We treat that struct as an array of
+-- pointer-sized "words", and search it for the end of nginx's field `writer`, which the settings pointer follows:
+--   offset      the backend connection
+--   offset + 1  the request's memory pool
+--   offset + 2  a limit
+--   offset + 3  the settings pointer
+-- These constants bound the offset.
 local FIRST_WORD, LAST_WORD = 20, 60
 
 local connection_word = FIRST_WORD -- caches the offset at which the backend connection was last found
 
+-- Report whether the words at an offset have the layout above. `r` is nginx's C struct of the request.
 local function is_writer(r, words, offset)
     return words[offset] == r.upstream.peer.connection and words[offset + 1] == r.pool
         and words[offset + 3] ~= nil

@@ -9,6 +9,12 @@ import (
 	"headgate/gateway/failure"
 )
 
+// The Meter polls nginx for traffic statistics, and this file holds its record of failed requests.
+//
+// Time is divided into "steps" of 10 seconds, and stepOf(t) is the number of the step that contains t. The "window" is the newest
+// windowSteps steps. nginx identifies a route by a "label" such as "a.test\nshop/web\nweb\n80", which ParseLabel splits into host,
+// object, Service and port.
+
 const (
 	// recentSteps is the number of 10-second steps for which failures are remembered. Five minutes give a user who has just seen an error
 	// the time to look it up.
@@ -24,8 +30,8 @@ const (
 // failureGroup counts the failed requests with the same route and reason. It is one line of an nginx worker's report, which
 // lua/headgate/telemetry/failure_report.lua writes.
 type failureGroup struct {
-	Second int64          `json:"second"`
-	Route  string         `json:"route"` // the label of the route
+	Second int64          `json:"second"` // Unix time
+	Route  string         `json:"route"`  // the label of the route
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
 	// Endpoints is the set of backend addresses at which the requests failed. It is set only for the class failure.Fault.
@@ -149,7 +155,8 @@ func (h *failureHistory) rememberDetails(at time.Time, group failureGroup) {
 	}
 }
 
-// Failures lists the failures of the last five minutes by route and reason, in the order of failure.Rank.
+// Failures lists the failures of the last five minutes by route and reason. The most frequent come first, except that
+// routine failures come last.
 func (m *Meter) Failures() []failure.Summary {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -184,7 +191,7 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			list = append(list, s)
 		}
 	}
-	failure.Rank(list)
+	failure.Rank(list) // sorts the list, and fills in Class, Explanation and Advice
 	return list[:min(len(list), limit)]
 }
 
