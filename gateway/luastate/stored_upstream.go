@@ -17,10 +17,11 @@ type StoredUpstream struct {
 	// Upstream is incomplete. Only ID, Outside, Clusters, Peers and Pods are set.
 	*model.Upstream
 	object *Object // the saved object, unchanged
-	fields fields  // the JSON fields of that object
+	fields fields  // that object's raw JSON values by field name; read[T] decodes one, or returns the zero value if it is missing
 }
 
-// ReadUpstreams decodes all upstreams of a saved state. pointers maps keys to hashes, and loadBody returns the JSON for a hash.
+// ReadUpstreams decodes all upstreams of a saved state. The state stores its objects by content hash. The map gives the hash for each
+// object's name (its "pointer"), such as "upstream/shop/web/80", and loadBody returns the JSON for a hash.
 func ReadUpstreams(pointers map[string]string, loadBody func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
 	var upstreams []StoredUpstream
 	for pointer, hash := range pointers {
@@ -49,12 +50,14 @@ func (u StoredUpstream) readPeers() {
 	var clusterOf map[string]uint8
 	u.Clusters, clusterOf = readClusters(u.fields)
 	u.Outside = read[bool](u.fields, fieldOutside) // some peers may not be pods
-	u.Pods = map[netip.AddrPort]netip.AddrPort{}
+	u.Pods = map[netip.AddrPort]netip.AddrPort{}   // for a peer that is a NodePort: the only pod behind it
 	ready := read[[]netip.AddrPort](u.fields, fieldPeers)
 	down := read[[]netip.AddrPort](u.fields, fieldDown)
 	weights := read[[]uint16](u.fields, fieldWeights)
 	pods := read[[]netip.AddrPort](u.fields, fieldPods)
-	for i, address := range slices.Concat(ready, read[[]netip.AddrPort](u.fields, fieldDraining)) {
+	draining := read[[]netip.AddrPort](u.fields, fieldDraining)
+	for i, address := range slices.Concat(ready, draining) {
+		// elementAt returns the zero value past the end of a list, so a peer without a stored weight gets the weight 1.
 		u.Peers = append(u.Peers, model.Peer{
 			Address: address, Weight: max(1, elementAt(weights, i)), Cluster: clusterOf[formatPeer(address)],
 			Draining: i >= len(ready), Down: slices.Contains(down, address),

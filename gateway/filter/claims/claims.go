@@ -1,5 +1,8 @@
-// Package claims has the code that policy blocks share to refer to a user's claims, such as "sub" or "groups". Its counterpart in the
-// proxy is pdk/claims.lua.
+// Package claims validates the references to an authenticated user's claims, such as "sub" or "groups", in the sections (blocks) of an
+// EdgePolicy. Its counterpart in the proxy is pdk/claims.lua.
+//
+// A filter.Block is a position in the policy that is being parsed, and b.At moves to a nested position. b.Refuse reports an error that
+// makes the policy invalid, and b.Warn reports a warning. Their first argument is a relative field path, or "" for the position itself.
 package claims
 
 import (

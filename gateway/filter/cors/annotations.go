@@ -18,7 +18,7 @@ import (
 type settings struct {
 	Enabled bool
 	Origins annotations.List
-	Filter
+	Filter  // receives the values of all other annotations, such as Methods and MaxAge
 }
 
 const (
@@ -29,7 +29,7 @@ const (
 )
 
 // fromIngress adds the filter if CORS is enabled. Without cors-allow-origin, all origins are allowed.
-// If it has only invalid entries, no origin is allowed, whereas ingress-nginx would allow all.
+// If that annotation has only invalid entries, no origin is allowed, whereas ingress-nginx would allow all.
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
 	if !s.Enabled {
@@ -75,6 +75,8 @@ func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(
 	}
 }
 
+// declareAnnotations lists the CORS annotations. Doc, Values, Default and Example are documentation, and Risk is the level as in
+// ingress-nginx's annotations-risk-level. Family ties the annotations together: each Parse writes into the same copy of the defaults.
 func declareAnnotations() []annotations.Annotation {
 	list := []annotations.Of[settings]{{
 		Name: "cors-allow-origin",

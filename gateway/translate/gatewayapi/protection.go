@@ -3,6 +3,8 @@ package gatewayapi
 // This file keeps a mistake in a manifest from leaving paths unprotected. For example, an edit adds a login to /admin, but also has
 // a syntax error. The old version, which has no login, stays in service. headgate therefore reads as much of the new manifest as it
 // can, which is called the draft, and rejects the requests for /admin.
+//
+// A claim.Claim is the translated form of a route: the hosts and paths that it asks to serve.
 
 import (
 	"cmp"
@@ -44,7 +46,7 @@ func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
 func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
 	for _, f := range filters {
 		kind := filterKindFor(f.Type)
-		typeMayRestrict := kind == nil || kind.Access != filter.Open
+		typeMayRestrict := kind == nil || kind.Access != filter.Open // Open means that the filter is no access check
 		// Test the settings too, in case the filter's type is wrong.
 		if typeMayRestrict || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
@@ -81,8 +83,10 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	if draft.hostnames == nil && len(written) > 0 {
 		draft.hostnames = rt.hostnames
 	}
+	// Translate the draft like a normal route. It shares the route's lookup, which records the objects that the translation depends on.
 	draft.lookup = rt.lookup
 	r.bindParents(draft)
+	// The receiver supplies the parents, and the argument supplies the rules. Here the draft supplies both.
 	c, _ := draft.buildClaim(draft)
 	if rt.meta.OnlyDraft() { // The route has never had a valid version.
 		draft.guardVerifiedHosts(c)
@@ -93,7 +97,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 // guardVerifiedHosts marks a route's paths as protected on listeners that require a client certificate. It is needed when no version
 // of the route is served, because an Ingress for the same host could otherwise receive those requests.
 func (r *route) guardVerifiedHosts(c *claim.Claim) {
-	// Find the listeners that accept the route and require a valid client certificate.
+	// Find the listeners that accept the route and require a valid client certificate. There is one binding for each parent of the route.
 	verified := map[model.ListenerID]bool{}
 	for _, b := range r.bindings {
 		for _, a := range b.matched {
@@ -102,7 +106,8 @@ func (r *route) guardVerifiedHosts(c *claim.Claim) {
 			verified[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
-	// Hosts that share a list of paths also share its copy. The key is the address of the list's first element.
+	// Several hosts may share one slice of paths, and not all of them require a certificate, so mark the paths in a copy. Each slice is
+	// copied only once: the map finds the copy by the address of the original's first element.
 	guarded := map[*claim.Path][]claim.Path{}
 	for i := range c.Hosts {
 		host := &c.Hosts[i]

@@ -11,6 +11,9 @@
 --   gone/<id>               the time at which the route was found to be deleted
 --   lock                    the number of the worker that is adding its counts
 --   workers, w/<number>     the highest worker number, and each worker's PID and open WebSockets
+--   first                   the lowest worker number that may still be alive
+--   format                  the version of the struct in v/<id>
+--   sweeping                exists for a minute after a worker has started to remove the series of deleted routes
 --   dropped                 the number of updates that were lost because the dict was full
 --
 -- With a key for each counter, a scrape of 10,000 hosts would create 300,000 strings, and pause LuaJIT for 30 to 60 ms.
@@ -32,7 +35,8 @@ _M.METHODS = {
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "OTHER",
 }
 -- The positions ("slots") of a route's counters: bytes received, bytes sent, and the histograms of the request duration and the
--- upstream duration. Each histogram is a sum followed by its buckets.
+-- upstream duration. Each histogram is a sum followed by its buckets:
+--   1 received, 2 sent, 3 duration sum, 4 to 15 duration buckets, 16 upstream sum, 17 to 28 upstream buckets
 local BUCKETS = #_M.BOUNDS + 1
 local RECEIVED, SENT, DURATION = 1, 2, 3
 local UPSTREAM = DURATION + BUCKETS + 1
@@ -54,14 +58,15 @@ _M.OF_UPSTREAM = {
 _M.UPSTREAM_LABEL = "\1"
 
 local SWITCHING_PROTOCOLS = 101
-local RADIX = 16 -- a code is status * RADIX + method
+-- A "code" packs a status and a method into one number: status * RADIX + the method's index. A POST with 200 is 200 * 16 + 3.
+local RADIX = 16
 _M.RADIX = RADIX
 --- A backend can send arbitrary statuses. Only this many codes of a route get their own series, and the remaining codes share one.
 _M.MAX_CODES = 64
 local OTHER_CODES_INDEX = _M.MAX_CODES
 
 -- The value of v/<id>. count[k] is the number of requests with code[k]. With its key, the struct fits into 1 KiB of the dict.
--- Increase FORMAT whenever the struct changes.
+-- The array sizes are SLOTS and MAX_CODES + 1. Increase FORMAT whenever the struct changes.
 ffi.cdef [[
 typedef struct {
     double slot[28];
@@ -137,13 +142,13 @@ end
 --   dict: the shared metrics dict
 --   get, numbers: read nginx variables as strings and as numbers
 --   fields: reads values directly from nginx's request struct
---   handover: provides the current request's route label and identity
+--   handover: label() returns the current request's route label, and place() returns a key that identifies the request
 --   now: returns the wall-clock time
 --   age: returns the seconds since the current request began
 --   yield: lets other requests run
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
---   traffic: receives each second's counts (traffic.lua), or nil
+--   traffic: receives each second's counts (traffic.lua), or nil. A batch is begin(), calls of code() and route(), and send().
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, get = deps.get, get_integer = deps.numbers.whole, get_seconds = deps.numbers.seconds,
@@ -171,6 +176,7 @@ function _M.prepare(dict)
     end
 end
 
+--- Create an entry. Its array part holds the counters by slot, and `codes` holds the number of requests for each code.
 local function new_entry(slots)
     local entry = new_table(slots, ENTRY_FIELDS)
     entry.codes = {}
@@ -354,7 +360,7 @@ local function add_entry(self, entry)
     end
     _M.read(dict, id, scratch)
     for i = 1, #entry do
-        scratch.slot[i - 1] = scratch.slot[i - 1] + entry[i]
+        scratch.slot[i - 1] = scratch.slot[i - 1] + entry[i] -- the C array starts at index 0
     end
     for code, n in pairs(entry.codes) do
         if n > 0 then
@@ -422,7 +428,7 @@ end
 local function collect_upstream_counters(self)
     self.peers:take_counts(function(id, counts)
         local label = _M.UPSTREAM_LABEL .. id
-        local entry = self.entries[label] or new_entry(0)
+        local entry = self.entries[label] or new_entry(0) -- the loop below creates the slots
         entry.label = label
         self.entries[label] = entry
         for name, slot in pairs(_M.OF_UPSTREAM) do
@@ -436,7 +442,7 @@ end
 local function report_worker(self)
     local dict = self.dict
     local key = "w/" .. self.worker_number
-    -- An exiting worker has no timer to renew the key.
+    -- An exiting worker has no timer to renew the key, so it uses a TTL of 0, which never expires.
     local ttl = not self.exiting and WORKER_TTL_SECONDS or 0
     if self.exiting and self.open_upgrades == 0 then
         dict:delete(key)
@@ -480,7 +486,7 @@ function _M:flush(yield)
     for k = 1, entry_count do
         local entry = list[k]
         if k >= next_index then
-            entry.changed = false
+            entry.changed = false -- otherwise mark_changed() would assume that the entry is already queued
             mark_changed(self, entry)
         elseif not entry.changed then
             recycle(self, entry)
@@ -568,7 +574,7 @@ function _M.has_label(host, label)
     if _M.label(host.name) == label then
         return true
     end
-    for _, route in ipairs(host) do
+    for _, route in ipairs(host) do -- the array part of a host lists its routes
         if route.label == label then
             return true
         end
@@ -596,8 +602,8 @@ end
 --- Sum up what the live workers reported.
 -- @tparam table dict
 -- @tparam function alive function(pid)
--- @treturn number workers
--- @treturn number requests for another protocol that are open
+-- @treturn number the number of live workers
+-- @treturn number the number of their open protocol upgrades, such as WebSockets
 function _M.workers(dict, alive)
     local count, open = 0, 0
     local last = dict:get("workers") or 0

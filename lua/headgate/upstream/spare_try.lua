@@ -35,7 +35,8 @@ local function send_request(socket)
 end
 
 --- Send up to two requests over one connection, so that the same worker handles both. Usually the first request leaves a keepalive
--- connection in that worker's pool, and the second fails on it. The test of another worker may use that connection first.
+-- connection in that worker's pool, and the second fails on it. The test of another worker may use that connection first,
+-- and this test is then inconclusive.
 -- @treturn boolean|nil whether nginx grants the extra try; nil if the test was inconclusive
 local function run_test(tcp, path)
     local socket = tcp()
@@ -68,7 +69,7 @@ function _M.new(deps)
     local next_test_at = 0
 
     function self.tick()
-        -- A master that stops removes the socket, and nginx would log that as critical.
+        -- Skip the test in an exiting worker. A stopping master removes retry.sock, and nginx would log the failed connect as critical.
         if deps.exiting() or deps.now() < next_test_at then
             return
         end

@@ -111,7 +111,7 @@ type Writer struct {
 	eventLimiter            flowcontrol.RateLimiter
 	warnEventPatchForbidden sync.Once
 	warnTooManyClassless    sync.Once
-	// Only ReportTraffic uses these two.
+	// Only ReportTraffic, which writes Events about failing requests, uses these two fields. The budget remembers the recent Events.
 	traffic         trafficBudget
 	trafficFailedAt time.Time
 
@@ -155,13 +155,15 @@ func New(config Config) (*Writer, error) {
 		}
 		config.Identity = host + "_" + rand.Text()[:8]
 	}
+	// At this rate, the first statuses of 10,000 Ingresses take 200 s. Their traffic does not wait for that, and the load on the API
+	// server stays low.
+	const statusWritesPerSecond, statusWriteBurst = 50, 100
+	const eventWritesPerSecond, eventWriteBurst = 10, 50
 	w := &Writer{
 		config: config, log: config.Logger, addresses: addresses, classAddresses: classAddresses, clearOnStop: config.ClearOnStop,
-		wake: make(chan struct{}, 1),
-		// At this rate, the first statuses of 10,000 Ingresses take 200 s. Their traffic does not wait for that, and the load on the API
-		// server stays low.
-		statusLimiter:   flowcontrol.NewTokenBucketRateLimiter(50, 100),
-		eventLimiter:    flowcontrol.NewTokenBucketRateLimiter(10, 50),
+		wake:            make(chan struct{}, 1),
+		statusLimiter:   flowcontrol.NewTokenBucketRateLimiter(statusWritesPerSecond, statusWriteBurst),
+		eventLimiter:    flowcontrol.NewTokenBucketRateLimiter(eventWritesPerSecond, eventWriteBurst),
 		served:          servedHistory{},
 		trackedEvents:   newEventTracker(),
 		traffic:         trafficBudget{},
@@ -222,6 +224,7 @@ func (w *Writer) Update(d Desired) {
 
 // onlyEndpointsChanged reports whether the EndpointSlices have changed, but nothing that affects Events or the statuses of Services.
 // Such updates are frequent, so they must not cause a scan of all problems and Services.
+// Snapshots are immutable and share their unchanged parts, so comparing these parts by identity (== and SameSlice) is enough.
 func onlyEndpointsChanged(a, b *Desired) bool {
 	if a.Snapshot.EndpointSlices == b.Snapshot.EndpointSlices {
 		return false
@@ -347,6 +350,7 @@ func (w *Writer) writeLoop(ctx context.Context) {
 }
 
 // writeBatch writes one batch of statuses and Events. It returns when the next batch is due, or zero if only a change can make one due.
+// A job is one write to the API server. The tracker remembers the results of jobs, so that failed jobs are retried with a backoff.
 func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Time {
 	now := time.Now()
 	_, isLeader := w.leader.state()

@@ -85,14 +85,24 @@ func parseRecord(line []byte) (*record, bool) {
 // parseTraceparent returns the trace ID and the span ID of a traceparent ("00-<32 hex digits>-<16 hex digits>-<flags>"), or nil if it is
 // malformed.
 func parseTraceparent(traceparent string) (trace, span []byte) {
-	if len(traceparent) < 55 {
+	const (
+		traceIDBytes, spanIDBytes = 16, 8
+
+		// These are offsets in the text, where each byte of an ID takes two hex digits.
+		traceIDStart = len("00-")
+		traceIDEnd   = traceIDStart + 2*traceIDBytes
+		spanIDStart  = traceIDEnd + len("-")
+		spanIDEnd    = spanIDStart + 2*spanIDBytes
+		minLength    = spanIDEnd + len("-01")
+	)
+	if len(traceparent) < minLength {
 		return nil, nil
 	}
-	both, err := hex.DecodeString(traceparent[3:35] + traceparent[36:52])
+	both, err := hex.DecodeString(traceparent[traceIDStart:traceIDEnd] + traceparent[spanIDStart:spanIDEnd])
 	if err != nil {
 		return nil, nil
 	}
-	return both[:16], both[16:]
+	return both[:traceIDBytes], both[traceIDBytes:]
 }
 
 func (r *record) start() time.Time { return time.UnixMilli(r.StartMs) }
@@ -170,12 +180,13 @@ func (r *record) attempts() []attempt {
 			t.pickStart, t.begin = r.Picks[2*i], r.Picks[2*i+1]
 			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored, because
 			// nginx's clock is that coarse.
-			if end-t.begin-micros > 10_000 {
+			const maxIgnoredGapMicros = 10_000
+			if gap := end - t.begin - micros; gap > maxIgnoredGapMicros {
 				t.end = t.begin + micros
 			}
 		}
 		attempts[i] = t
-		end = t.pickStart
+		end = t.pickStart // the previous attempt ended when this one started
 	}
 	return attempts
 }
