@@ -23,7 +23,7 @@ var (
 
 // Pass is the result of one pass of the daemon's reconcile loop: the objects, the build options, and the configuration built from them.
 type Pass struct {
-	// Options keeps the same pointer until the options or StrictPathTypes change.
+	// Options keeps the same pointer until the options or StrictPathTypes change, so comparing pointers detects both changes.
 	Options         *compose.Options
 	StrictPathTypes bool
 	Result          *compose.Result
@@ -42,11 +42,12 @@ type reviewer struct {
 	ready       atomic.Bool // the first background build has finished
 
 	// lock guards the fields below. It is a channel instead of a mutex, so that a review can stop waiting when its context ends.
+	// Sending locks it, and receiving unlocks it.
 	lock      chan struct{}
 	validator *admission.Validator
-	options   *compose.Options
-	state     admission.State
-	panicked  bool // the last build has panicked
+	options   *compose.Options // the options with which validator was created
+	state     admission.State  // the objects and addresses against which a change is checked
+	panicked  bool             // the last build has panicked
 }
 
 // run rebuilds in the background after each pass of the daemon, until ctx ends.

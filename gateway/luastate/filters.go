@@ -32,7 +32,11 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 
 // describeFilters turns the encoded filters of a route into human-readable settings. For each EdgePolicy that the filters come from,
 // it also lists the exempt requests, and the owner that attached the policy (such as a Gateway) unless that is the route itself.
+//
+// pushed is the object "steps" that encodeFilters has written: the JSON of each filter by the name of its kind. Each setting has a name,
+// such as "except of shop/login", and a value. Settings.Secret adds a value that is compared but never shown.
 func describeFilters(pushed fields) (settings filter.Settings) {
+	const noDefault = ""
 	// These maps are keyed by policy name. They remove duplicates, because every filter of a policy repeats the policy's exceptions.
 	exceptions := map[string][]string{}
 	owners := map[string]filter.Owner{}
@@ -50,12 +54,12 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 		}
 		kind := all.Kinds()[kindIndex]
 		inlined, references := splitReferences(pushed[name])
-		// The name of a stored check is derived from its content. Secret lets a diff detect a change without showing the name.
+		// The name of a separately stored check is derived from its content, so it serves as the check's hash.
 		for _, reference := range references {
 			settings = settings.Secret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
 			noteOwner(reference.Origin)
 		}
-		decoded := decodeAs(kind.Zero, inlined)
+		decoded := decodeAs(kind.Zero, inlined) // Zero is the zero value of the filter's Go type
 		settings = append(settings, decoded.Describe()...)
 		// An Origin identifies a policy that has contributed to the filter.
 		for _, origin := range filter.Origins(decoded) {
@@ -67,16 +71,17 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 		}
 	}
 	for _, policy := range slices.Sorted(maps.Keys(exceptions)) {
-		settings = settings.Add("except of "+policy, strings.Join(exceptions[policy], "; "), "")
+		settings = settings.Add("except of "+policy, strings.Join(exceptions[policy], "; "), noDefault)
 		settings = describeExemptLists(settings, policy, exemptLists[policy])
 	}
 	for _, policy := range slices.Sorted(maps.Keys(owners)) {
-		settings = settings.Add("policy "+policy+" is attached by", owners[policy].String(), "")
+		settings = settings.Add("policy "+policy+" is attached by", owners[policy].String(), noDefault)
 	}
 	return settings
 }
 
-// describeExemptLists appends a hash of the networks in a policy's except list. names may have duplicates, one per check of the policy.
+// describeExemptLists appends a hash of the networks in a policy's except list. names identifies the lists of networks by
+// their content. It may have duplicates, one per check of the policy.
 func describeExemptLists(s filter.Settings, policy string, names []string) filter.Settings {
 	if len(names) == 0 {
 		return s
@@ -92,6 +97,7 @@ type storedCheckRef struct {
 }
 
 // splitReferences returns a pushed filter without its references, and one reference for each policy that has some.
+// A filter with access checks looks like {"list": [...]}. An entry of that list is a reference if it has the field "stored".
 func splitReferences(body []byte) (inlined []byte, references []storedCheckRef) {
 	var check struct {
 		List []json.RawMessage `json:"list"`

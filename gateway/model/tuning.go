@@ -7,7 +7,7 @@ import (
 // MaxReplacements limits the number of text substitutions that a route can apply to response bodies.
 const MaxReplacements = 16
 
-// Tuning holds the nginx directives of a location that only snippets and filters can set. It has only numbers and flags,
+// Tuning holds the nginx directives of a location that only snippets and filters can set. It holds only flags and numbers,
 // so that no text from a user reaches nginx.conf. A zero field inherits the global setting.
 type Tuning struct {
 	// Headers lets a snippet override the request headers that nginx.conf sets (see HeaderVariable).
@@ -25,7 +25,7 @@ type Tuning struct {
 	GzipMinBytes uint32  `json:"GzipMinBytes"`
 	GzipTypes    WordSet `json:"GzipTypes"`   // a subset of GzipTypeWords
 	GzipProxied  WordSet `json:"GzipProxied"` // a subset of GzipProxiedWords
-	// SkippedRules lists ranges of ModSecurity rule IDs to disable, such as "1-1 5-9 ".
+	// SkippedRules lists ranges of ModSecurity rule IDs to disable, each followed by a space. "1-1 5-9 " means 1 and 5 to 9.
 	SkippedRules string `json:"SkippedRules"`
 }
 
@@ -38,10 +38,10 @@ const (
 	ToggleOn
 )
 
-// WordSet has a bit for each word of a fixed list.
+// WordSet is a subset of a fixed list of words: bit i stands for word i. For GzipProxiedWords, 0b110 means "expired" and "no-cache".
 type WordSet uint64
 
-// Of returns the words that are in the set.
+// Of returns the words of the fixed list that are in the set.
 func (s WordSet) Of(words []string) []string {
 	var chosen []string
 	for i, word := range words {

@@ -54,8 +54,8 @@ func listKinds() []Kind {
 		List: listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
 		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
-		// Without the v3 CRDs, Calico's aggregated API server mirrors the v1 objects in this group, and that server may be down. It serves
-		// no IPAMBlocks, so their presence shows that the real CRDs are installed.
+		// Without the v3 CRDs, Calico's aggregated API server mirrors the v1 objects in this group, and that server may be down. So read
+		// this kind only if the real CRDs are installed. The resource ipamblocks shows that, because the aggregated server lacks it.
 		RequiredSibling: "ipamblocks",
 		Why:             "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
 		List:            listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
@@ -92,7 +92,7 @@ type Kind struct {
 	Namespaced                     bool
 	// Older are earlier versions, newest first. One of them is read from a cluster that lacks Version.
 	Older []string
-	// converted has the converters for those older versions whose fields differ.
+	// converted has a List, by version, for each older version whose fields differ.
 	converted map[string]List
 	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
 	Custom bool
@@ -101,13 +101,15 @@ type Kind struct {
 	// Selector is a field selector that limits what is watched; "" means everything.
 	Selector string
 	// Feature makes the kind optional: it is watched and granted only where the feature is in use, and a snapshot is
-	// complete without it (see Snapshot.Unread). New kinds need one, because existing roles do not allow them.
+	// complete without it. Snapshot.Unread lists the optional kinds that are needed but cannot be read. Every new kind needs a Feature,
+	// because the RBAC roles of existing installations do not allow reading it.
 	Feature Feature
 	// ByName is true if objects of this kind are watched only when another object references them. Such a kind never appears in
 	// Snapshot.Unread.
 	ByName bool
 	// Why explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.
 	Why string
+	// List decodes objects of this kind, and finds and stores them in a Snapshot, for code that does not know their Go type.
 	List
 }
 
@@ -145,7 +147,7 @@ func KindNamed(name string) (Kind, bool) {
 	return Kind{}, false
 }
 
-// ListAt returns the List whose New and Trim fit the objects of a version.
+// ListAt returns the List that decodes and converts the objects of an API version, such as "v1beta1".
 func (k Kind) ListAt(version string) List {
 	if list := k.converted[version]; list != nil {
 		return list

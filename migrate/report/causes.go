@@ -12,6 +12,13 @@ import (
 
 // Cause is one finding of the migration report, together with all routes that it affects. For example, a single middleware that cannot
 // be converted may make 12 routes fail closed. The user can declare a cause harmless with `headgate migrate --accept ID`.
+// That ID is in the field Finding.Cause.
+//
+// The Level of a finding says what happens to its routes after the migration:
+//   - Alike: they behave as before, so the finding is only a note.
+//   - Different: they are served, but behave differently.
+//   - Closed: they reject requests, because a setting could not be converted safely.
+//   - NotServed: headgate does not serve them.
 type Cause struct {
 	Finding
 	Routes []Route
@@ -67,7 +74,7 @@ func (c Cause) summaryLine() string {
 // accepted.
 func (f Finding) acceptHint() string {
 	switch {
-	case f.Cause == "" || f.Level == Alike: // f.Cause is the finding's ID, and Alike is the level of a note
+	case f.Cause == "" || f.Level == Alike:
 		return ""
 	case f.Level == Closed:
 		return "to serve without it, if it restricts nothing: --accept " + f.Cause

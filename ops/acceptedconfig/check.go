@@ -17,10 +17,13 @@ import (
 const PoolsKey = "loadBalancer.pools"
 
 // checkReplacement checks whether a valid configuration can safely replace the last accepted one on this host. It finds mistakes that
-// depend on the host's state, such as a misspelled path to the kubeconfig.
+// depend on the host's state, such as a misspelled path to the kubeconfig. file names the configuration file in errors.
 func checkReplacement(file string, accepted, next config.Config) error {
-	if err := CheckNewPaths(file, accepted, next); err != nil || !accepted.LoadBalancer.Enabled() {
+	if err := CheckNewPaths(file, accepted, next); err != nil {
 		return err
+	}
+	if !accepted.LoadBalancer.Enabled() {
+		return nil // There are no address pools that the new configuration could lose.
 	}
 	return CheckPools(file, next, func() []ipam.Lease { return StoredLeases(assemble.PathsOf(accepted)) })
 }

@@ -12,6 +12,10 @@ import (
 // readForeign handles "foreign" annotations, which were written for other ingress controllers such as Kong or Traefik.
 // If one of them restricts access, the Ingress fails closed (Withheld is set), because headgate cannot enforce it.
 // The function also attaches the policies that headgate.yaml defines for the Ingress, which may replace such annotations.
+//
+// The results go into in.Claim, the parsed form of the Ingress. A "finding" describes one foreign annotation, and mapper.Entries holds
+// the policies of headgate.yaml. For example, an Ingress that references a Traefik BasicAuth Middleware responds with 503 until one of
+// those policies declares that it replaces the Middleware.
 func (in *parser) readForeign(mapper foreign.Mapper) {
 	allAnnotations := ingressOf(in.Claim).Annotations
 	findings := in.reader.foreign.Read(in.Key(), allAnnotations)
@@ -19,9 +23,11 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 		// An Ingress for a private Traefik entry point must fail closed, instead of becoming public.
 		foreign.CloseEntryPoints(findings)
 		// In Traefik, the prefix /admin also matches /admin.php. With the setting followOldGateway, the checks must cover such paths too.
-		in.StringPrefixes = mapper.Following && allAnnotations[foreign.RouterMiddlewares] != ""
+		followsOldGateway := mapper.Following
+		in.StringPrefixes = followsOldGateway && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
 	// Policies in headgate.yaml can replace the access rules that were found. Attach those policies, and all that target this Ingress.
+	// Replace returns the findings that remain. Aliases let a policy target an object indirectly, such as a Gateway through its class.
 	findings, replacements := mapper.Replace(findings, foreign.TargetAliases{})
 	in.Policies = edgepolicy.Targeting(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
 	in.Policies = append(in.Policies, replacements...)
@@ -33,13 +39,14 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	for _, f := range findings {
 		in.addProblem(f.Problem(in.Claim, f.Field))
 	}
-	if f := foreign.FirstFailClosed(findings, ""); f != nil {
+	const wholeObject = "" // an Ingress has no named listeners or rules to which a finding could be limited
+	if f := foreign.FirstFailClosed(findings, wholeObject); f != nil {
 		in.Withheld = cmp.Or(in.Withheld, f.Why())
 	}
 }
 
 // rereadForeign parses the Ingresses with foreign annotations again if an object that such annotations can refer to has changed,
-// for example a Traefik Middleware.
+// for example a Traefik Middleware. It passes each new result to change.
 func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
 	if !r.Mappings.Adopting { // headgate serves no objects that were written for another controller.
 		return

@@ -48,7 +48,7 @@ func (m pathMatcher) matches(path string) bool {
 	}
 }
 
-// contains reports whether a matches every path that b matches. In doubt it returns false.
+// contains reports whether m matches every path that other matches. In doubt it returns false.
 func (m pathMatcher) contains(b pathMatcher) bool {
 	switch {
 	case b.kind == Exact:
@@ -58,17 +58,19 @@ func (m pathMatcher) contains(b pathMatcher) bool {
 	case m.kind == Exact || m.kind == Pattern:
 		return false
 	}
-	// a is some kind of prefix. If it depends on the character after its text, b's literal prefix must include that character.
+	// m is some kind of prefix. SegmentPrefix and PartialSegment depend on the character after their text, so the other matcher's literal
+	// prefix must include that character. For example, the segment prefix /a contains the string prefix /a/, but not the string prefix /a.
 	prefixDecides := m.kind == StringPrefix || len(b.literalPrefix) > len(m.text)
 	return prefixDecides && m.matches(b.literalPrefix)
 }
 
-// isDisjoint reports whether no path matches both a and b. In doubt it returns false.
+// isDisjoint reports whether no path matches both m and other. In doubt it returns false.
 func (m pathMatcher) isDisjoint(b pathMatcher) bool {
 	if m.contains(b) || b.contains(m) {
 		return false
 	}
-	// Neither contains the other, so they can only overlap partly. That needs a pattern, and is impossible with an exact path.
+	// Neither contains the other, so they are disjoint unless they overlap partly. A partial overlap is possible only if one is a
+	// pattern and neither is an exact path.
 	hasPattern := m.kind == Pattern || b.kind == Pattern
 	if m.kind == Exact || b.kind == Exact || !hasPattern {
 		return true
@@ -140,6 +142,7 @@ func (p Path) ToGatewayAPI() (Kind, string) {
 		}
 	}
 	// Anything else becomes a regular expression, with a lookahead for each matcher except the first required one.
+	// For example, the string prefix /a without the exact path /a/b becomes (?!/a/b$)/a.*
 	var text strings.Builder
 	for _, a := range p.excluded {
 		text.WriteString("(?!" + a.lookahead() + ")")
@@ -166,6 +169,7 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		}
 	}
 	for _, a := range slices.Concat(p.excluded, q.excluded) {
+		// No path is left if this matcher excludes all paths of a required one.
 		if slices.ContainsFunc(both.required, a.contains) {
 			return both, false
 		}
@@ -197,8 +201,11 @@ func (p Path) covers(q Path) bool {
 	return true
 }
 
-// subtract removes the paths of q from p. It supports two cases: a regular expression gets a negative lookahead, and the prefix /a
-// minus /a/ leaves the exact path /a. Otherwise ok is false.
+// subtract removes the paths of q from p. q must consist of one required matcher, and only two cases are supported:
+//   - If p needs a regular expression anyway, it gets a negative lookahead for q.
+//   - The segment prefix /a minus the string prefix /a/ leaves the exact path /a.
+//
+// ok is false in any other case, and if no path is left.
 func (p Path) subtract(q Path) (_ Path, ok bool) {
 	if len(q.required) != 1 || len(q.excluded) > 0 {
 		return p, false

@@ -11,13 +11,14 @@ import (
 // tenant tracks the health checks of one namespace, so that its slow endpoints cannot delay the checks of other namespaces.
 // Each running check occupies a slot. A namespace may start a check only while it uses fewer slots than are free. So one namespace
 // alone gets at most half of the slots, and several busy namespaces get equal shares while some slots stay free.
+// For example, with 12 slots, one busy namespace gets 6, and two busy namespaces get 4 each.
 type tenant struct {
 	name    string
 	running int   // the number of its checks in progress
 	waiting queue // due checks that exceed its share; always empty if running is 0
 }
 
-// totalSlots returns the limit on concurrent checks of all namespaces together.
+// totalSlots returns the limit on concurrent checks of all namespaces together. c.concurrency is the limit for one namespace.
 func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 
 // tenantOf returns the namespace that a probe, the recurring check of one endpoint, counts against. If upstreams of several namespaces
@@ -46,6 +47,7 @@ func (t *tenant) isLessBusyThan(other *tenant) bool {
 	return cmp.Less(t.name, other.name)
 }
 
+// namespaceOf returns the first part of an upstream's ID, such as "shop" for "shop/web/80".
 func namespaceOf(id model.UpstreamID) string {
 	name, _, _ := strings.Cut(string(id), "/")
 	return name

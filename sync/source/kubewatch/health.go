@@ -25,9 +25,10 @@ import (
 )
 
 const (
-	// An unresponsive API server is noticed within pollInterval plus pollTimeout. handoverDelay in vip/speaker, the delay before this host
-	// hands its virtual IPs to a healthier one, must exceed pollInterval. The sum of all three must stay well below the 15 s that such a
-	// handover may take.
+	// An unresponsive API server is noticed within pollInterval plus pollTimeout. After a further delay (handoverDelay in
+	// vip/speaker), this host hands its virtual IPs to a healthier host. Keep two rules when you change these values:
+	//   - handoverDelay must exceed pollInterval.
+	//   - pollInterval + pollTimeout + handoverDelay must stay well below the 15 s that such a handover may take.
 	pollInterval  = 3 * time.Second
 	retryInterval = time.Second
 	pollTimeout   = 3 * time.Second
@@ -47,6 +48,7 @@ type healthMonitor struct {
 	recordFault func(reason string)
 	synced      atomic.Bool // true once the informers have finished their initial lists
 	// onRecovery is called when the server responds again after a failure, and after each further poll until it returns true.
+	// outage is true if the failure lasted long enough for the server to count as unhealthy.
 	onRecovery func(ctx context.Context, outage bool) bool
 	// onPollFailure is called after each failed poll. It must not block.
 	onPollFailure func()
@@ -60,7 +62,7 @@ type healthMonitor struct {
 	lastContact        time.Time
 	failures           int                     // the number of consecutive failed polls
 	forbidden          map[resourceRead]string // for each denied request, the RBAC rule to add
-	missingPermissions []string                // as far as they are known
+	missingPermissions []string                // the RBAC permissions that headgate is known to lack
 }
 
 func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
@@ -196,7 +198,7 @@ func (h *healthMonitor) isUnauthorized() bool {
 	return h.unauthorized
 }
 
-// wrap is a transport.WrapperFunc.
+// wrap adds an observer to client-go's HTTP transport. It is a transport.WrapperFunc.
 func (h *healthMonitor) wrap(next http.RoundTripper) http.RoundTripper { return &observer{h, next} }
 
 // observer is an HTTP transport that reports each response and error to the monitor.
@@ -350,13 +352,13 @@ func parseResourceRead(request *http.Request) (resourceRead, bool) {
 			return resourceRead{}, false
 		}
 		r.group = parts[0]
-		parts = parts[2:]
+		parts = parts[2:] // skip GROUP and VERSION
 	case slices.Contains(parts, "api"):
 		parts = parts[slices.Index(parts, "api")+1:]
 		if len(parts) < 2 {
 			return resourceRead{}, false
 		}
-		parts = parts[1:]
+		parts = parts[1:] // skip v1
 	default:
 		return resourceRead{}, false
 	}

@@ -21,9 +21,12 @@ const lastGoodFolder = "manifests-last-good"
 
 // lastGood keeps a copy of each manifest file's served objects on disk. If a file is invalid when the daemon starts, its last good
 // objects are restored from that copy. A nil *lastGood stores nothing.
+//
+// For example, shop.yaml has a Service and an Ingress, and an edit breaks the Ingress. The copy then holds the Service, the Ingress from
+// before the edit, and the broken Ingress, which is called a draft.
 type lastGood struct {
 	dir     string
-	log     *slog.Logger            // nil until enableWrites is called
+	log     *slog.Logger            // nil while the store is read-only, that is, until enableWrites is called
 	copies  map[string]bool         // names of the files in dir
 	pending map[string]*parseResult // parse results that are not saved yet, by the manifest's path
 	failing bool                    // the last write failed
@@ -75,7 +78,7 @@ func copyName(path string) string {
 	return hex.EncodeToString(sum[:16]) + ".json"
 }
 
-// restore returns a file's objects from an earlier run. origin is its name in messages.
+// restore returns a file's objects from an earlier run. origin is the file's name in messages.
 func (l *lastGood) restore(path, origin string) parsed {
 	if l == nil {
 		return parsed{}
@@ -95,8 +98,8 @@ func (l *lastGood) enqueue(path string, result *parseResult) {
 	}
 }
 
-// save writes the pending copies, and deletes the copies of removed files. Call it after publishing the snapshot, because there may be
-// thousands of files.
+// save writes the pending copies, and deletes the copies of removed files. Call it after publishing the snapshot, because writing
+// thousands of files would delay the snapshot.
 func (l *lastGood) save(folders []*folder) {
 	if l == nil || l.log == nil {
 		return
@@ -160,7 +163,8 @@ func stillServed(result *parseResult, before []byte) []objectText {
 	for _, t := range result.texts {
 		delete(missing, t.id)
 	}
-	return slices.DeleteFunc(parse("", before).texts, func(t objectText) bool { return !missing[t.id] })
+	previous := parse("", before) // The file name can be empty, because no message about the copy is shown.
+	return slices.DeleteFunc(previous.texts, func(t objectText) bool { return !missing[t.id] })
 }
 
 // encodeCopy writes each object as one line of JSON. It pads with blank lines to keep the original line numbers where possible,

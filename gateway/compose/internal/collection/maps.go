@@ -1,6 +1,6 @@
 package collection
 
-// Store sets a key, and creates the map first if it is nil. That saves memory, because most maps of a host stay empty.
+// Store sets a key, and creates the map first if it is nil. That saves memory, because a map that stays empty is never allocated.
 func Store[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}

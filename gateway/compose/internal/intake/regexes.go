@@ -14,6 +14,9 @@ import (
 // nginx runs regexes with PCRE, so the proxy validates each pattern before it is served. Its result is called a verdict: the compile
 // error, or "" for a valid pattern. RegexVerdicts caches the verdicts.
 //
+// A versions.Version is one parsed version of an Ingress or a route. For each object e in st.Inputs.WithRegexes, e.Parsed is its newest
+// version, and e.Served is the version in use. They differ, for example, while an edit has an invalid regex.
+
 // maxIdleVerdicts is how many unused verdicts may accumulate before they are evicted.
 const maxIdleVerdicts = 10_000
 
@@ -27,7 +30,7 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 		return st.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: setting.Field})
 	}
 	problems := st.patternProblems(v, v.Patterns...) // the regexes in annotations
-	if v.HasRules() {
+	if v.HasRules() {                                // The object is an HTTPRoute or a GRPCRoute.
 		return problems // The Gateway API translator reports invalid regexes in route matches.
 	}
 	for i := range v.Hosts {
@@ -35,7 +38,7 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 			p := &v.Hosts[i].Paths[j]
 			verdict := st.RegexVerdicts[p.Value]
 			if p.Regex && verdict != "" {
-				field := v.Object.PathFields(p.Position).Match
+				field := v.Object.PathFields(p.Position).Match // where the path is in the manifest
 				message := fmt.Sprintf("the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(p.Value), verdict)
 				problems = append(problems, v.Problem(field, problem.InvalidRegex, message))
 			}
@@ -101,7 +104,7 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 			changed[pattern] = true
 		}
 	}
-	st.shareRegexVerdicts()
+	st.shareRegexVerdicts() // The Gateway API translator needs them too.
 	for e := range st.Inputs.WithRegexes {
 		markIfChanged := func(pattern string) {
 			if changed[pattern] {
@@ -129,6 +132,7 @@ func (st *Stage) annotationRegexError(v *versions.Version) string {
 	return ""
 }
 
+// patternProblems reports each of the patterns that the proxy has rejected. It redacts them, because an annotation may contain a secret.
 func (st *Stage) patternProblems(v *versions.Version, patterns ...claim.Pattern) []problem.Problem {
 	var problems []problem.Problem
 	for _, pattern := range patterns {
