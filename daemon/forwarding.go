@@ -18,19 +18,23 @@ const kernelTimeout = time.Second
 // applyForwarding sends the TCP and UDP forwarding rules of a build to the kernel. It runs before nginx is updated. So client IP
 // restrictions apply before a listener opens, and a configuration that is reported as applied has also reached the kernel.
 func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result) {
-	// headgate.yaml may have changed while the daemon was not running.
+	// The VIP process, which manages the virtual IPs, outlives the daemon. Make it reload its BGP settings once, because headgate.yaml
+	// may have changed while the daemon was not running.
 	dp.initialBGPReload.Do(func() { dp.reloadBGP(ctx, dp.env.config) })
 	dp.recordListeners(build.Model.Listeners)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	desired := forward.Plan(build.Model, dp.env.active.Load().options.VIPs...)
-	// Some ports use direct server return (DSR). Draining lists the addresses that have stopped using it, but still have connections.
+	// Some ports use direct server return (DSR).
 	desired.SetDirectReturn(build.Direct.Ports)
+	// Draining lists the addresses that have stopped using DSR, but still have such connections. Until those end, nodes may drop packets
+	// that come from these addresses, so NAT must use the host's own address as the source.
 	desired.SetMasquerade(build.Direct.Draining)
 	dp.kernel.Set(ctx, desired)
 }
 
-// recordListeners records when nginx's listeners change. It must run before the VIP process learns of the build's new addresses.
+// recordListeners records when nginx's listeners change. It must run before the VIP process learns of the build's new addresses,
+// so that this host reports openingPorts in time. It then takes no virtual IP from an equally healthy host while its ports are closed.
 func (dp *dataPlane) recordListeners(wanted []model.Listener) {
 	if !slices.Equal(wanted, dp.listeners) {
 		dp.listeners = wanted

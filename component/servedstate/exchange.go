@@ -17,6 +17,10 @@ import (
 
 // The gateway hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags
 // behind the others (its partners). This file sends and receives these reports.
+//
+// A starting host compares itself with a partner before it takes any virtual IPs, so that it does not attract traffic with outdated
+// routes. Tracker.SkipCheck waives that comparison. monitor.expected is the number of partners in the configuration, and
+// monitor.members lists the partners that are currently alive.
 const (
 	topic gossip.Topic = "served"
 	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, which keeps the
@@ -30,7 +34,7 @@ const (
 	checkAttempts = 3
 )
 
-// message is both the request and the response.
+// message is both the request and the response. It travels as the Head, the JSON part, of a group.Message.
 type message struct {
 	From   string        `json:"from"`
 	Clock  time.Duration `json:"clock"`
@@ -112,7 +116,7 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 	monitor.withTracker(func(t *served.Tracker, _ time.Time) {
 		monitor.members = names
 		t.SetMembers(names, monitor.expected)
-		// A starting host normally compares itself with a partner before it takes virtual IPs. Without partners, skip that check.
+		// A host without partners has nobody to compare itself with.
 		if monitor.expected == 0 && len(names) == 0 {
 			t.SkipCheck()
 		}
@@ -132,8 +136,8 @@ func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerS
 	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// Given ErrOlderRelease, Backoff would pause very long. Pass nil instead, because the partner needs the report as soon as it is
-		// upgraded.
+		// ErrOlderRelease means that the partner runs a release without this exchange, and Backoff would pause very long for it.
+		// Pass nil instead of err, because the partner needs the report as soon as it is upgraded.
 		partner.backoff = group.Backoff(partner.backoff, nil)
 		partner.retryAt = time.Now().Add(partner.backoff)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {

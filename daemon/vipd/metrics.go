@@ -29,9 +29,9 @@ func (p *Process) prepareMetrics() {
 		return
 	}
 	port := component.TCPServer{
-		Key:     "vip.metricsListen",
+		Key:     "vip.metricsListen", // the setting that error messages name
 		Address: p.config.VIP.MetricsListen,
-		Process: "headgate-vip",
+		Process: "headgate-vip", // the process that the user must restart after changing that setting
 		Serve: func(ctx context.Context, listener net.Listener) error {
 			mux := http.NewServeMux()
 			mux.Handle("GET /metrics", promhttp.HandlerFor(newMetricsRegistry(p.status), promhttp.HandlerOpts{}))
@@ -41,13 +41,16 @@ func (p *Process) prepareMetrics() {
 	p.metrics = component.NewSet(p.log, component.Component{Name: "metrics", Tasks: []component.Task{port.Task()}, Stop: component.StopLast})
 }
 
+// serveMetrics runs the Prometheus endpoint, if one is configured, and blocks until ctx ends.
 func (p *Process) serveMetrics(ctx context.Context) error {
 	if p.metrics == nil {
 		<-ctx.Done()
 		return nil
 	}
 	p.metrics.Start(ctx)
-	return p.metrics.Runner(component.StopLast)(ctx)
+	// A component.Set groups its components by their stage in the shutdown order. This set uses only the stage StopLast.
+	runUntilDone := p.metrics.Runner(component.StopLast)
+	return runUntilDone(ctx)
 }
 
 // metricsProblems says why the metrics port is closed, for `headgate vip status`.

@@ -10,12 +10,16 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
+// proxyCheck watches nginx, so that this host can give up its virtual IPs quickly if nginx fails. It has two means. A poll fetches
+// nginx's full state, and decides whether nginx is healthy. An echo is a much cheaper ping to one nginx worker. Without echoes, the
+// check polls every statePollInterval (30 ms). While echoes succeed, it rarely has to poll.
+
 const (
-	// An echo is a cheap ping to one nginx worker. While echoes succeed, the health check rarely has to poll nginx's full state.
-	// echoInterval equals the heartbeat interval, so that one wake-up sends both.
+	// echoInterval equals the interval of the heartbeats to the other hosts, so that one wake-up sends both.
 	echoInterval = 50 * time.Millisecond
-	// echoLead is deducted from the next poll's timeout if an echo is overdue. That way, a hung nginx is detected just as fast as with
-	// polling alone: statePollInterval plus the timeout after its last response.
+	// echoLead is deducted from the next poll's timeout if an echo is overdue. That poll starts two echo intervals (100 ms) after the
+	// last reply: one until the next echo is sent, and one until it is overdue. With polling alone, it would have started after 30 ms.
+	// Deducting the difference detects a hung nginx equally fast in both cases.
 	echoLead = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
 	maxStatePollInterval = 5 * time.Second
@@ -58,18 +62,21 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 		stop(cause)
 	}()
 	sentAt := time.Now()
-	// Align the poll with the process's other periodic timers. The half interval makes the echo at that moment the last one.
+	// tick.Until returns the time until the next multiple of the interval, at which the process's other timers also wake it up.
+	// pollAt is half an echo interval earlier, so that the echo at that wake-up is reliably the first one after pollAt.
 	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
 	_ = p.every(ctx, echoInterval, func() { // If the timer fails, the caller falls back to polling.
 		now := time.Now()
 		unanswered := e.unanswered.Load()
 		switch {
 		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The worker has not had a full interval yet; allow for timer jitter.
-		case unanswered || p.relay.lost() || p.veto() != "": // The reply is late, the stream process is lost, or the host must not serve.
+		case unanswered || p.relay.lost() || p.veto() != "":
+			// The reply is late, the TCP and UDP proxy (the relay) is gone, or veto gives another reason why the host must not serve.
 			stop(nil)
 		default:
 			sentAt = now
-			// End the session right after a reply. Otherwise a hang that begins between that reply and the poll would be detected late.
+			// A poll is due after pollAt, or if the last poll found new workers, because more may be starting. Send one more echo, and
+			// poll right after its reply. If the poll came an interval after a reply, a hang in between would be detected late.
 			e.endAfterReply.Store(p.newWorkers || now.After(pollAt))
 			e.unanswered.Store(true)
 			_ = conn.Ping() // readReplies notices a broken connection.

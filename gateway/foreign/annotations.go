@@ -80,7 +80,8 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	// headgate's own replacements for snippets (under TypedPrefix) work only on Ingresses. Elsewhere, report any that restrict access.
+	// headgate has annotations of its own, under TypedPrefix, that replace common nginx snippets. They work only on Ingresses. On other
+	// kinds of objects, report such an annotation if it is meant to restrict access.
 	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" &&
 		snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
@@ -102,10 +103,10 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		}
 		enforced := implemented && kind == "Ingress"
 		if enforced || allowsEveryone(name, value) {
-			break
+			return Finding{}, false
 		}
 		if limitsExposure && isPublic(value) {
-			break
+			return Finding{}, false
 		}
 		f := Finding{Description: describeAnnotation(name, product.Name)}
 		if limitsExposure {
@@ -162,6 +163,7 @@ func allowsEveryone(name, value string) bool {
 
 // isPublic reports whether a value selects a public load balancer, or a Traefik entry point that is usually public, such as "web".
 func isPublic(value string) bool {
+	// "false" is the value of a switch that would otherwise make the load balancer internal.
 	public := strings.Fields("false external internet-facing loadbalancer web websecure http https")
 	return slices.ContainsFunc(strings.Split(strings.ToLower(value), ","), func(word string) bool {
 		return slices.Contains(public, strings.TrimSpace(word))

@@ -19,8 +19,8 @@ type Glossary struct {
 	DefaultBody int64
 }
 
-// References returns the lookup functions that luastate.Describe needs. They share a cache and are not safe for concurrent use.
-// clients must return the JSON of the named list of client IP ranges, or nil if it is unknown.
+// References returns the lookup functions that resolve the IDs in an object. They share a cache and are not safe for concurrent use.
+// The argument must return the JSON of another pushed object by its name, such as an IP allow-list, or nil if the name is unknown.
 func (g *Glossary) References(clients func(pointer string) []byte) luastate.References {
 	p := profileDescriber{
 		byName: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{},
@@ -36,7 +36,9 @@ func (g *Glossary) References(clients func(pointer string) []byte) luastate.Refe
 	for _, f := range g.FastCGI {
 		p.fastCGI[f.ID] = f
 	}
-	return luastate.References{Profile: p.describe, Clients: clients, MaxBody: g.Default.BodyClass.Bytes(), DefaultBody: g.DefaultBody}
+	// A route with the default profile and no body size limit of its own has the limit that nginx enforces for that profile.
+	nginxBodyLimit := g.Default.BodyClass.Bytes()
+	return luastate.References{Profile: p.describe, Clients: clients, MaxBody: nginxBodyLimit, DefaultBody: g.DefaultBody}
 }
 
 // ChangeOf returns a report entry without details for a pushed object. pointer is the object's name, such as "host/shop.test".
@@ -48,5 +50,8 @@ func ChangeOf(action diffreport.Action, pointer string) diffreport.Change {
 // Details returns one line for each difference between two JSON bodies of an object, with secrets redacted. before is nil for a new
 // object, and after is nil for a removed object.
 func Details(pointer string, before, after []byte, references luastate.References) []string {
-	return diffParts(objectOf(before).parts(pointer, references), objectOf(after).parts(pointer, references))
+	// Split each version into its parts, such as the paths of a host, and compare them part by part.
+	oldParts := objectOf(before).parts(pointer, references)
+	newParts := objectOf(after).parts(pointer, references)
+	return diffParts(oldParts, newParts)
 }

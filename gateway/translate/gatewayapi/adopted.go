@@ -29,7 +29,7 @@ type Adopted struct {
 // NoController is the controller in the status entries for a shadowed Gateway. Such entries are shown by commands, but never written.
 const NoController gatewayv1.GatewayController = ""
 
-// findAdopted returns nil for a Gateway that the configuration does not name.
+// findAdopted returns the entry of a Gateway in headgate.yaml, or nil if it has none. s holds the settings of the translation.
 func (s Source) findAdopted(key snapshot.Key) *Adopted {
 	if at := slices.IndexFunc(s.Adopted, func(a Adopted) bool { return a.Key == key }); at >= 0 {
 		return &s.Adopted[at]
@@ -43,7 +43,7 @@ func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gat
 	switch {
 	case adopted != nil && adopted.Shadow, len(s.ControllerNames) == 0:
 		return NoController
-	case s.controls(class):
+	case s.controls(class): // The GatewayClass names one of headgate's own controller names.
 		return class.Spec.ControllerName
 	}
 	return gatewayv1.GatewayController(s.ControllerNames[0])
@@ -60,7 +60,7 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	}
 	if g.gateway.Status.WrittenByHeadgate { // keep previously assigned addresses only if headgate wrote the status
 		out.Status = g.gateway.Status
-		out.Status.HasHostname = false
+		out.Status.HasHostname = false // Ignore status entries without an IP address, such as the hostname of a cloud load balancer.
 	}
 	return out
 }
@@ -79,6 +79,8 @@ func (r *route) onlyShadowed() bool {
 // sections holds the names of its rules or listeners.
 // A policy that targets an unknown section applies to the whole object, so that renaming a rule or listener does not remove its
 // protection.
+//
+// mappings.Entries are the policy entries of headgate.yaml. Targeting returns the policies of the entries with a matching target.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
 	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		if t.Object != object {
@@ -105,7 +107,8 @@ func (r *route) ruleSections() []string {
 }
 
 // replaceForeign replaces the settings of other gateway products (the findings) with the EdgePolicies that headgate.yaml maps them to.
-// It returns the findings that have no mapping, and the policies to attach.
+// It returns the findings that have no mapping, and the policies to attach. The second argument has further names under which
+// headgate.yaml may refer to the object, such as the GatewayClass of a Gateway.
 func (l *lookup) replaceForeign(findings []foreign.Finding, at foreign.TargetAliases) ([]foreign.Finding, []claim.PolicyRef) {
 	if len(findings) == 0 {
 		return nil, nil

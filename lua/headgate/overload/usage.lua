@@ -5,9 +5,10 @@ local _M = {}
 local KEY_PREFIX = "connections/"
 -- A census (a scan of all connections) is expensive, so the largest users are only listed for a worker that is at least this full.
 local NAME_USERS_FROM = 0.5
--- With HTTP/3 it is needed earlier, because only a census can tell which streams are idle.
+-- With HTTP/3, a census is taken from this lower share of the limit on. Each stream counts as a connection, and only a census can tell
+-- which streams are idle.
 local COUNT_STREAMS_FROM = 0.02
-local CENSUS_SECONDS = 5
+local CENSUS_SECONDS = 5 -- how old a cached census may be
 local MAX_USERS = 3
 local REMEMBER_SHEDDING_SECONDS = 60
 
@@ -24,7 +25,8 @@ local function largest_users(census)
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
-    -- Add the clients that have too many slow connections, and the other connections that have no admitted request yet.
+    -- Add the clients that have too many slow connections, and the other connections whose request has not been assigned to a
+    -- Service yet.
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end
@@ -51,7 +53,7 @@ end
 --   encode, decode  JSON functions
 --   now             function() returns monotonic seconds
 --   worker          ngx.worker
---   shedding        see shedding.lua
+--   shedding        the load shedder: census(max_age) returns a census, and refused_at is when it last rejected a request
 --   count_closed    function(amount) counts connections that were closed to make room
 --   http3           whether any listener has HTTP/3
 function _M.new(deps)
@@ -60,7 +62,7 @@ function _M.new(deps)
     local last_closed_at = -math.huge
 
     --- Publish the figures of this worker. Call this once a second.
-    -- @tparam table connections see ffi/worker_connections.lua
+    -- @tparam table connections this worker's connections: busy() counts those in use, and limit is their maximum
     function self.publish(connections)
         local closed = connections.take_closed() -- the connections that were closed to make room since the last call
         if closed > 0 then
@@ -78,7 +80,8 @@ function _M.new(deps)
             if report.used >= NAME_USERS_FROM * report.limit then
                 report.users = largest_users(census)
             end
-            report.used = math.max(0, report.used - #census.pooled) -- pooled connections are closed when room is needed
+            -- Idle keepalive connections to backends do not count, because they are closed when room is needed.
+            report.used = math.max(0, report.used - #census.pooled)
         end
         deps.meta:safe_set(KEY_PREFIX .. deps.worker.id(), deps.encode(report))
     end
@@ -89,8 +92,9 @@ function _M.new(deps)
         return text and deps.decode(text)
     end
 
-    --- @treturn table|nil used, limit and users (a list of name and used) of the fullest worker,
-    --   and refused: whether any worker has shed load in the last minute
+    --- Return the report of the worker that uses the most connections, or nil if no worker has published one. For example:
+    --   { used = 900, limit = 1024, users = { { name = "client 192.0.2.7", used = 600 } }, refused = true }
+    -- `refused` covers all workers: it says whether any of them has shed load in the last minute.
     function self.fullest()
         local fullest
         local refused = false

@@ -14,7 +14,8 @@ local SLOWEST_REFUSAL_SECONDS = 0.9
 -- If a client disconnects after waiting longer than this, the backend was probably too slow.
 local LONG_WAIT_SECONDS = 1
 
--- The reason for each status that nginx generates when no endpoint is at fault.
+-- The reason for each status that nginx generates when no endpoint is at fault. 0 means that no response was sent. 494 to 499 are
+-- nginx's internal codes.
 local BY_STATUS = {
     [0] = "client-closed",
     [403] = "firewall-denied",
@@ -44,7 +45,7 @@ local function split(list)
     return values
 end
 
---- Describe the last try that went to an endpoint.
+--- Describe the last try that went to an endpoint. get(name) reads an nginx variable.
 -- @treturn table|nil nil if the request was not proxied
 local function last_try(get)
     local addresses = split(get("upstream_addr"))
@@ -103,8 +104,8 @@ end
 --   get                reads an nginx variable (ffi/variable.lua)
 --   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
---   report             add() of failure_report.lua; false or nil to report nothing
--- @treturn table settle and finish
+--   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
+-- @treturn table with the functions settle and finish
 function _M.new(deps)
     local ngx = deps.ngx
     local get = deps.get
@@ -187,13 +188,14 @@ function _M.new(deps)
             return after_response(status, try)
         elseif status == CLIENT_CLOSED and try.seconds > LONG_WAIT_SECONDS then
             return try.connected and "client-gave-up" or "endpoint-unreachable"
-        elseif status > 500 then
+        elseif status > 500 then -- 502 or 504 for a failed try; a plain 500 is nginx's own error
             return why_no_response(try)
         end
         return nginx_reason(status)
     end
 
-    --- Return the reason of the current request, and record it unless it has one already.
+    --- Return the failure reason of the current request. If none is recorded yet, infer it, and record it in $headgate_reason.
+    -- $headgate_failed_at then lists the endpoints involved.
     function self.settle(status)
         local recorded = get("headgate_reason") or ""
         if recorded ~= "" then

@@ -46,16 +46,19 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 	return append([]string{kind.Version}, kind.Older...)
 }
 
-// isServed reports whether the API server serves kind.Version. If kind.RequiredSibling names a companion resource, that must be served
-// too. If discovery fails without a definite result, the kind is assumed to exist.
+// isServed reports whether the API server serves kind.Version. If discovery fails without a definite result, the kind is assumed to
+// exist.
+//
+// kind.RequiredSibling can name a second resource that must be served too. Calico needs this: its API group may come from CRDs, which
+// headgate reads, or from an aggregated API server, which only mirrors other objects. Only the CRDs include "ipamblocks".
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
 		if apierrors.IsNotFound(err) {
 			return false
 		}
-		// For a kind with a companion resource, a 503 from an API server that is ready is definite too: the group then belongs to an
-		// aggregated API server rather than to CRDs.
+		// If the main API server is ready, a 503 means that the group belongs to an aggregated API server that is down. So the CRDs are
+		// not installed.
 		isAggregated := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
 			checkReady(ctx, client.Discovery().RESTClient()) == nil
 		return !isAggregated
@@ -67,6 +70,7 @@ func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Ki
 	return hasResource(kind.Resource) && hasSibling
 }
 
+// discover reads /apis, /apis/<group> or /apis/<group>/<version> from the discovery API, depending on path.
 func discover(ctx context.Context, client kubernetes.Interface, into runtime.Object, path ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()

@@ -8,6 +8,12 @@ import (
 	"headgate/gateway/model"
 )
 
+// A host without TLS settings can "borrow" a certificate: shop.example.com may use that of an Ingress for *.example.com, or the default
+// certificate, if that is valid for the hostname (defaultCovers).
+//
+// An ingressBuild builds one host. ib.key identifies the host by its hostname and Ingress class, and ib.entries are the Ingresses that
+// have rules for it, oldest first. The field Served of an entry is the version of the Ingress that is in use.
+
 // borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
 // certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of
 // its Ingresses has any spec.tls entry. Unlike ingress-nginx, the certificate must be valid for the host.
@@ -31,7 +37,8 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	if !found || len(ib.entries) == 0 {
 		return "", false
 	}
-	for _, e := range ib.Inputs.ByHost[wildcard.In(ib.key.Class)] {
+	wildcardKey := wildcard.In(ib.key.Class) // the host *.example.com in the same Ingress class
+	for _, e := range ib.Inputs.ByHost[wildcardKey] {
 		if e.Served.Meta.Namespace != ib.entries[0].Served.Meta.Namespace {
 			continue
 		}
@@ -39,13 +46,14 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		if !ok { // No spec.tls entry of this Ingress applies to the host.
 			continue
 		}
-		if tlsEntry.section.Secret == "" {
+		if tlsEntry.section.Secret == "" { // A spec.tls entry without secretName asks for the default certificate.
 			if ib.stage.defaultCovers(ib.key) {
 				return "", true
 			}
 			continue
 		}
 		// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
+		// In that case, readCertificate has no earlier version to return along with the error.
 		cert, err := ib.readCertificate(tlsEntry.secret())
 		brokenSinceStart := cert == nil && err != nil
 		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
@@ -59,7 +67,7 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 // certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
 func (st *Stage) markBorrowers() {
 	in := &st.Inputs
-	defaultChanged := st.readDefaultCertificate("")
+	defaultChanged := st.readDefaultCertificate("") // "" stands for all classes without addresses of their own.
 	for _, class := range st.Options.Settings.Classes {
 		classChanged := st.readDefaultCertificate(class.Name)
 		defaultChanged = defaultChanged || classChanged
@@ -76,7 +84,7 @@ func (st *Stage) markBorrowers() {
 	for key := range in.ByHost {
 		markIfAffected(key)
 	}
-	for key := range in.ByAlias {
+	for key := range in.ByAlias { // the hostnames from the annotation server-alias
 		markIfAffected(key)
 	}
 	in.DirtyWildcards = nil
@@ -101,5 +109,6 @@ func sameNames(a, b *certs.Certificate) bool {
 	if a == nil || b == nil {
 		return false
 	}
+	// IPOnly marks a certificate that is valid only for IP addresses, whatever its Names are.
 	return a.IPOnly == b.IPOnly && slices.Equal(a.Names, b.Names)
 }

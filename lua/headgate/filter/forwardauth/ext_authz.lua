@@ -1,8 +1,12 @@
 --- Implements the Gateway API's ExternalAuth filter with Envoy's ext_authz protocols (forwardauth.Filter in Go). Each `check` describes
 -- one authorization server that must allow the request `r`. If a server fails, the client gets a 500.
 --
--- An "edit" is a header change: { "set", "add" or "remove", name, value }. check.after is the number of the route's own header edits
--- that are applied before the server is called.
+-- An "edit" is a header change: { "set", "add" or "remove", name, value }. The route has its own edits, from its
+-- RequestHeaderModifier filter, in route.steps.request_headers. check.after says how many of them are applied before the server is
+-- called. check.to describes how to reach the server.
+--
+-- The proxy calls hooks.access to decide about a request, hooks.send just before the request goes to the backend, and hooks.header for
+-- the response. A hook returns true if it has responded itself, as r:answer (an error page) and r:respond (a given body) do.
 --
 -- The modules for HTTP and gRPC each have two functions:
 --   request(check, r, original)  converts the client's method, target, headers and body into the request for the server
@@ -52,7 +56,7 @@ end
 
 --- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
 function _M.relayed(response)
-    local all = over_http.result(nil, response).response
+    local all = over_http.result(nil, response).response -- `check` is nil, because result() does not read it for a rejection
     local edits = {}
     validate_edits(all, { edits = 0, bytes = 0 })
     for _, edit in ipairs(all) do
@@ -126,7 +130,7 @@ local function change_query(r, changes)
 end
 
 --- Return one fingerprint for each server, so that the router can compare the protection of two routes. It includes the route's header
--- edits if the server sees their result.
+-- edits if the server sees their result. `describe` serializes a table as a string.
 function _M.checks(conf, route, describe)
     local fingerprints = {}
     for i, check in ipairs(conf.checks) do
@@ -147,6 +151,7 @@ function _M.new(pdk)
         -- $hg_loop is the next CDN-Loop header. It is empty if the request has passed through headgate too often.
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and over_grpc or over_http
+        -- target.of returns the normalized path and query. check.path, if set, changes the path for the server.
         local subrequest = protocol.request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for(check, r),
@@ -158,7 +163,8 @@ function _M.new(pdk)
         request.repeatable = true -- safe to send again despite a body
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
-        -- Calls with HTTP/2 or verified TLS go through nginx (request.through), which never retries a POST. So retry once here.
+        -- Calls with HTTP/2 or verified TLS use an nginx proxy location instead of a Lua socket (request.through). nginx never
+        -- retries a POST, so retry once here.
         if request.through and response.status == 502 then
             response = must(pdk.call(upstream, request))
         end
@@ -180,7 +186,8 @@ function _M.new(pdk)
         end
     end
 
-    --- @treturn boolean|nil true if the request was answered
+    --- Ask one server, and either reject the request or apply the server's changes to it.
+    -- @treturn boolean|nil true if the request was rejected, and the response has been sent
     local function run_check(check, r)
         headers.apply(r, check.after)
         local body, status
@@ -208,7 +215,9 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        r.ext_authz = { edits = 0, bytes = 0 } -- its array part collects the edits for the response
+        -- This table has two uses. Its named fields are the running totals for validate_edits, and its list elements are the edits
+        -- that hooks.header applies to the response.
+        r.ext_authz = { edits = 0, bytes = 0 }
         r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
         for _, check in ipairs(conf.checks) do
             if r.explaining then -- a dry run by `headgate explain`
