@@ -59,6 +59,7 @@ func readGitOps(cmd *cobra.Command, paths []string, namespace string, variables 
 	if err != nil {
 		return nil, err
 	}
+	// Of the skipped folders, record only those that may hold a Kustomize overlay, because an overlay could change the objects.
 	files.SkippedFolders = fileinput.PossibleOverlays(skipped, paths)
 	return files, nil
 }

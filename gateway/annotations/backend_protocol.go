@@ -9,7 +9,7 @@ func protocolOf(value string) model.Protocol {
 	switch value {
 	case "HTTP":
 		return model.ProtocolHTTP
-	case "HTTPS", "AUTO_HTTP":
+	case "HTTPS", "AUTO_HTTP": // AUTO_HTTP also sets the flag AutoHTTP, which selects HTTP for requests that came without TLS
 		return model.ProtocolHTTPS
 	case "GRPC":
 		return model.ProtocolGRPC
@@ -25,7 +25,9 @@ func protocolOf(value string) model.Protocol {
 func backendProtocol() Annotation {
 	words := []string{"HTTP", "HTTPS", "AUTO_HTTP", "GRPC", "GRPCS", "FCGI"}
 	parse := WordOfAnyCase(words, func(v *Values, word string) {
-		v.proxying().Protocol, v.proxying().AutoHTTP = protocolOf(word), word == "AUTO_HTTP"
+		settings := v.proxying() // the proxy settings among the Ingress's parsed annotations
+		settings.Protocol = protocolOf(word)
+		settings.AutoHTTP = word == "AUTO_HTTP"
 	})
 	return Annotation{
 		Name: "backend-protocol",

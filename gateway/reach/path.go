@@ -27,6 +27,9 @@ const (
 //
 // For example, the probes of the pods in 10.244.1.0/24 time out over the default route (WayDefault). headgate then adds the route
 // "10.244.1.0/24 via 192.0.2.11", the node's address (WayRoute). The next probe succeeds, and the state becomes Up.
+//
+// The Planner only decides. A separate "VIP process" installs the routes, and its results come back in p.in.Observed. A route that is
+// no longer wanted stays in p.leftovers for a while, so that running requests can finish. A "block" is a pod CIDR of a node.
 type podPath struct {
 	family       family
 	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
@@ -49,6 +52,10 @@ type podPath struct {
 // isOnLink reports whether r leads to a node on a connected network.
 func (r Route) isOnLink() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
+func (pa *podPath) hasEndpoints() bool {
+	return slices.ContainsFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
+}
+
 // hostRoute returns the route that the host uses if headgate adds none. It looks at the first destination with endpoints, or else at
 // the first destination.
 func (pa *podPath) hostRoute() *hop {
@@ -67,7 +74,8 @@ func (pa *podPath) stateOf(d *destination) State {
 	return pa.state
 }
 
-// advancePath advances the state machine of a path.
+// advancePath runs one step of a path's state machine. It chooses the routes, evaluates the probes, and sets path.state to Up, Down, or
+// Pending if there is no result yet.
 func (p *Planner) advancePath(n *node, path *podPath) {
 	switch {
 	case len(path.destinations) == 0:
@@ -108,7 +116,7 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	case state == Down:
 		p.handleProbeFailure(n, path)
 	// There is nothing left to probe, so forget the earlier failure.
-	case path.state == Down && !slices.ContainsFunc(path.destinations, func(d destination) bool { return len(d.endpoints) > 0 }):
+	case path.state == Down && !path.hasEndpoints():
 		path.state = Pending
 	}
 }
@@ -151,7 +159,8 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 			continue
 		}
 		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs a /32 or /128.
-		if d.blockOwner.managedPath(path.family).useOwnRoutes || slices.Contains(d.blockOwner.addresses, d.hop.Via) {
+		routedByHeadgate := d.blockOwner.managedPath(path.family).useOwnRoutes
+		if routedByHeadgate || slices.Contains(d.blockOwner.addresses, d.hop.Via) {
 			return true
 		}
 	}
@@ -164,11 +173,11 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	// Choose the method. via starts as the template for headgate's routes to this node, which lacks only the destination.
 	hostHop := path.hostRoute()
 	via := n.sites[path.family].route
-	way := WayExisting
+	way := WayExisting // one of the host's routes other than the default route
 	switch {
 	case path.useOwnRoutes && via.isOnLink():
 		way = WayRoute
-	case path.useOwnRoutes && via.Via.IsValid():
+	case path.useOwnRoutes && via.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
 		way = WayVXLAN
 	case !hostHop.usable():
 		way = WayNone
@@ -290,7 +299,7 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		}
 		// The method is part of the probe's key, so changing it discards the old results.
 		method := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
-		p.setCandidates(check, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
+		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: method}, endpoints)
 	}
 	state := p.evaluateCheck(check)
 	onlyResets := state == Up && !check.everAccepted // a probe counts a TCP reset as success
@@ -306,7 +315,8 @@ func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	if path.way != WayDefault || path.hostRoutesWorked {
 		return false
 	}
-	if path.check.udpOnly { // such pods can only send resets, so distrust them only if adding a route is the likely fix
+	// A pod that only serves UDP always responds to the TCP probe with a reset. So distrust it only if adding a route is the likely fix.
+	if path.check.udpOnly {
 		return p.canRoute(n, path) && p.ownRouteIsLikelyFix(n, path)
 	}
 	return true
@@ -333,7 +343,7 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	isFirstFailure := path.state != Down
 	path.state = Down
 	if path.check.searching() && !p.ownRouteIsLikelyFix(n, path) {
-		return // try the other pods first
+		return // the probe has more pods to try, and a NetworkPolicy may block only some of them
 	}
 	switch {
 	// The host's routes have failed, so try headgate's. After a first failure, the path is not reported as down until that is done.
@@ -373,7 +383,7 @@ type hostRouteKey struct {
 }
 
 func (n *node) hostRouteKey(path *podPath) hostRouteKey {
-	return hostRouteKey{path.hostRoute().To, n.cluster.name}
+	return hostRouteKey{to: path.hostRoute().To, cluster: n.cluster.name}
 }
 
 // collectHostRouteStates records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only

@@ -3,9 +3,16 @@ package keepalived
 import "strings"
 
 // This file lists the keywords of keepalived.conf that have no counterpart in headgate, with the message that the import prints for
-// each. The keys of the tables are lists of keywords, separated by spaces.
+// each. The keys of the tables are lists of keywords, separated by spaces. For example, the key "track_file track_bfd" gives both
+// keywords the same message. A long key is split over two lines with +.
 //
-// remark is the finding for a keyword. An empty message means that nothing is reported, because headgate behaves that way anyway.
+// The Kind of a finding tells the user how much it matters:
+//   - LeftOut: a feature is not converted.
+//   - Differs: a feature behaves differently.
+//   - Note: no action is needed.
+
+// remark is the finding for a keyword. An empty remark means that nothing is reported, because the keyword is converted elsewhere, or
+// because headgate behaves that way anyway.
 type remark struct {
 	kind    Kind
 	message string

@@ -1,5 +1,9 @@
 --- Checks, once when a worker starts, that the C declarations in structures.lua match ("fit") the memory layout of the running nginx.
 --
+-- Some features read nginx's internal structures through the FFI, but the layout of these depends on nginx's version and build options.
+-- So a check lets nginx store known values, such as the port 333, and tests whether they appear in the declared fields. If a check
+-- fails, only the features that need it are lost (see GROUPS at the end). A "word" is the size of a pointer.
+--
 -- The checks inspect the fake request that the Lua module creates for the init_worker phase, and objects that they let nginx create.
 -- They change nothing that is in use. To avoid a crash, a check follows a pointer only after it has verified the neighbouring fields.
 local bit = require "bit"
@@ -29,7 +33,8 @@ local REQUEST, EVENT = ffi.typeof("headgate_request *"), ffi.typeof("headgate_ev
 local WORDS, SOCKET = ffi.typeof("void **"), ffi.typeof("headgate_socket *")
 -- nginx marks every request with the bytes "HTTP", and initializes the index of an event to NGX_INVALID_INDEX.
 local SIGNATURE, INVALID_INDEX = 0x50545448, 0xd0d0d0d0
--- The offset of the headgate_socket fields within a connection, in words. It depends on how nginx was built.
+-- headgate_socket declares the later fields of a connection, such as its request count and flags. These are their possible offsets
+-- within the connection, in words, depending on how nginx was built.
 local WITHOUT_QUIC, WITH_QUIC = 20, 21
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
 local ENTRY, HEAD = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_cache_head *")
@@ -39,7 +44,7 @@ local MAX_ENTRY_OFFSET = 48
 local EMPTY_KEYS = ("\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"):rep(2)
 -- By how many bytes ngx_log_t may be longer than it is declared.
 local LOG_PADDINGS = { 0, 5 * ffi.sizeof(WORDS) }
--- From this version on, nginx serves HTTP/2 beside HTTP/1.1 by itself.
+-- From version 1.25.1 on, nginx itself serves HTTP/2 without TLS (h2c) on the same port as HTTP/1.1.
 local NATIVE_H2C = 1025001
 
 --- For each group of structures, whether our declarations match nginx. All values are false until check() has run.
@@ -91,7 +96,7 @@ local function check_connection(r)
         return false
     end
     -- It must share the request's memory pool. In an nginx without the cache, that pool comes one field earlier, where we
-    -- declare `states`.
+    -- declare `states` (the list of the request's tries at backends).
     local shares_pool = c.pool == r.pool or c.pool == r.states
     if c.pool == nil or not shares_pool then
         return false
@@ -122,7 +127,7 @@ end
 -- of nginx's timer tree. Only the write event may have the write flag, and the timer must be set but not expired.
 local function events_fit(c)
     local node = C.ngx_event_timer_rbtree.root
-    local timer = cast(EVENT, node - ffi.offsetof("headgate_event", "timer"))
+    local timer = cast(EVENT, node - ffi.offsetof("headgate_event", "timer")) -- the event in which this tree node is embedded
     if c.read.data ~= c or c.read.index ~= INVALID_INDEX then
         return false
     end
@@ -173,7 +178,7 @@ local function check_cache(r)
     C.ngx_http_file_cache_create_key(r)
     for offset = 0, MAX_ENTRY_OFFSET do
         local entry = cast(ENTRY, r.cache + offset)
-        local file = ffi.new("uint64_t[512]")
+        local file = ffi.new("uint64_t[512]") -- a buffer of 4 KiB, into which nginx writes the header of the cache file
         -- At the right offset, we see both keys, and header_start is the size of a file header with an empty key line.
         if ffi.string(entry.key, #EMPTY_KEYS) == EMPTY_KEYS
             and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n" then
@@ -197,7 +202,7 @@ local function check_cache(r)
     return false
 end
 
---- Find the table of connections in nginx's cycle.
+--- Find the table of connections in nginx's cycle, the structure that holds its global state.
 -- @return the cycle, shifted so that the fields after its log line up with our declaration; nil if the table was not found
 -- @treturn number the slot of the connection c
 local function find_table(c)
@@ -221,6 +226,7 @@ local function check_h2c(r)
     if not fits.variable or socket_offset ~= WITHOUT_QUIC or not events_fit(r.connection) then
         return false
     end
+    -- nginx points cycle.log at new_log, which is embedded in the cycle.
     if cycle.log ~= cycle.new_log or find_table(r.connection) ~= cycle then
         return false
     end
@@ -244,7 +250,8 @@ local function check_overload(r)
     end
     local c = r.connection
     local cycle, slot = find_table(c)
-    -- Overload protection stores a number in the log's field `account`, so that field must be unused. It also needs ngx_event_accept.
+    -- Overload protection stores a number in the log's field `account`, so that field must be unused. It also needs the function
+    -- ngx_event_accept. If nginx lacks that symbol, reading it raises an error, which _M.check() catches.
     if not cycle or c.log.account ~= 0 or C.ngx_event_accept == nil then
         return false
     end
@@ -252,7 +259,7 @@ local function check_overload(r)
     local flags_before = socket.flags
     local count_before = cycle.reusable_connections_n
     C.ngx_reusable_connection(c, 1)
-    local flag = bit.bxor(socket.flags, flags_before)
+    local flag = bit.bxor(socket.flags, flags_before) -- the bit that the call has changed
     local counted = cycle.reusable_connections_n == count_before + 1
     C.ngx_reusable_connection(c, 0)
 
@@ -294,6 +301,7 @@ local GROUPS = {
         without = "one hung Service or slow client can use up all connections",
     },
     {
+        -- This check gets false in place of the request if the request's fields could not be verified.
         name = "challenges", check = function(r) return challenges.check(fits.connection and r) end,
         without = "a response gets only its last WWW-Authenticate line",
     },

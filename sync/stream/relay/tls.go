@@ -10,6 +10,10 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
+// The relay proxies TCP connections in epoll event loops (type loop). A connection has two sides: Front is the socket to the client, and
+// Back is the socket to the peer, which is a backend endpoint. Its service is the configured stream, such as a listener with a TLSRoute.
+// This file adds TLS to either side: beginHandshake hands the socket to a child process, and readHandshakeResult resumes the connection.
+
 // tlsSettingsKey is the key under which the relay stores TLS settings. One field is set: either the listener that terminates TLS from
 // clients, or the TLS identity that is used to connect to a backend.
 type tlsSettingsKey struct {
@@ -30,7 +34,8 @@ type handshake struct {
 const tlsWarningInterval = 10 * time.Second
 
 func (c *connection) beginHandshake(l *loop, h *handshake) {
-	c.Handshake, c.Deadline = h, l.now.Add(relaytls.HandshakeTimeout)
+	c.Handshake = h
+	c.Deadline = l.now.Add(relaytls.HandshakeTimeout)
 	c.sendToTLSChild(l)
 }
 
@@ -50,7 +55,8 @@ func (c *connection) sendToTLSChild(l *loop) {
 	// The preface holds the bytes already read from the client, or the PROXY header to send to the peer before the handshake.
 	preface := c.Front.Pending
 	if c.Handshake.WithPeer {
-		key, preface = tlsSettingsKey{identity: c.backend.Identity}, c.proxyHeader()
+		key = tlsSettingsKey{identity: c.backend.Identity}
+		preface = c.proxyHeader()
 	}
 	settings := l.relay.tls[key]
 	if settings == nil {
@@ -82,6 +88,7 @@ func (c *connection) readHandshakeResult(l *loop, s *side) {
 	switch n, errno := receive(s.FD, l.buffer[:1]); {
 	case errno == unix.EAGAIN: // no result yet
 	case n == 0 || l.buffer[0] != relaytls.Established:
+		// The child has closed the socket, or the byte is the start of an error message. Read the rest of that message.
 		more, _ := receive(s.FD, l.buffer[n:maxErrorBytes])
 		c.failHandshake(l, cmp.Or(string(l.buffer[:n+more]), "the TLS process has closed the connection"))
 	case c.Handshake.WithPeer:
@@ -89,7 +96,7 @@ func (c *connection) readHandshakeResult(l *loop, s *side) {
 		c.Connected = true
 		s.readable = true // Data may already follow the result byte.
 		c.copy(l)
-	default:
+	default: // the handshake with the client has succeeded
 		c.Handshake = nil
 		s.readable = true
 		c.forward(l)
@@ -118,7 +125,9 @@ func (c *connection) failHandshake(l *loop, reason string) {
 
 // queueTLSWarning stores a warning for logTLSWarnings. It does not log directly, because an event loop must never block on the log.
 func (c *connection) queueTLSWarning(l *loop, reason string) {
-	s, period := c.service, l.now.UnixNano()/int64(tlsWarningInterval)
+	s := c.service
+	// Time is divided into numbered periods. Only the first warning of a period finds another number stored, and is kept.
+	period := l.now.UnixNano() / int64(tlsWarningInterval)
 	if s.lastWarningPeriod.Swap(period) != period {
 		s.pendingWarning.Store(&reason)
 	}
@@ -128,7 +137,7 @@ func (c *connection) queueTLSWarning(l *loop, reason string) {
 func (r *relay) logTLSWarnings() {
 	warnings := map[Key]string{}
 	r.mu.Lock()
-	for _, s := range r.listed {
+	for _, s := range r.listed { // all configured services
 		if why := s.pendingWarning.Swap(nil); why != nil {
 			warnings[s.Key] = *why
 		}

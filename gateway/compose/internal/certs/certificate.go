@@ -56,7 +56,7 @@ func ID(key snapshot.Key) model.CertificateID { return model.CertificateID(key.S
 // Covers reports whether the certificate is valid for a hostname. As in ingress-nginx, the common name counts only if there are no
 // subject alternative names.
 func (c *Certificate) Covers(name model.HostName) bool {
-	if name == model.AnyHost || c.IPOnly {
+	if name == model.AnyHost || c.IPOnly { // AnyHost is the catch-all host, which has no name
 		return false
 	}
 	for _, n := range c.Names {
@@ -85,8 +85,9 @@ func (c *Certificate) FormatNames() string {
 	return problem.Quote(text)
 }
 
-// Missing returns a reference to the Secret if it counts as missing, for the Missing field of a problem. Pass a nil parseErr if the
-// Secret does not exist. A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
+// Missing tells a missing Secret from a broken one, for the report of a Secret that cannot be used. parseErr is the error of Parse, or
+// nil if the Secret does not exist. The result refers to the Secret if it is missing, and is the zero value if it is broken.
+// A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
 func Missing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}

@@ -17,10 +17,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The Stage keeps all upstreams from one build to the next, and rebuilds only the "dirty" ones, whose inputs have changed. For example,
+// a new pod changes an EndpointSlice of shop/cart. The index upstreamsOfService then leads to the upstream for port 80 of that Service,
+// buildUpstream recomputes it, and the result goes into changedUpstreams.
+
 // upstreamOutput is one upstream of the model and its dependencies. An upstream is a Service port with its "peers", the addresses that
 // get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
 type upstreamOutput struct {
-	ref              Ref
+	ref              Ref              // names the Service and its port
 	overrides        *claim.Balancing // the route's own balancing settings, if they differ from the Service's
 	users            int              // the number of hosts that send requests to it
 	upstream         *model.Upstream
@@ -47,12 +51,12 @@ func (st *Stage) rebuildDirty() {
 			st.upstreamsOfName.Remove(name, id)
 		}
 		for _, key := range out.followedServices {
-			if key != out.ref.Service {
+			if key != out.ref.Service { // The dependency on its own Service lasts as long as the upstream.
 				st.upstreamsOfService.Remove(key, id)
 			}
 		}
 		if out.users == 0 {
-			st.peerQuota.setDemand(out, 0)
+			st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
 			delete(st.upstreams, id)
 			st.upstreamsOfService.Remove(out.ref.Service, id)
 			st.AllProblems.Set("upstream", string(id), nil)
@@ -75,7 +79,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
-	next := u.balancing.upstream
+	next := u.balancing.upstream // The new upstream starts as a copy of a template that has the balancing settings.
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.pods
@@ -153,6 +157,7 @@ func (u *upstreamBuild) collectPeers() {
 	case u.service.Type == snapshot.ServiceExternalName:
 		u.addExternalNamePeers()
 	default:
+		// A cluster "covers" the Service if it may serve the Service's namespace.
 		if covering := u.coveringClusters(); len(covering) > 1 {
 			u.addPeersOfClusters(covering)
 		} else {
@@ -164,7 +169,7 @@ func (u *upstreamBuild) collectPeers() {
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) addHomePeers() {
 	// Avoid the cluster IP if another cluster has the same pod network as the home cluster. It probably has the same cluster IPs too, and
-	// might get the traffic.
+	// might get the traffic. Ways is the table of how this host reaches pods, and Overlaps names that other cluster.
 	const homeCluster = ""
 	if u.usesClusterIP() && u.Ways.PodNetworks[homeCluster].Overlaps == "" {
 		u.addClusterIP()
@@ -172,8 +177,8 @@ func (u *upstreamBuild) addHomePeers() {
 	u.addEndpointSlices()
 }
 
-// usesClusterIP reports whether traffic goes to the cluster IP. The service-upstream setting applies only to HTTP, so a TCP or UDP
-// stream needs the mode "service".
+// usesClusterIP reports whether traffic goes to the cluster IP. Two settings ask for that: service-upstream, and the reach mode
+// "service". service-upstream applies only to HTTP, so a TCP or UDP stream needs the reach mode.
 func (u *upstreamBuild) usesClusterIP() bool {
 	if u.ref.isStream() && u.balancing.mode != model.ReachService {
 		return false
@@ -199,6 +204,7 @@ func (u *upstreamBuild) addClusterIP() {
 	}
 	refused := Refusals{}
 	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
+	// Denied is the deny-list of addresses that must not get traffic, such as the API server's. RefuseAt returns the reason, or Allowed.
 	if why := u.Denied.RefuseAt(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
 		refused[address] = why
 		u.problems = append(u.problems, problem.Problem{
@@ -251,7 +257,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 // apply`, slices from the cluster are ignored, so that tenants cannot add endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slices[u.ref.Service]
-	if !u.ref.isAppliedService() {
+	if !u.ref.isAppliedService() { // "Applied" means created with `headgate apply`.
 		return all
 	}
 	hasAppliedSlice := slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied)
@@ -285,8 +291,9 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 	}
 	u.endpoints = append(u.endpoints, reach.Endpoint{
 		Address: netip.AddrPortFrom(address.Unmap(), port), Pod: e.Pod, Draining: draining,
-		Node:   snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
-		ByHand: slice.ByHand || !u.service.HasSelector, // Without a selector, the controller's managed-by label proves nothing.
+		Node: snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
+		// Kubernetes discovers no pods for a Service without a selector, so its slices count as hand-written whatever their labels say.
+		ByHand: slice.ByHand || !u.service.HasSelector,
 	})
 }
 
