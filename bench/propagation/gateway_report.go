@@ -17,15 +17,16 @@ import (
 // Changed and API are keyed by the layout of the routes: "own_hosts" (one hostname per route) or "one_host".
 type gatewayResult struct {
 	Routes   int                      `json:"routes"`
-	Changed  map[string]percentiles   `json:"changed_ms"`    // from the write until all nginx workers serve the change
-	API      map[string]percentiles   `json:"api_answer_ms"` // from the write until the API server responds
-	Churned  int                      `json:"attached_and_detached"`
+	Changed  map[string]percentiles   `json:"changed_ms"`            // from the write until all nginx workers serve the change
+	API      map[string]percentiles   `json:"api_answer_ms"`         // from the write until the API server responds
+	Churned  int                      `json:"attached_and_detached"` // the number of extra routes that were added and removed under load
 	Requests int64                    `json:"requests"`
 	Reloads  uint64                   `json:"reloads"`
 	Errors   int                      `json:"errors"`
 	CPU      map[string]figure.Spread `json:"cpu_to_ingress,omitempty"` // CPU time per request, relative to Ingresses
 }
 
+// reportGateway prints a table row and a line about the attached and detached routes for each layout, and then the gatewayResult.
 func reportGateway(ctx context.Context, out io.Writer, opts options, all []layoutResults) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-gateway"), Machine: stage.Machine(),
@@ -44,9 +45,11 @@ func reportGateway(ctx context.Context, out io.Writer, opts options, all []layou
 	var lines string
 	for _, results := range all {
 		table.Row(tableRow(summary.Routes, results.title, results.changed)...)
-		summary.Changed[results.key], summary.API[results.key] = percentilesOf(results.changed.served), percentilesOf(results.changed.api)
-		summary.Requests, summary.Reloads, summary.Errors = summary.Requests+results.requests, summary.Reloads+results.reloads, summary.Errors+
-			results.changed.errors+int(results.failed)
+		summary.Changed[results.key] = percentilesOf(results.changed.served)
+		summary.API[results.key] = percentilesOf(results.changed.api)
+		summary.Requests += results.requests
+		summary.Reloads += results.reloads
+		summary.Errors += results.changed.errors + int(results.failed)
 		lines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
 			results.title, summary.Churned, results.attach.Seconds(), results.detach.Seconds(), results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {
@@ -70,7 +73,7 @@ func (r *gatewayResult) includeCPUReport(out io.Writer, file string) error {
 	if err != nil {
 		return fmt.Errorf("read the output of bench-cpu: %w", err)
 	}
-	table, resultJSON, _ := bytes.Cut(text, []byte("RESULT "))
+	table, resultJSON, _ := bytes.Cut(text, []byte("RESULT ")) // the last line is "RESULT {...}"
 	var cpu struct{ Features map[string]figure.Spread }
 	if err := json.Unmarshal(resultJSON, &cpu); err != nil {
 		return fmt.Errorf("read the result in %s: %w", file, err)

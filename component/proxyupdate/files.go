@@ -28,7 +28,8 @@ type comparison struct {
 	diskStamp string
 }
 
-// fileComparer makes comparisons. While nothing changes, a comparison costs one stat(2) for each file, and no request to the proxy.
+// fileComparer detects that the running nginx is outdated, for example because "apt upgrade" has replaced its binary or a library.
+// While nothing changes, a comparison costs one stat(2) for each file, and no request to the proxy.
 type fileComparer struct {
 	fetchLoadedFiles func(context.Context) (luapush.LoadedFiles, error)
 	paths            []string // the files that nginx has loaded, as last reported
@@ -69,7 +70,8 @@ func replacedFiles(loaded luapush.LoadedFiles) []string {
 		}
 	}
 	for path, checksum := range loaded.LuaLibraries {
-		text, err := readSmallFile(path, 0)
+		const noExtraOpenFlags = 0
+		text, err := readSmallFile(path, noExtraOpenFlags)
 		removed := errors.Is(err, fs.ErrNotExist)
 		modified := err == nil && crc32.ChecksumIEEE(text) != checksum
 		if removed || modified {
@@ -80,7 +82,8 @@ func replacedFiles(loaded luapush.LoadedFiles) []string {
 	return paths
 }
 
-// readSmallFile reads a file that nginx's user has named or written. It refuses a pipe or a device, which could block the daemon.
+// readSmallFile reads a file whose path or content comes from the unprivileged account that nginx runs as, and is therefore not trusted.
+// It refuses a pipe or a device, which could block the daemon.
 func readSmallFile(path string, flags int) ([]byte, error) {
 	const maxBytes = 4 << 20
 	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|flags, 0)

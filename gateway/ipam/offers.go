@@ -8,7 +8,8 @@ import (
 )
 
 // HasAutomaticPool reports whether some address pool would assign an IP address to the object without being requested by name.
-// It does not check whether that pool has a free address.
+// The object, such as a LoadBalancer Service, is given in its parsed form (a claim).
+// The function does not check whether that pool has a free address.
 //
 // If the object's Namespace has not been loaded, its labels are unknown. A pool with namespace selectors is then assumed to match.
 func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
@@ -19,7 +20,7 @@ func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
 		a.namespaceLabels[object.Meta.Namespace] = in.Namespaces[index].Labels
 	}
 	return slices.ContainsFunc(in.Pools, func(p Pool) bool {
-		if p.Manual {
+		if p.Manual { // the pool serves only objects that ask for it
 			return false
 		}
 		if !labelsKnown && len(p.NamespaceSelectors) > 0 {

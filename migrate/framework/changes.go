@@ -26,9 +26,9 @@ func (c *Conversion) Set(from Field, key string, values ...string) {
 	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
 	switch {
 	case first == nil:
-		c.settings[key] = &settingRequest{from, key, values}
+		c.settings[key] = &settingRequest{from: from, key: key, values: values}
 		c.pendingSettings = append(c.pendingSettings, c.settings[key])
-	case isACMEList:
+	case isACMEList: // these lists cannot contradict each other, so merge them
 		merged := slices.Concat(first.values, values)
 		slices.Sort(merged)
 		first.values = slices.Compact(merged)
@@ -63,7 +63,9 @@ type ServiceChange struct {
 // changeOf returns the edits for a Service, and creates the entry on first use.
 func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 	key := snapshot.Key{Namespace: namespace, Name: name}
-	c.Services[key] = cmp.Or(c.Services[key], &ServiceChange{map[string]string{}, map[int]string{}})
+	if c.Services[key] == nil {
+		c.Services[key] = &ServiceChange{Annotations: map[string]string{}, AppProtocols: map[int]string{}}
+	}
 	return c.Services[key]
 }
 
@@ -105,9 +107,9 @@ func (c *Conversion) Secret(from Field, namespace, name string, keys map[string]
 		}
 	}
 	// isNew is false if a Secret with the same name and content was requested before. The two requests then share it.
-	name, isNew := c.reserveName(objectID{"", "Secret", namespace, name + copySuffix}, keys)
+	name, isNew := c.reserveName(objectID{kind: "Secret", namespace: namespace, name: name + copySuffix}, keys)
 	if isNew {
-		c.Secrets = append(c.Secrets, Secret{snapshot.Key{Namespace: namespace, Name: name}, from.object, keys})
+		c.Secrets = append(c.Secrets, Secret{Key: snapshot.Key{Namespace: namespace, Name: name}, From: from.object, Keys: keys})
 	}
 	return name
 }
@@ -149,5 +151,5 @@ func (s Secret) Manifest(in *Input) *Manifest {
 		}
 		data[key] = strings.Join(lines, "\n")
 	}
-	return newManifest(s.From, "v1", objectID{"", "Secret", s.Namespace, s.Name}, Map{"stringData": data})
+	return newManifest(s.From, "v1", objectID{kind: "Secret", namespace: s.Namespace, name: s.Name}, Map{"stringData": data})
 }

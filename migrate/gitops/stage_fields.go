@@ -18,6 +18,9 @@ import (
 // Kustomize runs on an in-memory copy of the user's files, so that it can neither download anything nor read other files. The
 // functions here copy the files that each field of a kustomization references, and rewrite the references.
 // For example, "path: ../auth.yaml" becomes "path: f7". s.write stores a copy and returns such a name.
+//
+// The stage is that in-memory copy. A stagedFolder is one folder in it, whose fields folder and file hold the original paths of the
+// folder and of its kustomization. s.notes.add reports a problem to the user, and s.fail records that the whole build cannot succeed.
 
 // copyGenerators copies the files of configMapGenerator and secretGenerator.
 func (s *stage) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
@@ -118,9 +121,11 @@ func isInline(entry string) bool {
 // patchesMissingObject reports whether a patch can only be meant for resources that were left out, such as the Deployment of a chart.
 // Kustomize would fail because the patch has no target, and the routes beside the chart would fail closed for no reason.
 func (s *stage) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
-	targets, _ := manifests.Split("", patch) // Kustomize reports an invalid patch
-	// That is only certain if some resources were left out (s.incomplete), and the build has no object of any kind that the patch names.
-	if !s.incomplete || len(targets) == 0 || slices.ContainsFunc(targets, func(o manifests.Raw) bool { return s.kinds[o.Kind] }) {
+	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
+	targets, _ := manifests.Split("", patch)
+	// The targets are certainly missing only if some resources were left out (s.incomplete), and the build has no object of their kinds.
+	buildHasKind := func(o manifests.Raw) bool { return s.kinds[o.Kind] }
+	if !s.incomplete || len(targets) == 0 || slices.ContainsFunc(targets, buildHasKind) {
 		return false
 	}
 	for _, o := range targets {

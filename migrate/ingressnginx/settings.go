@@ -11,6 +11,8 @@ import (
 )
 
 // configure generates the settings of headgate.yaml from the ingress-nginx controller and the user's --set options.
+// It collects them in m.file. For example, the flag --default-ssl-certificate=ops/tls becomes "defaultCertificate: ops/tls".
+// Anything that the user must look at becomes a finding in m.report.
 func (m *migration) configure() error {
 	m.deriveKeys()
 	if err := m.applyOverrides(); err != nil {
@@ -62,7 +64,7 @@ func (m *migration) deriveKeys() {
 func (m *migration) setKey(key, origin string, values ...string) bool {
 	if !m.file.Derive(key, origin, values...) {
 		reason := "its value is not valid for headgate"
-		if strings.Contains(strings.Join(values, ""), "$(") {
+		if strings.Contains(strings.Join(values, ""), "$(") { // an unresolved variable of the container, such as $(POD_NAMESPACE)
 			reason = "its value has a variable that the manifest does not determine"
 		}
 		m.askForKey(key, NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", reason, key))
@@ -79,7 +81,8 @@ func (m *migration) overrideConfigMap() {
 			string(config.IgnoreSnippets))
 	}
 	if workers := m.configMapValue("worker-processes"); workers != "" && workers != "auto" {
-		m.setKey("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", "0")
+		const onePerCore = "0"
+		m.setKey("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", onePerCore)
 	}
 }
 
@@ -95,7 +98,7 @@ func (m *migration) setSharedConfigMaps() {
 		}
 	}
 	for _, ing := range m.objects.Ingresses {
-		for _, r := range m.references(ing) {
+		for _, r := range m.references(ing) { // the objects that the Ingress refers to, each with the annotation that names it
 			// ingress-nginx always lets custom-headers name another namespace. Other annotations need allow-cross-namespace-resources.
 			allowed := r.annotation == "custom-headers" || m.allowsCrossNamespace()
 			isForeignConfigMap := r.Kind == "ConfigMap" && r.Namespace != ing.Namespace
@@ -181,13 +184,14 @@ func (m *migration) askForKey(key string, level report.Level, subject, message s
 
 // applyOverrides applies the user's --set options, and removes the findings that asked the user to set these keys.
 func (m *migration) applyOverrides() error {
-	for _, pair := range m.Set {
+	for _, pair := range m.Set { // each option has the form KEY=VALUE
 		key, _, _ := strings.Cut(pair, "=")
 		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return key != "" && f.Setting == key })
 	}
 	return m.file.Override(m.Set)
 }
 
+// renderConfig returns the text of headgate.yaml, which names the command and the controllers that it was generated from.
 func (m *migration) renderConfig() ([]byte, error) {
 	source := m.controller.String()
 	if n := len(m.report.Controllers); n > 0 {

@@ -10,8 +10,15 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
+// noFlags is the value of the netlink flags for a plain request. With msgNew, such a request updates an existing entry.
+const noFlags = 0
+
 // Table gives access to the kernel's connection tracking table. Its main use is to store copies of flows that another host forwards,
 // so that this host can take them over. It is not safe for concurrent use.
+//
+// A flow has two sides. On the client's side, packets go from Flow.Client to Flow.Service, and these two form its Key. After NAT, on the
+// backend's side, they go from Flow.Source to Flow.Peer. A Key can describe any other direction too: Client is then the sender, and
+// Service the receiver. The constants named cta... are the kernel's netlink attributes CTA_....
 type Table struct {
 	socket     *nfnetlink.Socket
 	yield      func()
@@ -74,7 +81,7 @@ func (t *Table) DeleteFunc(mark uint32, shouldDelete func(Flow) bool) error {
 
 // Delete deletes a flow if it exists.
 func (t *Table) Delete(k Key) error {
-	if err := t.request(msgDelete, 0, k, nil); !errors.Is(err, unix.ENOENT) {
+	if err := t.request(msgDelete, noFlags, k, nil); !errors.Is(err, unix.ENOENT) {
 		return err
 	}
 	return nil
@@ -100,7 +107,7 @@ func (t *Table) Add(f Flow) error {
 	}
 	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes:
 	// f.Peer is the backend, and f.Source is the source address that the backend sees.
-	reply := Key{f.Protocol, f.Service, f.Client}
+	reply := Key{Protocol: f.Protocol, Client: f.Service, Service: f.Client}
 	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil,
 		reply.encodeTuple(ctaReply),
 		encodeNAT(ctaDestinationNAT, f.Peer),
@@ -131,19 +138,19 @@ func (t *Table) Put(f Flow) error {
 		}
 	}
 	// The flow may also pass through this host on the backend's side, after another host has translated it.
-	toBackend := Key{f.Protocol, f.Source, f.Peer}
+	toBackend := Key{Protocol: f.Protocol, Client: f.Source, Service: f.Peer}
 	backendSide, _ := t.Find(toBackend)
 	if backendSide.isTransit(toBackend) {
 		return nil
 	}
 	// Remove the conflicting entries of both sides, and try again.
-	fromBackend := Key{f.Protocol, f.Peer, f.Source}
+	fromBackend := Key{Protocol: f.Protocol, Client: f.Peer, Service: f.Source}
 	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
 
 // Renew sets the timeout of an existing entry to f.TimeoutSeconds.
 func (t *Table) Renew(f Flow) error {
-	return t.request(msgNew, 0, f.Key, nil, encodeUint32(ctaTimeout, f.TimeoutSeconds))
+	return t.request(msgNew, noFlags, f.Key, nil, encodeUint32(ctaTimeout, f.TimeoutSeconds))
 }
 
 // RecordFIN updates a TCP entry for a FIN that has passed through another host. The first FIN makes it half closed, and the second
@@ -164,8 +171,10 @@ func (t *Table) setClosingState(k Key, state byte) error {
 	const timeoutSeconds = 120
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state),
 		nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
-	return t.request(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), encodeUint32(ctaTimeout, timeoutSeconds),
-		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active))
+	return t.request(msgNew, noFlags, k, nil,
+		nfnetlink.Nested(ctaProtoInfo, tcp),
+		encodeUint32(ctaTimeout, timeoutSeconds),
+		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // set only the masked bit to 0
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.
@@ -178,10 +187,11 @@ func (t *Table) DeleteCopy(k Key) error {
 
 // Find returns the entry whose original or reply tuple equals k.
 func (t *Table) Find(k Key) (f Flow, found bool) {
-	err := t.request(msgGet, 0, k, func(m nfnetlink.Message) { f = decodeFlow(m) })
+	err := t.request(msgGet, noFlags, k, func(m nfnetlink.Message) { f = decodeFlow(m) })
 	return f, err == nil
 }
 
 // isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
 // or the backend is on this host, or is routed through it. Replacing such an entry with a copy would translate the packets twice.
+// Such an entry lacks headgate's mark, and k is its original tuple. The result is false for the zero Flow of a failed Find.
 func (f Flow) isTransit(k Key) bool { return !f.Marked && f.Key == k }

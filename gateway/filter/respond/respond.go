@@ -9,12 +9,17 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "respond.handler", Policy: filter.ReadsBlock("respond", readBlock)}
+	return filter.Kind{
+		Zero:   Filter{},          // identifies the Go type
+		Access: filter.Open,       // the filter is not an access check
+		Module: "respond.handler", // the Lua module that runs the filter
+		Policy: filter.ReadsBlock("respond", readBlock),
+	}
 }
 
-// Spec is the block as users write it.
+// Spec is the block as users write it, for example "respond: {status: 410, body: Gone}".
 type Spec struct {
 	Status      int    `json:"status" default:"200" doc:"From 200 to 599. For a redirect, write the filter RequestRedirect."`
 	Body        string `json:"body" doc:"At most 4 KiB of text, which is sent as it is."`
@@ -28,15 +33,16 @@ func (Spec) Doc() string {
 
 // Filter is the fixed response, as it is pushed to the proxy.
 type Filter struct {
-	filter.Origin
-	Status      int    `json:"status"`
-	Body        string `json:"body" show:"plain"`
-	ContentType string `json:"contentType" show:"plain"`
+	filter.Origin        // its field Policy names the EdgePolicy, as "namespace/name"
+	Status        int    `json:"status"`
+	Body          string `json:"body" show:"plain"`
+	ContentType   string `json:"contentType" show:"plain"`
 }
 
 // mediaType matches a type with optional parameters, such as "text/html; charset=utf-8".
 var mediaType = regexp.MustCompile(`^[\w.+-]{1,64}/[\w.+-]{1,64}(;[ -~]{1,128})?$`)
 
+// readBlock validates the block and adds the filter to the policy. b.Refuse reports an invalid field, which makes the policy invalid.
 func readBlock(b *filter.Block, spec *Spec) {
 	const maxBodyBytes = 4 << 10
 	status := spec.Status
@@ -59,6 +65,7 @@ func (Filter) Kind() string { return "respond" }
 // AnswersAll reports that the filter responds to every request, so the route needs no backend.
 func (Filter) AnswersAll() bool { return true }
 
+// Describe lists the settings for display. Add takes a setting's name, its value and its default.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("respond.status of "+f.Policy, strconv.Itoa(f.Status), "").

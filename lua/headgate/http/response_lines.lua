@@ -6,12 +6,13 @@ local challenges = require "headgate.ffi.challenges"
 
 local _M = {}
 
-local CHALLENGE = "www-authenticate"
+local WWW_AUTHENTICATE = "www-authenticate"
 
--- Call setter(name, value). Old versions of the Lua module overwrite WWW-Authenticate instead of adding a line, unless
+-- Call setter(name, value). Old versions of lua-nginx-module overwrite WWW-Authenticate instead of adding a line, unless
 -- we clear nginx's pointer to the existing line (see challenges.lua).
 local function write(setter, name, value)
-    if #name ~= #CHALLENGE or name:lower() ~= CHALLENGE then
+    -- Comparing the lengths first avoids lower() for most headers.
+    if #name ~= #WWW_AUTHENTICATE or name:lower() ~= WWW_AUTHENTICATE then
         return setter(name, value)
     end
     challenges.forget_line(get_request())

@@ -19,14 +19,14 @@ local _M = {}
 -- nginx's status for closing the connection.
 local CLOSE_WITHOUT_RESPONSE = 444
 local MISDIRECTED = 421
-local UNIX = byte("u") -- $server_addr starts with "unix:" on a Unix socket
+local UNIX_FIRST_BYTE = byte("u") -- $server_addr starts with "unix:" on a Unix socket
 
 --- Return a function that looks up the port of the current request. On a Unix socket, the PROXY protocol header gives the destination.
 local function port_finder(deps)
     local listeners, get, get_integer = deps.listeners, deps.get, deps.whole
     return function()
         local address = get("server_addr") or ""
-        if byte(address) == UNIX then
+        if byte(address) == UNIX_FIRST_BYTE then
             return listeners:port(get("proxy_protocol_server_addr") or "",
                 get_integer("proxy_protocol_server_port") or 0)
         end
@@ -39,6 +39,7 @@ end
 function _M.current_port(deps)
     local find_port = port_finder(deps)
     return function(stamp)
+        -- in_use is false if there are no Gateways and no Ingress classes with their own addresses.
         return deps.listeners:in_use(stamp) and find_port() or nil
     end
 end
@@ -89,13 +90,15 @@ function _M.router(deps)
         end
     end
 
-    --- @treturn table|nil the host
+    --- Find the host for a hostname. A rejection has no host and no load failure, so it reads `return nil, nil, status, reason`.
+    -- @treturn table|nil the host
     -- @treturn boolean|nil true if the host exists but could not be loaded
     -- @treturn number|nil the status with which to reject the request
     -- @treturn table|string|nil the listener, or the reason why there is no host
     local function host(_, name, stamp)
+        -- port_at caches the result of find_port by the connection's local address.
         local port = listeners:in_use(stamp) and listeners:port_at(destination(), find_port)
-        if not port then
+        if not port then -- only ordinary Ingresses are served here
             return router:host(name, stamp)
         elseif port.class then
             return router:in_class(port.class):host(name, stamp)
@@ -116,8 +119,8 @@ function _M.router(deps)
         elseif listener.closed then
             return nil, nil, CLOSE_WITHOUT_RESPONSE, "listener " .. listener.id .. " is not programmed"
         end
-        local found, broken = router:host_on(listener.id, name, stamp)
-        return found, broken, nil, listener
+        local found, load_failed = router:host_on(listener.id, name, stamp)
+        return found, load_failed, nil, listener
     end
 
     -- Only host() is replaced. All other fields are read from and written to the wrapped router.

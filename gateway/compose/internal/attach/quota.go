@@ -54,19 +54,22 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer",
 				namespace, units.FormatSize(st.PolicyBytes))
 			subject := problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta)
+			// The outcome PolicyClosed adds to the message that the policy's routes reject their requests until the problem is fixed.
 			quotaProblem = problem.New(subject, "spec", problem.TooManySettings, message).Until(problem.PolicyClosed)
 			problems = append(problems, quotaProblem)
 		}
 		if policy.quotaProblem != quotaProblem {
 			policy.quotaProblem = quotaProblem
 			// The outcome has changed, so re-evaluate the objects that use the policy, and update its status.
-			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[object.Key])
+			objectsUsingPolicy := st.policies.users[object.Key]
+			maps.Copy(st.Inputs.DirtyEntries, objectsUsingPolicy)
 			collection.Store(&st.policies.stale, object.Key, struct{}{})
 		}
 	}
+	// Remember the sizes for the next build. Store sets a key, and first creates the map if it is nil.
 	collection.Store(&st.policies.sizes, namespace, sizes)
 	if len(sizes) == 0 {
 		delete(st.policies.sizes, namespace)
 	}
-	st.AllProblems.Set("policies", namespace, problems)
+	st.AllProblems.Set("policies", namespace, problems) // replaces the quota problems that the last build found in this namespace
 }

@@ -26,7 +26,8 @@ const (
 func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	m := variants[0].Match
 	// Large matches cost more. Count the bytes of the path, the other conditions (When), the filters and the excluded prefixes.
-	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + variants[0].Yields.Size()
+	excludedPrefixBytes := variants[0].Yields.Size() // the path prefixes that this route leaves to other routes
+	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + excludedPrefixBytes
 	cost := len(variants) + size/bytesPerCost
 	if m.Path.Type == model.PathRegex {
 		// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
@@ -49,12 +50,12 @@ func ruleCost(variants []*model.Route, filterBytes int) int64 {
 // and /api/b are replaced by one route for all paths that begin with /api/.
 func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 	overQuota, problems := st.partsOverQuota(key, host)
-	st.AllProblems.Set("rules", key.Text(), problems)
+	st.AllProblems.Set("rules", key.Text(), problems) // replaces the quota problems that the last build found on this host
 	if overQuota == nil {
 		return host.Routes
 	}
 	routes := make([]*model.Route, 0, len(host.Order))
-	for _, ranked := range host.Order {
+	for _, ranked := range host.Order { // the same routes as host.Routes, by precedence, each with its Part
 		part := ranked.Part
 		switch overQuota[part] {
 		case fairshare.Served: // This is the zero value, so it covers the parts that are not in the map.
@@ -62,9 +63,12 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 		case fairshare.Closed:
 			overQuota[part] = fairshare.Omitted // The 503 route takes the position of the object's first route. Skip its others.
 			routes = append(routes, &model.Route{
-				// The match is flagged as a placeholder, so that it never overrides a route of another namespace.
+				// Vague marks the match as a placeholder, so that it never overrides a route of another namespace.
 				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.commonPrefix()}, Vague: true},
-				Unavailable: routing.NoRoomInHost, Checks: ranked.route.Checks, Profile: st.DefaultProfile, Source: part.Version.Source(),
+				Unavailable: routing.NoRoomInHost,  // the reason for the 503
+				Checks:      ranked.route.Checks,   // the fingerprint of the object's access control
+				Profile:     st.DefaultProfile,     // the default proxy settings
+				Source:      part.Version.Source(), // the HTTPRoute or GRPCRoute
 			})
 		case fairshare.Omitted: // The route is left out.
 		}
@@ -74,7 +78,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 
 // partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Omitted.
 func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
-	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) {
+	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) { // even a single namespace may use this much
 		return nil, nil
 	}
 	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts)
@@ -103,7 +107,7 @@ func (p *Part) commonPrefix() string {
 	for i, r := range p.routes {
 		path := r.route.Match.Path.Value
 		if r.route.Match.Path.Type == model.PathRegex {
-			path = urlmatch.IntendedPrefix(path)
+			path = urlmatch.IntendedPrefix(path) // the literal start of the regex, such as "/api/" for "/api/[0-9]+"
 		}
 		if i == 0 {
 			common = path

@@ -2,6 +2,8 @@
 -- is exempt. conf.list has one entry for each EdgePolicy. `r` is the request, and r:note adds a line to `headgate explain`.
 local _M = {}
 
+-- An entry has the policy's name, the seconds for the Retry-After header, and optionally `bypass`, a list of addresses and countries.
+-- r:exempt reports whether the policy's `except` list covers the request.
 local function access(conf, r)
     for _, entry in ipairs(conf.list) do
         if not r:exempt(entry) then
@@ -14,8 +16,10 @@ local function access(conf, r)
     end
 end
 
---- An auth-url subrequest to a route of this gateway runs no filters. It may skip this filter if the original client may bypass the
--- maintenance.
+--- Report whether an authentication subrequest may skip this filter. If an auth-url annotation points to a route of this gateway, the
+-- subrequest goes straight to that route's backend, without running its filters. For a route under maintenance, that is allowed only
+-- if the original client (r) is on every bypass list. The unused arguments are this filter's configuration on the client's own route,
+-- and the path of the subrequest.
 function _M.skippable(conf, _, _, r)
     for _, entry in ipairs(conf.list) do
         if not (entry.bypass and r:client_among(entry.bypass)) then

@@ -1,4 +1,5 @@
 --- Creates the objects that observe requests: request IDs, metrics and, if enabled, the tracer.
+-- This module runs once when nginx loads its configuration. It passes each telemetry module the functions and shared dicts that it needs.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local base = require "resty.core.base"
@@ -30,12 +31,13 @@ local get_variable = core.get
 local handover = core.handover -- holds the routing result of the current request
 local headers = core.headers
 local peer_registry = balancing.peers
-local hosts = routing.hosts
+local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its routes, or nil
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
 --- Return the wall-clock seconds since the current request began. This calls the C functions behind ngx.now and ngx.req.start_time
--- directly, because their Lua wrappers end in tail calls that hinder the JIT compiler (see variable.lua).
+-- directly, because their Lua wrappers end in tail calls that hinder the JIT compiler. For the same reason, this function and the next
+-- return a local variable.
 local function request_age()
     local seconds = ffi.C.ngx_http_lua_ffi_now()
         - ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
@@ -48,7 +50,10 @@ local function request_start()
     return seconds
 end
 
--- function(hostname, label) reports whether a route with this metrics label exists on a Gateway API listener.
+-- Metrics are stored by "label", a string that identifies a route or an upstream. The next three functions tell the metrics module
+-- whether a label is still in use, so that it can drop the metrics of deleted routes.
+
+--- exists_on_listener(hostname, label) reports whether a route with this metrics label exists on a Gateway API listener.
 local exists_on_listener = rule_hosts.label_finder({
     state = state, hosts = hosts, listeners = routing.listeners,
 })
@@ -66,7 +71,7 @@ local function exists_in_class(name, label)
 end
 
 --- Report whether the route or upstream that a metrics label refers to still exists.
-local function has_route(label)
+local function is_label_in_use(label)
     local id = metrics.upstream_of(label)
     if id then
         return dict:get("upstream/" .. id) ~= nil
@@ -82,8 +87,9 @@ end
 
 local request_metrics = metrics.new({
     dict = ngx.shared.headgate_metrics, get = get_variable, now = ngx.now,
-    numbers = variables, fields = request_fields, handover = handover,
-    age = request_age, peers = peer_registry, exists = has_route,
+    numbers = variables, -- reads nginx variables as numbers
+    fields = request_fields, -- reads values directly from nginx's request struct
+    handover = handover, age = request_age, peers = peer_registry, exists = is_label_in_use,
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = yield,
 })
@@ -96,6 +102,7 @@ local function lacks_source_port(address)
     return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 
+-- failure_tracker determines why a request has failed. If metrics are on, failure_reports records these failures in a shared dict.
 local failure_reports = config.metrics and failure_report.new({
     dict = ngx.shared.headgate_failures, get = get_variable, label = handover.label, encode = cjson.encode,
     now = ngx.now, exiting = ngx.worker.exiting,
@@ -109,7 +116,8 @@ local trace_ids = traceparent.generator()
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get_variable, handover = handover,
     req = ngx.req, ids = trace_ids, random = math.random, now = monotonic_now,
-    may_have = headers.may_have, append = variables.append, later = core.timers.later,
+    may_have = headers.may_have, -- a fast test that is false if a request header is certainly absent
+    append = variables.append, later = core.timers.later,
     clock = tracing.clock, started = request_start, age = request_age,
 })
 
