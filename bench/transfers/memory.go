@@ -37,7 +37,11 @@ type memoryRow struct {
 }
 
 func memoryLoads(p options) []load {
-	all := []load{{idleStreams, overHTTP2, p.streams}, {stalledUploads, overHTTP2, p.uploads}, {stalledUploads, overHTTP3, p.uploads}}
+	all := []load{
+		{name: idleStreams, protocol: overHTTP2, requests: p.streams},
+		{name: stalledUploads, protocol: overHTTP2, requests: p.uploads},
+		{name: stalledUploads, protocol: overHTTP3, requests: p.uploads},
+	}
 	return slices.DeleteFunc(all, func(l load) bool { return l.requests <= 0 })
 }
 
@@ -46,7 +50,7 @@ func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.R
 	if l.name == stalledUploads {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPut, "https://files.route.test/hold", file)
 		product.Must(t, err)
-		request.ContentLength = 1 << 30
+		request.ContentLength = 1 << 30 // 1 GiB
 		return request
 	}
 	// Five zero bytes are an empty gRPC message. The pipe then blocks until ctx ends.
@@ -67,7 +71,7 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 	defer backend.stop() // so that the proxy can stop gracefully
 	defer cancel()
 
-	file := &zeros{}
+	file := &zeros{} // an endless file for all uploads, which counts the bytes that are read from it
 	var refused atomic.Int64
 	for sent := 0; sent < l.requests; {
 		transport := newTransport(t, l.protocol, "127.0.0.1")
@@ -90,9 +94,13 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 			return nil
 		})
 	}
-	for read := int64(-1); read != file.read.Load(); { // Wait until the uploads have filled all buffers.
-		read = file.read.Load()
+	// Wait until the uploads have filled all buffers, which shows as two seconds without progress.
+	for {
+		readBefore := file.read.Load()
 		product.Must(t, stage.Wait(ctx, 2*time.Second))
+		if file.read.Load() == readBefore {
+			break
+		}
 	}
 	after, err := stage.MemoryOf(p.workerPID)
 	product.Must(t, err)

@@ -42,9 +42,10 @@ func (m *Manager) checkOwnLock(r *replica.Record) error {
 }
 
 // order locks a name and orders its next certificate. seen is the record on which the scheduler based its decision. If any host has
-// changed the record since then, order does nothing.
+// changed the record since then, order does nothing. namespace is the Kubernetes namespace that asks for the name.
 func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace string) {
-	// Wait for the TXT record before locking the name, so that the wait does not count against the order's timeout.
+	// Orders for example.com and *.example.com use the same TXT record, so they must take turns. Wait for this order's turn before
+	// locking the name, so that the wait does not count against the order's timeout.
 	if m.challengeFor(seen.Name) == config.DNS01 {
 		release, err := m.txtRecords.acquire(ctx, m.dns.RecordName(ctx, seen.Name))
 		if err != nil {
@@ -69,7 +70,7 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		return
 	}
 	issued, failed := m.obtain(ctx, r)
-	gotCertificate := issued.Number != 0
+	gotCertificate := issued.Number != 0 // Every certificate has a positive version number.
 	interrupted := ctx.Err() != nil && !gotCertificate
 	takenOver := errors.Is(failed.err, errLockedByOther)
 	if interrupted || takenOver { // Neither counts as a failure of the order.
@@ -143,6 +144,7 @@ func (m *Manager) recordFailure(r *replica.Record, failed failure) {
 	state.FailedWith.CABusy = failed.kind() == kindUnavailable || failed.kind() == acme.ProblemTypeRateLimited
 	state.EarliestRetry = now.Add(failed.retryAfter)
 	// CAs limit failed validations with a token bucket. Take a token from our copy of that bucket, and wait until it has another.
+	// The bucket's whole state is one timestamp, ValidationsFullAt, at which it will be full again.
 	if failed.isValidationFailure() {
 		bucket := failedValidations()
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
@@ -179,7 +181,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		if found.hint != "" {
 			m.cfg.Log.Warn("a name may not lead to this gateway: it is ordered nevertheless", "name", r.Name, "reason", found.hint)
 		}
-		solver := &sharedSolver{Manager: m, name: r.Name}
+		solver := &sharedSolver{Manager: m, name: r.Name} // replicates the challenge, so that any host can respond to the CA
 		issued = m.attempt(ctx, r, solver, &failed)
 		failed.replicationErr = solver.replicationErr
 	}
@@ -192,9 +194,10 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in failed.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, failed *failure) replica.Issued {
-	// Both calls attach state for the HTTP transport to the context. The transport records Retry-After in hints. If the CA keeps a failed
-	// challenge open, the transport cancels the context, with the CA's error as the cause.
+	// Our HTTP transport finds hints in the context, and records the CA's Retry-After header and server errors there.
 	ctx, hints := withRetryHints(ctx)
+	// A CA may keep a failed challenge open, which would stall the order. The transport then cancels this context, with the CA's error
+	// as the cause.
 	ctx, stop := withStallWatch(ctx, failed.challenge)
 	defer stop()
 	client := &acmez.Client{Client: m.ca.Client, ChallengeSolvers: map[string]acmez.Solver{string(failed.challenge): solver}}
@@ -220,7 +223,9 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	identifiers := []acme.Identifier{{Type: "dns", Value: r.Name}}
 	order := acmez.OrderParameters{Account: account, CSR: csr, Identifiers: identifiers, Profile: m.cfg.Profile}
 	directory, _ := client.GetDirectory(ctx)
-	if directory.RenewalInfo != "" && r.Issued.CA == m.cfg.Directory() && r.State.Failure == "" {
+	supportsARI := directory.RenewalInfo != ""
+	issuedBySameCA := r.Issued.CA == m.cfg.Directory() // A CA is identified by the URL of its directory.
+	if supportsARI && issuedBySameCA && r.State.Failure == "" {
 		order.Replaces = r.Leaf()
 	}
 	chains, err := client.ObtainCertificate(ctx, order)

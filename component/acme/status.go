@@ -16,6 +16,10 @@ import (
 	"headgate/gateway/pki"
 )
 
+// Each host name has a replica.Record, which all gateway hosts share. r.Issued is its certificate, r.Leaf() is the parsed certificate
+// or nil, and r.State describes the latest order. A CA is identified by the URL of its ACME directory, so m.cfg.Directory() stands for
+// the configured CA. m.wanted lists the names that Kubernetes objects ask for, sorted by name.
+
 // Managed is the status of a host name whose certificate ACME provides.
 type Managed struct {
 	Name string `json:"name"`
@@ -80,11 +84,14 @@ func (m *Manager) describe(order claim.Order) Managed {
 	if m.hasBuildResult {
 		status.Object = order.Object.String()
 	}
+	// If the error is a failed order, add the CA's link to its details. This status is for administrators; tenants do not get the link.
 	if status.Error == r.State.Failure {
-		status.Error = withLink(r.State) // administrators may see the CA's private link, which is hidden from tenants
+		status.Error = withLink(r.State)
 	}
 	if leaf := r.Leaf(); leaf != nil {
-		status.Issuer, status.NotAfter, status.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewalTime(r)
+		status.Issuer = leaf.Issuer.String()
+		status.NotAfter = leaf.NotAfter
+		status.NextOrder = renewalTime(r)
 		status.Imported = r.Issued.CA == replica.Imported
 		if m.keptDespiteStaging(r) { // a staging CA's certificate was discarded in favour of the trusted one
 			status.NextOrder = r.State.RetryAt
@@ -97,7 +104,8 @@ func (m *Manager) describe(order claim.Order) Managed {
 		}
 	}
 	if status.Error != "" {
-		status.State, status.NextOrder = Failing, r.State.RetryAt
+		status.State = Failing
+		status.NextOrder = r.State.RetryAt
 	}
 	return status
 }
@@ -153,7 +161,7 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	if r.Issued.CA != m.cfg.Directory() {
 		return fmt.Errorf("the certificate is from %s; set acme.ca to that first", r.Issued.CA)
 	}
-	if !m.ca.rootsLoaded.Load() {
+	if !m.ca.rootsLoaded.Load() { // The CA cannot be contacted before the root certificates in acme.caFile are loaded.
 		return errNoRoots
 	}
 	if err := m.revokeAtCA(ctx, r, reason); err != nil {
@@ -180,7 +188,7 @@ func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int)
 	if err == nil {
 		err = m.ca.RevokeCertificate(ctx, account, r.Leaf(), signer, reason)
 	}
-	failed := failure{err: err}
+	failed := failure{err: err} // classifies the error by its ACME problem type, and formats it for users
 	if err == nil || failed.kind() == acme.ProblemTypeAlreadyRevoked {
 		return nil
 	}

@@ -11,7 +11,13 @@ import (
 )
 
 // Each host has a health grade. From best to worst, the grades are current, impaired, stale and down, and their levels are 0 to 3. A
-// host hands its virtual IPs (VIPs) to a healthier host of the group (a member). These delays keep VIPs from flapping.
+// host hands its virtual IPs (VIPs) to a healthier host of the group (a member).
+//
+// The machine is the state machine that decides which VIPs this host owns. Members exchange messages, each of which has the sender's
+// level and one entry per VIP, with the sender's election priority for that VIP. Older releases of headgate know only priorities. For
+// mixed groups, levelOf and lowersPriority translate between "down" and the lowest priority.
+
+// These delays keep VIPs from flapping.
 const (
 	// handoverDelay is how long another host must be continuously healthier before this host hands a VIP to it. When the Kubernetes API
 	// server fails, the hosts notice that up to 3.5 s apart, and no VIP must move during that gap.
@@ -93,7 +99,8 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 // endFault records that the host is healthy again. If the fault lasted long enough to move VIPs, a recovery delay begins.
 func (r *recovery) endFault(now time.Time) {
 	if r.causedHandover {
-		if r.faultSince.Sub(r.until) > forgetFaultsAfter {
+		healthyFor := r.faultSince.Sub(r.until) // from the end of the previous recovery delay to the start of this fault
+		if healthyFor > forgetFaultsAfter {
 			r.wait = 0
 		}
 		r.wait = retry.Backoff{Initial: initialRecoveryDelay, Max: maxRecoveryDelay}.Next(r.wait)
@@ -130,6 +137,7 @@ func failoverDelay(level int) time.Duration {
 }
 
 // assessment returns this host's grade for the status output. Unlike m.grade, it includes the state of the proxy.
+// With(cause, detail) adds a cause to an assessment, and lowers the grade accordingly.
 func (m *machine) assessment() grade.Assessment {
 	if !m.proxyHealth.Ready {
 		return m.grade.With(grade.Proxy, m.proxyHealth.Reason)
@@ -141,7 +149,6 @@ func (m *machine) assessment() grade.Assessment {
 func (m *member) assessment() grade.Assessment {
 	switch {
 	case !m.alive:
-		// With adds a cause to an assessment, and lowers the grade accordingly.
 		return grade.Healthy().With(grade.Unheard, "")
 	case m.lastMessage == nil: // no message has arrived yet
 		return grade.Assessment{}
@@ -205,7 +212,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	if vip.Independent {
 		return false
 	}
-	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
+	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade // IgnoreGrade configures a host to keep its VIPs despite its grade.
 	unhealthyOrRecovering := m.grade.Grade != grade.Current || m.holdsBack(now)
 	unwillingBackup := vip.state != Active && unhealthyOrRecovering // This host does not own the VIP, and does not want it.
 	for _, peer := range m.members {
@@ -234,7 +241,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 // offer only because it has not yet received this host's lowered priority.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	ownerCanServe := owner.lastMessage.Ready && offer.Able
+	ownerCanServe := owner.lastMessage.Ready && offer.Able // Able: the owner can hold the address; for example, its link is up.
 	ownerIsLeaving := owner.lastMessage.Draining || owner.lastMessage.Leaving
 	if !ownerCanServe || ownerIsLeaving || offer.Manual {
 		return false

@@ -11,13 +11,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	read := func(b *filter.Block, on *Spec) { b.Add(Filter{On: bool(*on)}) }
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Policy: filter.ReadsBlock("compress", read)}
+	return filter.Kind{
+		Zero:   Filter{},                            // identifies the filter's Go type
+		Access: filter.Open,                         // The filter is not an access check.
+		Policy: filter.ReadsBlock("compress", read), // parses spec.compress of an EdgePolicy
+	}
 }
 
-// Spec is the block as users write it.
+// Spec is the block as users write it: "compress: true" or "compress: false".
 type Spec bool
 
 // Doc describes the block.
@@ -34,17 +38,19 @@ type Filter struct {
 func (Filter) Kind() string { return "compress" }
 
 func (f Filter) Describe() filter.Settings {
-	return filter.Settings{}.Add("compress", strconv.FormatBool(f.On), "")
+	const noDefault = ""
+	return filter.Settings{}.Add("compress", strconv.FormatBool(f.On), noDefault)
 }
 
 // Below this size, gzip's header and the chunked encoding cost more bytes than the compression saves.
 const minBytes = 256
 
 // Fit turns compression on or off in the route's profile. Values that an nginx snippet annotation has set take precedence.
+// It is called for each route that uses the policy. The result is the filter to run in Lua, which is always nil here.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	profile := &env.Route.Profile
 	tuning := &profile.Tuning
-	setBySnippet := tuning.Gzip != 0
+	setBySnippet := tuning.Gzip != 0 // 0 means neither on nor off.
 	if setBySnippet || env.Path.GRPC || env.Route.RespondsItself() {
 		return nil, nil
 	}
@@ -52,13 +58,14 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		tuning.Gzip = model.ToggleOn
 		tuning.GzipVary = cmp.Or(tuning.GzipVary, model.ToggleOn)
 		tuning.GzipMinBytes = cmp.Or(tuning.GzipMinBytes, minBytes)
+		// The arguments of gzip_types and gzip_proxied are stored as bit sets over the lists of all supported arguments ("words").
 		tuning.GzipTypes = cmp.Or(tuning.GzipTypes, setOf(model.GzipTypeWords(), isCompressible))
 		tuning.GzipProxied = cmp.Or(tuning.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
 	} else {
 		tuning.Gzip = model.ToggleOff
 		profile.NoBrotli = true
 	}
-	return nil, nil // there is no filter to push
+	return nil, nil
 }
 
 // isCompressible reports whether a media type should be compressed. It excludes formats that are already compressed, generic binary

@@ -13,10 +13,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "rewrite.handler", GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule),
+		Zero:       Filter{},          // identifies the filter's Go type
+		Access:     filter.Open,       // The filter is not an access check.
+		Module:     "rewrite.handler", // the Lua module that runs it
+		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule),
 	}
 }
 
@@ -28,7 +31,8 @@ type Filter struct {
 func (Filter) Kind() string { return "rewrite" }
 
 func (f Filter) Describe() filter.Settings {
-	return filter.Settings{}.Add("urlRewrite.path", f.Path.String(), "")
+	const noDefault = ""
+	return filter.Settings{}.Add("urlRewrite.path", f.Path.String(), noDefault)
 }
 
 // Path replaces the path of a request, or its beginning.
@@ -50,13 +54,15 @@ func (p *Path) String() string {
 	return p.To + "/ in place of " + *p.Prefix + "/"
 }
 
+// fromRule translates a URLRewrite filter of an HTTPRoute rule. r.Add adds a resulting filter to the rule. r.Refuse reports an invalid
+// field, and makes the rule respond with 500. The functions below may therefore carry on after an error.
 func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 	if host := ReadHost(r, u.Hostname); host != "" {
 		setHost := headers.Edit{headers.Set, "Host", string(host)}
 		r.Add(headers.Request{Edits: headers.NewEdits([]headers.Edit{setHost})})
 	}
 	if path := ReadModifier(r, u.Path); path != nil {
-		r.Add(Filter{*path})
+		r.Add(Filter{Path: *path})
 	}
 }
 
@@ -95,7 +101,7 @@ func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
 	return nil
 }
 
-// MaxPathBytes is the limit of the CRDs for a new path.
+// MaxPathBytes is the longest replacement path that the Gateway API CRDs allow.
 const MaxPathBytes = 1024
 
 // escapeOrUnsafeChar matches an existing percent escape, or a character that must be escaped in a path.

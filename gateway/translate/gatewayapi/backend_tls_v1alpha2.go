@@ -20,13 +20,14 @@ func withOriginalFieldNames(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	return &renamed
 }
 
-// isCrossNamespace reports whether a policy targets a Service in another namespace. That is only possible in v1alpha2 and in unreadable
-// manifests.
+// isCrossNamespace reports whether a policy targets a Service in another namespace. Only v1alpha2 has a field for that.
+// It can also happen for a manifest that failed to parse, whose target headgate has had to guess from the text.
 func isCrossNamespace(p *snapshot.BackendTLSPolicy) bool {
 	return p.TargetNamespace != "" && p.TargetNamespace != p.Namespace
 }
 
-// crossNamespacePolicy returns a policy that targets the Service port from the namespace of the route or of the Gateway, or nil.
+// crossNamespacePolicy returns a policy that targets the Service port from another namespace, or nil. It considers only policies in
+// the namespace of the route that is being translated (c.meta), or of that route's Gateway.
 // Cross-namespace policies are not supported. But the author expects TLS, so the caller must not send plain text.
 // Policies in any third namespace are ignored, so that they cannot break other tenants' traffic.
 func (c *routeContext) crossNamespacePolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {

@@ -2,7 +2,7 @@
 -- header. A client could thus pass the checks of public.example, while the backend believes that the request is for admin.example.
 --
 -- In all functions, `get` reads an nginx variable and `var` is ngx.var. $headgate_host is the host by which the request was routed,
--- and $headgate_best_host is the host that the backend will be told.
+-- and $headgate_best_host is the host that the backend will be told. It holds X-Forwarded-Host if a trusted proxy has sent one.
 local host_name = require("headgate.http.redirect").name
 local server_name = require("headgate.http.text").server_name
 
@@ -34,21 +34,28 @@ function _M.claimed(get)
     if not name then
         return true
     end
-    return name ~= get("host") and server_name(name)
+    if name == get("host") then
+        return false
+    end
+    local normalized = server_name(name)
+    return normalized
 end
 
 --- Send the backend the routed host instead of the host from X-Forwarded-Host.
 function _M.restore(get, var)
     local routed, claimed = get("headgate_host") or "", get("headgate_best_host")
     var.headgate_best_host = routed
-    if get("headgate_peer_host") == claimed then -- the nginx location has already copied the claimed host
+    -- The nginx location may already have copied the claimed host into the variables for the backend's Host and X-Forwarded-Host.
+    if get("headgate_peer_host") == claimed then
         var.headgate_peer_host = routed
         var.headgate_sent_x_forwarded_host = routed
     end
 end
 
 --- Report whether this gateway may serve the name, so that a request with that Host could face other checks.
--- Invalid names (true) and requests to a Gateway API listener always count as served. The catch-all host has the name "".
+-- When in doubt, the answer is yes: for an invalid name, and for all requests to a Gateway API listener (r.host.listener).
+-- @tparam table r the request object that filters receive
+-- @tparam string|boolean name the result of _M.claimed(): a hostname, or true if the header is invalid
 local function is_served_here(router, r, name)
     if name == true or r.host.listener then
         return true
@@ -61,14 +68,15 @@ local function is_served_here(router, r, name)
         return false
     end
     -- A name that only the catch-all host matches counts as served only if this request was routed to the catch-all host too.
-    return host.name ~= "" or r.host.name == ""
+    local name_has_own_host = host.name ~= "" -- the catch-all host has the name ""
+    return name_has_own_host or r.host.name == ""
 end
 
 --- Call this for a request that is subject to access control. If X-Forwarded-Host names another host that is served here,
 -- it is replaced with the routed host. Other names are kept, because a CDN that rewrites Host puts the original name there.
 -- @tparam table r the request object that filters receive
 function _M.pin(r, router, var)
-    -- "forwarded" means that trusted proxies are configured. Without them, X-Forwarded-Host is never used.
+    -- r.listener is "forwarded" if trusted proxies are configured. Without them, X-Forwarded-Host is never used.
     local name = r.listener == "forwarded" and _M.claimed(r.get)
     if name and is_served_here(router, r, name) then
         _M.restore(r.get, var)

@@ -105,7 +105,7 @@ func (s *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 	switch {
 	case to.Bits() == 0:
 		s.Defaults = append(s.Defaults, foreign)
-	case foreign.Via.IsValid() || foreign.Discards:
+	case foreign.Via.IsValid() || foreign.Discards: // All later cases are routes that lead directly onto a link.
 		s.Routes = append(s.Routes, foreign)
 	case s.hasNetwork(to, foreign.Interface): // already known as a connected network
 	case to.Contains(foreign.Source):
@@ -127,6 +127,8 @@ func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r net
 	if r.Protocol != unix.RTPROT_KERNEL {
 		return false
 	}
+	// The caller has already handled the networks of usable addresses. Any other IPv6 route of the kernel counts as skipped.
+	// An IPv4 route counts only if the host has no usable source address for it.
 	return foreign.To.Addr().Is6() || !foreign.Source.IsValid()
 }
 

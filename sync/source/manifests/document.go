@@ -25,6 +25,7 @@ type document struct {
 	node       *yaml.Node // nil when only the line of the document is known
 	lineOffset int        // added to node's line numbers to get lines of the file
 	// salvaged is true for a document with a syntax error. json is then a best-effort repair, or nil, and must never be served.
+	// It only shows what the document was meant to define.
 	salvaged bool
 	text     []byte // the original text of a salvaged document
 }
@@ -133,9 +134,10 @@ func splitDocuments(content []byte) []rawDocument {
 		mayBeMarker := bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("...")) // cheaper than the regex
 		switch {
 		case mayBeMarker && documentMarker.Match(raw):
-			parts = append(parts, rawDocument{text, linesBefore})
+			parts = append(parts, rawDocument{text: text, linesBefore: linesBefore})
 			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
-			text = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...)
+			afterMarker := bytes.TrimLeft(raw[len("---"):], "\t")
+			text = append([]byte("   "), afterMarker...)
 			linesBefore = line
 		case raw[0] == '%' && versionDirective.Match(raw): // The directive belongs to the next document, so blank it out here.
 			text = append(text, '\n')
@@ -144,12 +146,12 @@ func splitDocuments(content []byte) []rawDocument {
 		}
 		line++
 	}
-	return append(parts, rawDocument{text, linesBefore})
+	return append(parts, rawDocument{text: text, linesBefore: linesBefore})
 }
 
 // yamlReader parses the documents of one file, and tracks the resource limits that they share.
 type yamlReader struct {
-	aliasBudget   int // bytes that aliases may still add
+	aliasBudget   int // bytes that expanding YAML aliases (*name) may still add
 	salvageBudget int // bytes that may still be parsed to repair documents
 }
 
@@ -163,7 +165,7 @@ func (y *yamlReader) parseDocument(part rawDocument) (*document, *syntaxError) {
 	if node == nil {
 		return nil, syntaxErr
 	}
-	// Values are read as kubectl reads them (YAML 1.1 booleans, duplicate keys refused).
+	// Parse the text again with Kubernetes' library, to read values as kubectl does (YAML 1.1 booleans, duplicate keys refused).
 	raw, err := kyaml.YAMLToJSONStrict(part.text)
 	if err != nil {
 		return nil, notYAML(textfile.YAMLError(err, part.text), part)
@@ -190,10 +192,12 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 		// The YAML libraries silently stop after the first value, so check that nothing follows it.
 		err = decoder.Decode(new(yaml.Node))
 		if err == nil {
-			return nil, &syntaxError{part.linesBefore + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
+			return nil, &syntaxError{
+				line: part.linesBefore + 1, text: "this is not YAML: a second document follows: write --- on a line of its own",
+			}
 		}
 	}
-	if !errors.Is(err, io.EOF) {
+	if !errors.Is(err, io.EOF) { // EOF means success: the text holds at most one value.
 		return nil, notYAML(textfile.YAMLError(err, part.text), part)
 	}
 	if len(tree.Content) == 0 {
@@ -202,7 +206,7 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 	if bytes.Contains(part.text, []byte(noBreakSpace)) {
 		if word := findNoBreakSpace(&tree); word != nil {
 			return nil, &syntaxError{
-				part.linesBefore + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one",
+				line: part.linesBefore + word.Line, text: "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one",
 			}
 		}
 	}
@@ -230,11 +234,12 @@ func findNoBreakSpace(node *yaml.Node) *yaml.Node {
 }
 
 func tooLarge(line int, what string) *syntaxError {
-	return &syntaxError{line, fmt.Sprintf("%s is larger than %d MiB: no API server would take it", what, maxObjectBytes>>20)}
+	const maxMiB = maxObjectBytes >> 20
+	return &syntaxError{line: line, text: fmt.Sprintf("%s is larger than %d MiB: no API server would take it", what, maxMiB)}
 }
 
 func notYAML(err *textfile.Error, part rawDocument) *syntaxError {
-	return &syntaxError{part.linesBefore + err.Line, "this is not YAML: " + err.Reason}
+	return &syntaxError{line: part.linesBefore + err.Line, text: "this is not YAML: " + err.Reason}
 }
 
 // isBlank is true when there is nothing but comments and directives.
@@ -264,7 +269,7 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 		var raw json.RawMessage
 		if err := json.NewDecoder(bytes.NewReader(content[start:])).Decode(&raw); err != nil {
 			mistake := textfile.JSONError(err, content, start)
-			return nil, &syntaxError{mistake.Line, "this is not JSON: " + mistake.Reason}
+			return nil, &syntaxError{line: mistake.Line, text: "this is not JSON: " + mistake.Reason}
 		}
 		d := document{line: line + bytes.Count(content[end:start], []byte("\n")), json: raw}
 		if len(raw) > maxObjectBytes {

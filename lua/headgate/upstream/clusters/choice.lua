@@ -27,9 +27,10 @@ local mt = { __index = _M }
 -- One failed try may be the fault of one pod. After this many, a request suspects the whole cluster
 -- and may go to a standby. So the last of the default three tries reaches the standby.
 local SUSPECT_AFTER = 2
-local UNHEALTHY_RANK = 1000
--- Steps of the golden ratio spread evenly over [0, 1) from any start. So each worker meets the
--- weights within a few requests, and workers need not coordinate.
+local UNHEALTHY_RANK = 1000 -- worse than the rank of any healthy cluster
+-- A choice by weight needs a number in [0, 1). Instead of drawing a random number, each worker adds this step (1 / golden ratio)
+-- modulo 1: 0.62, 0.24, 0.85, 0.47, and so on. Such a sequence covers the interval evenly from any start. The traffic therefore
+-- matches the weights after a few requests, and workers need not coordinate.
 local GOLDEN_STEP = 0.6180339887498949
 -- A 64-bit constant that mixes the bits of a hash: 2^64 divided by the golden ratio.
 local MULTIPLIER = 0x9e3779b97f4a7c15ULL
@@ -57,7 +58,8 @@ function _M.new(upstream, previous, deps)
     local self = {
         -- upstream.reconnect is set if the peers are NodePorts, whose connections may be repeated; see should_reconnect().
         runtime = upstream.runtime, reconnects = upstream.reconnect ~= nil, clusters = {},
-        random = deps.random, crc32 = deps.crc32, position = previous and previous.position or deps.random(),
+        random = deps.random, crc32 = deps.crc32,
+        position = previous and previous.position or deps.random(), -- the latest number of the GOLDEN_STEP sequence
         -- These lists are parallel to `clusters`. search() recomputes the ranks for each pick.
         weights = {}, seeds = {}, ranks = {},
     }
@@ -108,17 +110,19 @@ local function rank_of(self, cluster, tried)
     return failures
 end
 
---- Weighted rendezvous hashing: all hosts agree, and a shift of 10 % moves 10 % of the keys.
+--- Choose among the clusters of the given rank by weighted rendezvous hashing: each cluster gets a pseudo-random score for the key,
+-- and the highest score wins. All edge hosts choose the same cluster, and moving 10 % of the weight moves only 10 % of the keys.
 local function index_by_hash(self, rank, hash)
     local best, highest = nil, -1
     for i = 1, #self.clusters do
         if self.ranks[i] == rank then
-            -- Mix the key's hash with the cluster's seed. The top 53 bits give a uniform number u in [0, 1). With the score weight /
-            -- -ln(u), each cluster wins in proportion to its weight.
+            -- Put the key's hash into the upper half of a 64-bit number and the cluster's seed into the lower half. Then scramble the bits.
             local mixed = (hash * 0x100000000ULL + self.seeds[i]) * MULTIPLIER
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
-            local u = tonumber(rshift(mixed, 11)) / 2 ^ 53
+            -- A Lua number has 53 bits of precision, so the top 53 bits give a uniform number u in [0, 1).
+            local u = tonumber(rshift(mixed, 64 - 53)) / 2 ^ 53
+            -- With this formula, each cluster wins in proportion to its weight.
             local score = self.weights[i] / -log(u)
             if score > highest then
                 best, highest = i, score
@@ -128,7 +132,8 @@ local function index_by_hash(self, rank, hash)
     return best
 end
 
---- Lay the weights of the clusters with a rank end to end, and return the index of the cluster into whose stretch `point` falls.
+--- Choose among the clusters of the given rank by weight, and return the cluster's index. `point` lies between 0 and the sum of their
+-- weights. With the weights 90 and 10, a point below 90 selects the first cluster, and any other point selects the second.
 local function index_by_weight(self, rank, point)
     local found
     for i = 1, #self.clusters do
@@ -209,7 +214,8 @@ local function should_reconnect(self, ctx)
     if not ctx.any or not self.reconnects or not ctx.tried then
         return false
     end
-    -- A metatable means that the route forbids other peers (repeat_dropped in balancer.lua).
+    -- If the route allows only one try, balancer.lua gives ctx.tried a metatable that marks all other peers as tried.
+    -- A fresh search would bypass that restriction.
     return not getmetatable(ctx.tried)
 end
 
