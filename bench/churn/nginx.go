@@ -52,11 +52,15 @@ func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error)
 	if err != nil {
 		return nil, err
 	}
-	n := &nginx{testbed: b, configFile: filepath.Join(dir, "nginx.conf"), size: maxEndpoints, swapped: make([]bool, b.opts.upstreams)}
+	n := &nginx{
+		testbed: b, configFile: filepath.Join(dir, "nginx.conf"),
+		size: maxEndpoints, swapped: make([]bool, b.opts.upstreams),
+	}
 	if err := n.writeConfig(); err != nil {
 		return nil, err
 	}
-	n.process, err = s.Start(ctx, "nginx", nil, "nginx", "-p", dir, "-c", n.configFile, "-e", "stderr")
+	command := []string{"nginx", "-p", dir, "-c", n.configFile, "-e", "stderr"}
+	n.process, err = s.Start(ctx, "nginx", nil, command...) // nil: there are no detached processes to clean up
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +72,8 @@ func (n *nginx) writeConfig() error {
 	fmt.Fprintf(&b, nginxHead, runtime.NumCPU(), nginxAddress)
 	n.writeService(&b, mainService, mainEndpoints(n.size))
 	for i := range n.swapped {
-		// endpointsOf reads headgate's state from the testbed, so temporarily put nginx's own state there.
+		// endpointsOf chooses the set of endpoints by testbed.swapped, which tracks the changes made for headgate. Put nginx's own
+		// value there for the duration of the call.
 		saved := n.testbed.swapped[i]
 		n.testbed.swapped[i] = n.swapped[i]
 		n.writeService(&b, serviceName(i), n.testbed.endpointsOf(i))
@@ -92,7 +97,8 @@ func (n *nginx) writeService(b *strings.Builder, name string, peers []string) {
 }
 
 // applyChange makes the same kind of change that headgate gets through the API server. Reloading for each of the 20 changes per second
-// would pile up about a hundred old workers. So only the resize, once per second, reloads nginx and applies all pending changes.
+// would pile up about a hundred old workers. So a swap of a random Service's endpoints is only recorded. The other kind of change,
+// the resize of the main Service, happens once per second. It reloads nginx, which also applies the recorded swaps.
 func (n *nginx) applyChange(_ context.Context, kind change) error {
 	if kind == swapEndpoints {
 		i := n.testbed.random.IntN(n.testbed.opts.upstreams)

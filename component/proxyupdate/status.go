@@ -23,10 +23,11 @@ const (
 	reasonFailed     reason = "failed"
 )
 
+// pendingUpdate is a package update that is on disk, but that the running nginx does not use yet.
 type pendingUpdate struct {
-	files  []string
+	files  []string // the updated files
 	reason reason
-	detail string
+	detail string // the reason in words, or the cause of the failure
 }
 
 // status presents the pending update as a condition and as a metric. It holds nil while the proxy is up to date.

@@ -24,7 +24,8 @@ func ParseRef(value string) (claim.Ref, error) {
 	return claim.Ref{Namespace: namespace, Name: name}, nil
 }
 
-// Reference returns the Parse function for an annotation that names another object. field selects where the result is stored.
+// Reference returns the Parse function for an annotation that names another object, such as a Secret. S is the struct that collects
+// the parsed annotations, and field returns a pointer to the field of S that receives the result.
 func Reference[S any](field func(*S) *claim.Ref) func(string, *S) error {
 	return func(value string, into *S) error {
 		ref, err := ParseRef(value)

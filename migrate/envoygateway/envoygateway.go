@@ -97,6 +97,8 @@ func Product() framework.Product {
 	}
 }
 
+// conversion is the state of one migration from Envoy Gateway. The embedded Conversion provides the input objects, and the copies of
+// the Gateways and routes to which the converted policies are added.
 type conversion struct {
 	*framework.Conversion
 	// trustedProxyCIDRs is the value of trustedProxies in headgate.yaml.
@@ -145,11 +147,11 @@ func convert(base *framework.Conversion) {
 				convertLateHeaders(mostSpecific.Get("headers.lateResponseHeaders"), rule)
 			}
 			dropRealIP(rule)
-			reportHeaderVariables(r, rule)
+			reportHeaderVariables(r, rule) // headgate does not expand Envoy's variables in header values
 			c.reportBackendTLS(r, rule)
 		}
 	}
-	c.addGatewayWideChecks()
+	c.addGatewayWideChecks() // a Gateway's SecurityPolicy must also protect the routes that are added later
 	c.preserveOrder()
 	// Finally, explain why overridden policies are missing from the output.
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
@@ -173,7 +175,7 @@ const (
 	onRoute
 	onListener
 	onGateway
-	// onMissingSection is for a section that does not exist. Such a policy replaces no other.
+	// onMissingSection is for a sectionName that matches no rule of the route. Such a policy replaces no other.
 	onMissingSection
 )
 
@@ -260,7 +262,7 @@ type policyStack []framework.Field
 // mergeType merges it with the Gateway's policy.
 func effectivePolicies(all []attachment) (specs policyStack) {
 	for i, a := range all {
-		// Only a policy on a listener or a Gateway can be merged into the first one.
+		// The first policy is never merged with another policy on the same rule or route, so skip those.
 		if i > 0 && a.distance < onListener {
 			continue
 		}

@@ -8,9 +8,11 @@ import (
 )
 
 // VIPConnections counts the established client connections to the HTTP and HTTPS ports of the configured virtual IP addresses (VIPs).
-func VIPConnections(c config.Config) (int, error) { return Established(vipListenerMatcher(c)) }
+func VIPConnections(c config.Config) (int, error) {
+	return Established(vipListenerMatcher(c))
+}
 
-// vipListenerMatcher returns a function that reports whether a socket's local address is one of those VIPs and ports.
+// vipListenerMatcher returns a function that reports whether a socket's local address is a VIP with an HTTP or HTTPS port.
 func vipListenerMatcher(c config.Config) func(netip.AddrPort) bool {
 	ports := map[uint16]bool{}
 	for _, a := range slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS) {

@@ -61,9 +61,12 @@ func (s *Socket) Subscribe(groups uint32, filter []unix.SockFilter, bufferBytes 
 	if unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferBytes) != nil {
 		_ = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bufferBytes) // without privileges, take the largest size allowed
 	}
+	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	return errors.Join(
-		unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
-		unix.Bind(s.fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}), unix.SetNonblock(s.fd, true))
+		unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program),
+		unix.Bind(s.fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}),
+		unix.SetNonblock(s.fd, true),
+	)
 }
 
 // Drain calls handle for the pending events, with at most limit reads. It returns unix.ENOBUFS if events were lost.
@@ -98,6 +101,8 @@ func (s *Socket) Wait(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// raw.Read sleeps until the descriptor is readable whenever the callback returns false. The callback only checks for pending
+	// events, with a timeout of 0, and leaves them for Drain.
 	return raw.Read(func(uintptr) bool {
 		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // an error yields -1, which also ends the wait
 		return n != 0
@@ -190,7 +195,8 @@ func Text(kind uint16, text string) Attributes { return Attribute(kind, append([
 func (a Attributes) All(yield func(uint16, Attributes) bool) {
 	for len(a) >= unix.NLA_HDRLEN {
 		n := int(binary.NativeEndian.Uint16(a))
-		kind := binary.NativeEndian.Uint16(a[2:]) &^ (unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER)
+		const flagBits = unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER // the two highest bits of the type field
+		kind := binary.NativeEndian.Uint16(a[2:]) &^ flagBits
 		if n < unix.NLA_HDRLEN || n > len(a) || !yield(kind, a[unix.NLA_HDRLEN:n]) {
 			return
 		}

@@ -27,7 +27,7 @@ end
 -- Return the claims of a JWT if it is valid for the issuer "app" and the audience "shop".
 local function verify_token(text)
     local parsed, rejection = token.parse(text)
-    rejection = rejection or token.refusal(parsed.claims, "app", { "shop" }, NOW)
+    rejection = rejection or token.claims_error(parsed.claims, "app", { "shop" }, NOW)
     if rejection then
         assert(rejection:find("^[%a ]+$"), rejection) -- the message must be plain words, without content from the token
         return nil

@@ -23,6 +23,7 @@ type kernel struct {
 	yield func()           // called between the steps of long-running work, so that the process can pause
 }
 
+// openKernel opens the sockets. vips lists the virtual IP addresses, which must not be taken for the host's own addresses.
 func openKernel(vips []netip.Addr, yield func()) (*kernel, error) {
 	reader, err := hostnet.Open(vips, yield)
 	if err != nil {
@@ -37,7 +38,7 @@ func openKernel(vips []netip.Addr, yield func()) (*kernel, error) {
 }
 
 func (k *kernel) close() {
-	k.Close()
+	k.Close()         // the embedded Reader
 	_ = k.raw.Close() // nothing can be lost, because every request was acknowledged
 }
 
@@ -75,12 +76,17 @@ func (s kernelState) routes() map[netip.Prefix]reach.RouteState {
 		if link == nil || own.Priority != Metric { // netlink calls the metric Priority
 			continue
 		}
-		r := reach.Route{To: hostnet.Prefix(own.Dst), Via: hostnet.Addr(own.Gw), Interface: link.Attrs().Name, Source: hostnet.Addr(own.Src)}
+		r := reach.Route{
+			To:        hostnet.Prefix(own.Dst), // a pod network, such as 10.244.1.0/24
+			Via:       hostnet.Addr(own.Gw),    // the node that has these pods
+			Interface: link.Attrs().Name,
+			Source:    hostnet.Addr(own.Src),
+		}
 		// For a route through a tunnel, the node's address comes from the device's neighbour and forwarding tables.
 		if d := s.devices[r.Interface]; d != nil {
 			mac := d.macByGateway[r.Via]
 			r.Via = d.nodeByMAC[mac]
-			r.Interface = d.Alias
+			r.Interface = d.Alias // headgate stores the name of the tunnel's underlying interface as the device's alias
 			r.Tunnel = reach.Tunnel{VNI: uint32(d.VxlanId), Port: uint16(d.Port), MAC: mac}
 		}
 		if r.Via.IsValid() && r.Source.IsValid() {
@@ -92,7 +98,7 @@ func (s kernelState) routes() map[netip.Prefix]reach.RouteState {
 
 // Remove deletes all of headgate's routes and tunnels, and returns the number of routes. It must not be called while a Reconciler runs.
 func Remove() (int, error) {
-	k, err := openKernel(nil, func() {})
+	k, err := openKernel(nil, func() {}) // no virtual IPs, and no need to pause
 	if err != nil {
 		return 0, err
 	}

@@ -78,13 +78,15 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
-	// nginx logs to standard error here, so there is no log file to follow. The addresses let an error name any port conflicts.
+	// nginx logs to standard error here, so there is no log file to follow. With the listen addresses in binds, an error
+	// can still name a port that another program occupies.
 	logs := &logTails{binds: p.configuredAddresses()}
 	child, err := p.startDetached(ctx, &inherited)
 	if err != nil {
 		return p.newReloadError("start", logs, err)
 	}
-	inherited.close() // if nginx exited, open copies would make new connections hang
+	// Close our copies of the listeners now. If nginx exited, they would keep the ports open, and new connections would hang.
+	inherited.close()
 	master, err := p.awaitLaunch(ctx, child)
 	if err != nil {
 		return p.newReloadError("start", logs, err)
@@ -94,12 +96,13 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := p.stopOrphansIf(ctx, isOldWorker); err != nil {
 		return err
 	}
+	// A generation is a version of nginx.conf. Here, a worker with any version will do.
 	isReady := func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, anyGeneration) }
 	if err := p.awaitState(ctx, logs, isReady, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
 		return errors.Join(p.newReloadError("start", logs, err), master.signal(unix.SIGTERM))
 	}
-	p.setMaster(master, nil)
+	p.setMaster(master, nil) // nil: the master is not supervised as a child of this process
 	return nil
 }
 
@@ -141,6 +144,7 @@ func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) 
 func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error) {
 	var master process
 	var died error
+	// pollMaster calls the function at the given interval, until it returns true or the timeout for starting nginx has passed.
 	err := p.pollMaster(ctx, child, 5*time.Millisecond, func() bool {
 		if child.pid != 0 && !child.alive() {
 			died = errExited
@@ -226,8 +230,9 @@ func (p *Proxy) KillMaster(ctx context.Context) error {
 
 // Upgrade switches the running nginx to the binary and modules on disk, without refusing a connection
 // (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes from the state
-// log.
-// The old master exits when its last connection closes. Upgrade returns once only the new master accepts connections.
+// log, their copy on disk. The old master exits when its last connection closes.
+//
+// Upgrade returns as soon as the new master is the only one that accepts connections.
 // stillDraining reports whether the old master still has open connections.
 //
 // The error is a *ConfError if the new binary rejects the configuration, and ErrNotRunning if there is no master.
@@ -259,7 +264,7 @@ func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	if err := p.completeUpgrade(ctx, oldMaster, newMaster); err != nil {
 		return false, err
 	}
-	p.setMaster(newMaster, nil)
+	p.setMaster(newMaster, nil) // nil: the new master is not a child of this process
 	waitCtx, cancel := context.WithTimeout(ctx, oldMasterExitWait)
 	defer cancel()
 	waitErr := oldMaster.wait(waitCtx)

@@ -15,6 +15,9 @@ import (
 )
 
 // Stage is the build stage for upstreams. An upstream is a Service port with the addresses (peers) that get its traffic.
+//
+// A build turns Kubernetes objects into the proxy's configuration, and is incremental. Routes call Use and Release for the upstreams
+// that they need. Build then rebuilds only the "dirty" upstreams, for example those of a Service whose pods have changed.
 type Stage struct {
 	*core.State
 
@@ -23,7 +26,7 @@ type Stage struct {
 	upstreamsOfService collection.Index[snapshot.Key, model.UpstreamID]
 	upstreamsOfName    collection.Index[string, model.UpstreamID]
 	dirtyUpstreams     map[model.UpstreamID]struct{}
-	peerQuota          peerQuota
+	peerQuota          peerQuota // limits the number of peers
 	// otherClusters holds the clusters besides the home (primary) cluster, by name.
 	otherClusters map[string]clusterIndex
 	// callers counts, for each Service, the hosts whose filters call it, for example to authenticate clients.
@@ -115,11 +118,12 @@ func (st *Stage) Release(ref Ref) {
 	}
 }
 
-// MarkAll marks all upstreams for rebuilding, and also the routes that call a URL.
+// MarkAll marks all upstreams for rebuilding, and also the routes that call a URL, such as that of an authentication server.
 func (st *Stage) MarkAll() {
 	for id, out := range st.upstreams {
 		if out.ref.Variant == core.ByURL {
-			// Routes watch the hostname of a URL like a Service, under a special key.
+			// This upstream has the URL's hostname in place of a Service name. Routes record their dependency on it as if it were a
+			// Service with the key KeyOfName(hostname), so marking that key makes them rebuild.
 			st.Inputs.DirtyServices[core.KeyOfName(out.ref.Service.Name)] = struct{}{}
 		}
 		st.dirtyUpstreams[id] = struct{}{}

@@ -29,6 +29,8 @@ var parameterName = regexp.MustCompile(`^[A-Za-z0-9_.:-]{1,64}$`)
 // Flow holds the login settings that depend on the OpenID provider. They come from the catalog of known providers, unless a
 // field of the policy overrides them. A "recheck" verifies a session that has no refresh token, by silently redirecting
 // the browser to the provider.
+//
+// The tag `show` says how a text may appear in diagnostic output: "plain" marks a value that is not secret.
 type Flow struct {
 	// Scopes are separated by spaces. If the provider answers invalid_scope, the login tries each of FallbackScopes in turn.
 	Scopes         string   `json:"scopes,omitzero" show:"plain"`
@@ -45,9 +47,10 @@ type Flow struct {
 	RecheckAfterSeconds    int64 `json:"recheckAfter"`
 	RecheckDeadlineSeconds int64 `json:"recheckDeadline,omitzero"`
 
-	// AccessTokenClaims are claims that are read from the access token. SkipRevocation leaves the refresh token unrevoked at logout.
+	// AccessTokenClaims are claims that are read from the access token.
 	AccessTokenClaims []string `json:"accessTokenClaims,omitzero" show:"plain"`
-	SkipRevocation    bool     `json:"skipRevocation,omitzero"`
+	// SkipRevocation leaves the refresh token unrevoked at logout.
+	SkipRevocation bool `json:"skipRevocation,omitzero"`
 	// Logout is nil if the provider's end_session_endpoint is to be used.
 	Logout *Logout `json:"logout,omitzero"`
 
@@ -58,7 +61,8 @@ type Flow struct {
 // Logout is a logout endpoint that does not follow OpenID Connect RP-Initiated Logout.
 type Logout struct {
 	URL string `json:"url" show:"url"`
-	// ReturnParameter is the query parameter for afterLogout. If it is "", the browser is sent to URL without any added parameter.
+	// ReturnParameter is the query parameter for the policy's afterLogout, the URL to which the provider sends the browser back.
+	// If it is "", the browser is sent to URL without any added parameter.
 	ReturnParameter string `json:"returnParameter,omitzero" show:"plain"`
 	// NeedsReturn makes the root of the request's host the default of afterLogout.
 	NeedsReturn bool `json:"needsReturn,omitzero"`
@@ -75,6 +79,8 @@ type overrides struct {
 	logoutURL                     string
 }
 
+// readOverrides validates the OIDC settings s of an EdgePolicy. b collects the errors: b.Refuse makes the policy invalid, and
+// b.Duration parses a duration that must lie between its last two arguments.
 func readOverrides(b *filter.Block, s *Spec) overrides {
 	o := overrides{
 		provider: s.Provider, scopes: readScopes(b, s.Scopes), offlineAccess: s.OfflineAccess,
@@ -247,7 +253,7 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 func formatSeconds(n int64) string { return units.FormatDuration(time.Duration(n) * time.Second) }
 
 // describe lists the settings for display to users. Add takes a name, a value and the default value. Derived adds a value that follows
-// from other settings.
+// from other settings. filter.Either(condition, a, b) returns a if the condition is true, and b otherwise.
 func (f Flow) describe() filter.Settings {
 	logout := filter.Or(f.Logout, Logout{})
 	return filter.Settings{}.

@@ -135,9 +135,8 @@ function _M.new(pdk)
     -- @return the claims; or nil, a constant error message, and a status: 401, 429 or 503
     function self.verify(provider, text, audiences, r, conf)
         local parsed, reason = token.parse(text)
-        -- token.refusal validates the claims, and returns an error message or nil.
         reason = reason
-            or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now(), conf.optional)
+            or token.claims_error(parsed.claims, provider.issuer, audiences, ngx.now(), conf.optional)
         if reason then
             return nil, reason, 401
         end

@@ -17,8 +17,8 @@ local function decode_segment(part)
 end
 
 --- Split and decode a token without verifying it. Keys and URLs in the header (jwk, jku, x5c) are never read.
--- @treturn[1] table header, claims, signed (the text that the signature covers) and signature
--- @return[2] nil and an error message
+-- @treturn table|nil a table with header, claims, signed (the text that the signature covers) and signature; nil on an error
+-- @treturn string|nil the error message
 function _M.parse(text)
     if type(text) ~= "string" or #text > MAX_BYTES then
         return nil, MALFORMED
@@ -70,7 +70,7 @@ local NONE = {}
 -- @tparam table|nil optional the set of claims that may be missing, out of aud, exp and sub.
 --   An optional sub may also be empty, or a number
 -- @treturn string|nil an error message; nil if the claims are valid
-function _M.refusal(claims, issuer, audiences, now, optional)
+function _M.claims_error(claims, issuer, audiences, now, optional)
     optional = optional or NONE
     -- The standard claims are iss (issuer), aud (audience), exp (expiry), nbf (not before) and sub (subject). An optional aud or exp
     -- is still validated if the token has it.

@@ -8,6 +8,8 @@
 --   requests, per  the allowed number of requests in a period, such as 100 per "minute"
 --   by             who gets a separate count: "address", "sub" (the authenticated user), or the name of another claim
 --   claims         optional conditions that select the clients to which the limit applies
+--   policy         the EdgePolicy that defines the limit, as "namespace/name"
+--   ipv6Prefix     the number of leading bits by which IPv6 clients are told apart
 --   group          true if all gateway hosts enforce the limit together
 --   counters       an ID that is part of the keys of the limit's counters
 local claims = require "headgate.pdk.claims"
@@ -19,7 +21,7 @@ local byte, char, max, sub = string.byte, string.char, math.max, string.sub
 local _M = {}
 
 local TOO_MANY_REQUESTS = 429
-local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
+local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255" -- the first 12 bytes of an address such as ::ffff:192.0.2.1
 
 --- Return the part of a binary IP address that identifies a client: all of an IPv4 address, or the first `bits` bits of an IPv6 address.
 local function client_network(address, bits)
@@ -73,7 +75,8 @@ function _M.new(pdk)
     local ngx = ngx
     local rates, quotas = rate.new(pdk), quota.new(pdk)
 
-    --- Count a request against limits[n] and all later limits. If any of them rejects it, all counts are undone.
+    --- Count a request against limits[n] and all later limits. If any of them rejects it, all counts are undone: each level of
+    -- the recursion counts against one limit, and gives that count back if a deeper level rejects the request.
     -- @treturn number|nil the seconds for Retry-After if the request is rejected
     local function count_request(limits, n, r)
         local limit = limits[n]
@@ -92,7 +95,7 @@ function _M.new(pdk)
         local client, kind = client_key(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
         -- `remaining` is false if the request exceeds the limit. `seconds` is the time until the limit resets.
-        local remaining, seconds = limit.counter.take(limit, key, kind)
+        local remaining, seconds = limit.limiter.take(limit, key, kind)
         if not remaining then
             limit.count_rejection()
             r.limits_max = limit.requests
@@ -102,7 +105,7 @@ function _M.new(pdk)
         end
         local retry_after = count_request(limits, n + 1, r)
         if retry_after then
-            limit.counter.give_back(limit, key, kind)
+            limit.limiter.give_back(limit, key, kind)
         else
             save_header_values(r, limit, remaining, seconds)
         end
@@ -116,10 +119,15 @@ function _M.new(pdk)
 
     local hooks = {}
 
+    -- Prepare the limits of a route once, and divide them between the two hooks below. This adds the following fields to each limit:
+    --   limiter          `rates` or `quotas`, which both have take() and give_back()
+    --   count_rejection  increments the metric of rejected requests
+    --   claims_match     tests a client's claims against limit.claims, if that is set
+    --   read_claim       returns the value of the claim that limit.by names, unless that is "address" or "sub"
     function hooks.build(conf, route)
         conf.by_address, conf.by_identity = {}, {}
         for _, limit in ipairs(conf.list) do
-            limit.counter = rate.SECONDS[limit.per] and rates or quotas -- rate.SECONDS has only "second" and "minute"
+            limit.limiter = rate.SECONDS[limit.per] and rates or quotas -- rate.SECONDS has only "second" and "minute"
             limit.namespace = limit.policy:match("^[^/]*")
             limit.store = pdk.store("rates", limit.namespace)
             limit.count_rejection = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
@@ -130,7 +138,7 @@ function _M.new(pdk)
             limit.needs_claims = limit.claims_match or limit.by ~= "address"
             -- Check rates before quotas, so that a flood is rejected before it reaches the quota files.
             local list = limit.needs_claims and conf.by_identity or conf.by_address
-            if limit.counter == rates then
+            if limit.limiter == rates then
                 table.insert(list, 1, limit)
             else
                 table.insert(list, limit)
