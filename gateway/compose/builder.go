@@ -46,8 +46,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Builder builds one model after another. Between builds it keeps the results for unchanged objects, the last good versions, and
-// what the daemon has told it about the proxy and the host. It is not safe for concurrent use.
+// Builder builds one model after another. Between builds it keeps the results for unchanged objects, and what the daemon has told it
+// about the proxy and the host. It also keeps each object's "last good" version, which stays served if an edit makes the object
+// invalid. A Builder is not safe for concurrent use.
 type Builder struct {
 	state *core.State
 
@@ -95,14 +96,15 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// Find out what has changed, and which version of each changed object to serve.
 	b.placement.MarkIfPoolsChanged(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
 	b.intake.Read(s)
-	b.certs.Advance(now)
+	b.certs.Advance(now)                                  // Marks a Secret as changed if, for example, its certificate has expired since the last build.
 	objectsChanged := b.state.Inputs.TakeObjectsChanged() // false if only endpoints have changed
 	b.policies.Resolve()
 	b.intake.ChooseVersions()
-	b.intake.LimitMemory()
-	b.certs.ParseAhead() // Parses the changed TLS Secrets in parallel, to fill the cache.
+	b.intake.LimitMemory() // Makes all objects fit into the proxy's memory. Paths beyond a namespace's fair share return 503.
+	b.certs.ParseAhead()   // Parses the changed TLS Secrets in parallel, to fill the cache.
 
-	// Build the hosts, listeners and streams. Addresses come first, because no route may send requests to them.
+	// Build the hosts, listeners and streams. The gateway's own IP addresses are allocated first, because no route may use one of
+	// them as a backend.
 	b.placement.AllocateAddresses()
 	changedHosts := b.buildHosts()
 	if changed := b.placement.PlaceListeners(changedHosts); changed {
@@ -118,7 +120,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.conflicts.ListOrders(changedHosts)
 	b.conflicts.CloseGaps(changedHosts)
 
-	// Add the upstreams and certificates that they use.
+	// Add the upstreams and certificates that the hosts, listeners and streams use.
 	b.upstreams.Build()
 	b.certs.Collect()
 
@@ -138,6 +140,7 @@ func (b *Builder) buildHosts() []model.HostKey {
 
 	// Each namespace may add only a limited number of server blocks and proxy profiles to nginx.conf. Its demand is known only after the
 	// hosts are built, so a host is built a second time if the limits change its share.
+	// A profile is a set of proxy directives, such as buffer sizes, that needs its own nginx location.
 	rebuild := func() { b.buildMarkedHosts() }
 	b.ingresses.LimitServers(rebuild)
 	b.routing.LimitProfiles(len(b.ingresses.HostTLS().Servers), b.units, rebuild)

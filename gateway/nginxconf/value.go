@@ -102,8 +102,8 @@ func parseName(s string) (name, error) {
 	return name(s), nil
 }
 
-// quoted is text that was checked for control characters and unknown variables. Nothing else is syntax inside quotes, and nginx
-// unescapes \" and \\ (ngx_conf_read_token).
+// quoted is text that is written in double quotes. The caller must have checked that it has no control characters and no unknown
+// $variables. The only other characters that nginx interprets inside quotes are " and \ (ngx_conf_read_token), and appendTo escapes them.
 type quoted string
 
 func (q quoted) appendTo(b []byte) []byte {

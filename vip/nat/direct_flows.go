@@ -22,7 +22,13 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// With direct server return (DSR), each service port has these nftables maps, which say to which Kubernetes node a flow goes. A node
+// With direct server return (DSR), this host forwards a client's packets to a Kubernetes node, and the node responds to the client
+// directly. Normally the hash of a flow selects the node. A "pin" overrides that choice, so that an existing flow stays on its node
+// when the list of nodes changes.
+//
+// A table is the nftables table of one IP family. Its methods add changes to a pending transaction, and record the first error in t.err.
+
+// Each service port with DSR has these nftables maps, which say to which Kubernetes node a flow goes. A node
 // is represented by a number, its mark. The maps survive rule changes and restarts.
 const (
 	flowsMap = "flows" // flow hash to mark; filled by the rules as packets pass
@@ -97,6 +103,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	t.addSet(&nftables.Set{
 		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address,
 	})
+	// A flow hash is a 32-bit number, and is declared with the type of a packet priority (TypeClassID).
 	t.addSet(&nftables.Set{
 		Name: serviceObjectName(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true,
 		DataType: nftables.TypeMark,
@@ -107,17 +114,19 @@ func (t *table) initDirectState(k forward.Key) *directState {
 
 // markOf returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
 //
-// Each mark is a palindrome of four bytes, such as 0x01000001. The library cannot declare the byte order of a map's values, so a rule
-// set that nft has saved has them reversed.
+// Each mark is a palindrome of four bytes, so that byte order does not matter: node 1 gets 0x01000001, and node 2 gets 0x02000002.
+// The nftables library cannot declare the byte order of a map's values, so nft reverses their bytes when it saves the rule set.
 func (t *table) markOf(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
 	if n := len(marks) + 1; marks[node] == 0 && n <= math.MaxUint16 {
-		marks[node] = uint32(bits.ReverseBytes16(uint16(n)))<<16 | uint32(n)
+		mirrored := bits.ReverseBytes16(uint16(n))
+		marks[node] = uint32(mirrored)<<16 | uint32(n)
 		t.addElements(serviceObjectName(k, nodesMap), nftables.SetElement{Key: nativeEndian(marks[node]), Val: node.AsSlice()})
 	}
 	return marks[node]
 }
 
+// elementValue returns the raw bytes of a map element's value. At selects a nested netlink attribute.
 func elementValue(element nfnetlink.Attributes) nfnetlink.Attributes {
 	return element.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
 }
@@ -145,8 +154,8 @@ func (t *table) readFlowMap(k forward.Key, mapName string) (list []dsr.Flow, err
 	return list, errors.Join(err, listErr)
 }
 
-// DirectFlows reads the flow table of a DSR port, and calls yield regularly while it does. It may run concurrently with the methods of
-// Rules.
+// DirectFlows reads the flow table of a DSR port. It calls the given function regularly, so that the caller can let other goroutines run.
+// It may run concurrently with the methods of Rules.
 func DirectFlows(k forward.Key, yield func()) ([]dsr.Flow, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
@@ -193,6 +202,7 @@ func CheckDupSupport(address netip.Addr) error {
 	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(address, 0)}})
 	conn := new(nftables.Conn)
 	t := conn.AddTable(&nftables.Table{Family: f.table.Family, Name: "headgate_trial"})
+	// The rule is "dup to ADDRESS": it loads the address into the register regFirst, from which dup reads it.
 	conn.AddRule(&nftables.Rule{
 		Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}),
 		Exprs: append(constant(address.AsSlice()...), &expr.Dup{RegAddr: regFirst}),

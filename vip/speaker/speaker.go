@@ -14,7 +14,7 @@
 //     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
 //   - Addresses expire in the kernel unless this goroutine refreshes them. While no other member could take over, their lifetime is a
 //     minute, and a stopping process leaves them for the next start.
-//   - A host that serves worse than a member hands its VIPs over, and takes none (see moves.go).
+//   - A host whose health level ("grade") is worse than a member's hands its VIPs over, and takes none (see moves.go).
 //   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
 
@@ -51,7 +51,7 @@ type Address struct {
 type Link struct {
 	Up           bool // administratively up and with a carrier
 	HardwareAddr net.HardwareAddr
-	// why the host could not respond for a /32 IPv4 VIP on this interface, such as a missing route; "" if it could
+	// UnreachableReason says why the host could not respond for a /32 IPv4 VIP on this interface, such as a missing route. It is usually "".
 	UnreachableReason string
 }
 
@@ -129,7 +129,8 @@ type VIP struct {
 	// Name is unique, and the same on all hosts. The first address makes a good name.
 	Name      string
 	Addresses []Address
-	// Mode must be the same on all hosts. If a host uses another mode, its VIP of the same name counts as a different VIP.
+	// Mode says how the VIP is announced: by ARP or NDP, by BGP from its owner, or by BGP from all healthy hosts (ByAll).
+	// It must be the same on all hosts. If a host uses another mode, its VIP of the same name counts as a different VIP.
 	Mode Mode
 	// Priority is this host's priority for the VIP, from 1 to 254; 0 means election.DefaultPriority. The mode ByAll ignores Priority,
 	// NoPreempt and PreemptDelay.
@@ -174,10 +175,11 @@ type Config struct {
 	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
 	DrainDeadlines map[string]time.Time
 	// OnHoldersChange is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from
-	// the goroutine of Run when the list changes, before any resulting transition. holders is nil if a member's release is too old for
-	// the forwarding ring (see Next). The function may be nil.
+	// the goroutine of Run when the list changes, before any resulting transition. The hosts pass such packets from one to the next,
+	// in a ring. holders is nil if a member runs a version of headgate that is too old for that. The function may be nil.
 	OnHoldersChange func(vip string, holders []Holder)
-	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. It is called from the goroutine of Run when a VIP's servers
+	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. A Server is a host that has connections of such a VIP, or is
+	// about to get some. The function is called from the goroutine of Run when a VIP's servers
 	// change, before anything is announced, withdrawn or published. It may be nil.
 	OnServersChange func(vip string, servers []Server)
 	// Resumed is set if a previous process has served the BGP VIPs, so that this host may still have their connections.
@@ -247,6 +249,7 @@ func New(c Config) (*Speaker, error) {
 	return s, nil
 }
 
+// randomBootID returns an ID for this process. It is published with the host's state, so that members can detect a restart.
 func randomBootID() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // documented never to fail
@@ -314,7 +317,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 	}
 	s.machine.start(time.Now())
 	var lastStep time.Time
-	var history ownerHistory
+	var history ownerHistory // finds the changes of owner by comparing each status with the previous one
 	stop := ctx.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -354,7 +357,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		if s.machine.stopped {
 			return nil
 		}
-		timer.Reset(min(next.Sub(now), tick.Until(maxSleep)))
+		timer.Reset(min(next.Sub(now), tick.Until(maxSleep))) // tick.Until is the time until the next multiple of maxSleep
 	}
 }
 

@@ -23,7 +23,8 @@ type Directive struct {
 // Parse reads a list of directives. The error names the line and quotes no argument, which may be a secret.
 func Parse(text string) ([]Directive, error) {
 	s := &scanner{text: text, line: 1}
-	return s.block(0, 0)
+	const topLevel, noOpeningBrace = 0, 0
+	return s.block(topLevel, noOpeningBrace)
 }
 
 // Walk visits each directive, a block before its content.
@@ -55,6 +56,7 @@ func (s *scanner) skipPast(end string) {
 
 const spaces = " \t\r\n"
 
+// skipSpace consumes white space and comments.
 func (s *scanner) skipSpace() {
 	for {
 		s.take(len(s.text) - len(strings.TrimLeft(s.text, spaces)))
@@ -149,8 +151,8 @@ func quoteLength(text string) int {
 	for n := 1; n < len(text); n++ {
 		switch text[n] {
 		case '\\':
-			n++
-		case text[0]:
+			n++ // skip the escaped character
+		case text[0]: // the same kind of quote as the opening one
 			return n + 1
 		}
 	}
@@ -175,9 +177,18 @@ func unescape(word string) string {
 	for i := 0; i < len(word); i++ {
 		c := word[i]
 		if c == '\\' && i+1 < len(word) {
-			// The two strings correspond by position: the character after the backslash, and the character that it stands for.
-			if at := strings.IndexByte(`"'\trn`, word[i+1]); at >= 0 {
-				c = "\"'\\\t\r\n"[at]
+			switch next := word[i+1]; next {
+			case '"', '\'', '\\':
+				c = next
+				i++
+			case 't':
+				c = '\t'
+				i++
+			case 'r':
+				c = '\r'
+				i++
+			case 'n':
+				c = '\n'
 				i++
 			}
 		}
@@ -191,12 +202,13 @@ func (s *scanner) lua() (string, error) {
 	start := *s
 	depth := 1
 	for s.text != "" {
-		code, comment := strings.CutPrefix(s.text, "--")
-		switch c, end := s.text[0], longBracketEnd(code); {
-		case end != "": // A long string [[...]], or a long comment --[[...]].
-			s.skipPast(end)
+		withoutDashes, isComment := strings.CutPrefix(s.text, "--")
+		closingBracket := longBracketEnd(withoutDashes)
+		switch c := s.text[0]; {
+		case closingBracket != "": // A long string [[...]], or a long comment --[[...]].
+			s.skipPast(closingBracket)
 			continue
-		case comment:
+		case isComment:
 			s.skipPast("\n")
 			continue
 		case c == '"' || c == '\'':
@@ -229,5 +241,6 @@ func longBracketEnd(text string) string {
 	if !strings.HasPrefix(rest, "[") {
 		return ""
 	}
-	return "]" + level[:len(level)-len(rest)] + "]"
+	equalSigns := level[:len(level)-len(rest)]
+	return "]" + equalSigns + "]"
 }

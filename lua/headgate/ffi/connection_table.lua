@@ -10,7 +10,8 @@
 -- This function is also copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
 --   connection_bytes  the size of one entry ("slot") of the table
---   socket_offset     the offset in bytes of the second part of a connection's fields (headgate_socket)
+--   socket_offset     the offset in bytes of the second part of a connection's fields (headgate_socket). We declare
+--                     ngx_connection_t as two structs, because the offset of its later fields depends on the nginx build.
 --   reusable_flag     the bit that marks an idle client, which nginx may close at any time
 --   cycle_shift       by how many bytes the fields of ngx_cycle are shifted from our declaration
 --   capacity          how many connections the worker has file descriptors for
@@ -29,7 +30,7 @@ return function(shape, trusted)
     local QUEUE_OFFSET = ffi.offsetof("headgate_socket", "queue")
     local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
-    -- nginx declares the flags idle, reusable, close and shared in this order.
+    -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous one.
     local REUSABLE = shape.reusable_flag
     local IDLE = REUSABLE / 2
     local SHARED = REUSABLE * 4
@@ -60,7 +61,7 @@ return function(shape, trusted)
     -- @return the connection that has been idle for longest; it is valid only if there is one
     function _M.idle_clients()
         -- nginx embeds the queue's links in the connections. Take the last link, and subtract its offset to get the connection.
-        local link = cast(BYTES, cycle.reusable_connections_queue[0])
+        local link = cast(BYTES, cycle.reusable_connections_queue[0]) -- [0] is the `prev` pointer of the circular list's head
         local oldest = cast(CONNECTION, link - QUEUE_OFFSET - shape.socket_offset)
         return tonumber(cycle.reusable_connections_n), oldest
     end
@@ -73,7 +74,7 @@ return function(shape, trusted)
     end
     _M.at = connection_at
 
-    --- @treturn string 4 or 16 bytes, or none if the text is not an IP address
+    --- @treturn string the address in binary, with 4 or 16 bytes; "" if the text is not an IP address
     local function parse_address(text)
         local bytes = ffi.new("char[16]")
         if C.headgate_inet_pton(AF_INET, text, bytes) == 1 then

@@ -46,12 +46,12 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 	// s.lists are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
 	for _, l := range s.lists {
 		seen := l.seenVersion()
-		if !cache.IsDone(l.done) || seen == "" {
+		if !cache.IsDone(l.done) || seen == "" { // The informer has not finished its first list.
 			continue
 		}
 		serverVersion, err := l.fetchServerVersion(ctx)
 		if apierrors.IsForbidden(err) {
-			continue // The informer may work with the permission to watch alone.
+			continue // RBAC may allow "watch" but not "list". The informer can still work then, so this is no failure.
 		}
 		if err != nil {
 			return false

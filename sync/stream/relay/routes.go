@@ -8,8 +8,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// When nginx hands over a TLS connection, it names a target: either the hostname of a passthrough Ingress, or listenerPrefix followed
-// by the ID of a Gateway's TLS listener.
+// The relay is a TCP and UDP proxy. It serves a Table of routes, called streams, and keeps a service with the runtime state of each.
+// If a TLS stream shares its port with HTTPS, nginx accepts the connection and hands it over to the relay. nginx then names a
+// "target": either the hostname of a passthrough Ingress, or a Gateway's TLS listener.
+
+// listenerPrefix marks a target that is the ID of a Gateway's TLS listener.
 const listenerPrefix = "@"
 
 // gatewayListener is a TLS listener of a Gateway on one of its addresses.
@@ -39,7 +42,9 @@ func tlsRoutesOf(streams []Stream) tlsRoutes {
 // connected. For a Gateway listener, the server name in the ClientHello selects the TLSRoute.
 func (r *relay) findHandoverService(target string, local netip.AddrPort, hello []byte) *service {
 	id, isListener := strings.CutPrefix(target, listenerPrefix)
-	if key := model.ParseHostKey(target); !isListener {
+	if !isListener {
+		// Look for the Ingress's host on the exact address, and then on the wildcard address (0.0.0.0 or [::]) with the same port.
+		key := model.ParseHostKey(target) // the hostname, which may be followed by an IngressClass
 		host := key.Name
 		if key.Class != "" { // this IngressClass has its own addresses; a stream on the wildcard address belongs to another class
 			return r.handedOver[local][host]
@@ -56,7 +61,7 @@ func (r *relay) findHandoverService(target string, local netip.AddrPort, hello [
 	}
 	for pattern := range model.ServerNamePatterns(name) { // the name itself, then ever wider wildcards
 		if at, found := names[pattern]; found {
-			return r.listed[at]
+			return r.listed[at] // the services have the same order as Table.Streams
 		}
 	}
 	return nil

@@ -5,7 +5,8 @@ local match = string.match
 
 local _M = {}
 
---- Only routes that were built for `headgate explain` have a source. For other routes, we parse the metrics label.
+--- Return the Kubernetes namespace of a route. Only routes that were built for `headgate explain` have the field `source`. For other
+-- routes, we parse the label under which their metrics are counted.
 local function namespace_of(route)
     -- A source is { kind, namespace, name }. A label starts like "shop.example.com\nshop/web", where "shop" is the namespace.
     local namespace = route.source and route.source[2]
@@ -28,10 +29,13 @@ function _M.router(router, reserved, get)
         end
         return route, captures, err
     end
+    -- Override only `match`. All other reads and writes go to the original router.
     return setmetatable({ match = match_unless_reserved }, { __index = router, __newindex = router })
 end
 
 --- Report whether a host may use TLS passthrough for a server name. The reserved name needs an exact host, not a wildcard.
+-- @tparam string name the server name (SNI) that the client has sent
+-- @tparam table host the host that matches this name; host.name may be a wildcard, such as "*.example.com"
 function _M.passes(reserved, name, host)
     return not reserved or name ~= reserved.host or host.name == name
 end
