@@ -66,7 +66,7 @@ func (s Status) ownConditions() (list health.List) {
 	if s.DegradedReason != "" {
 		ownGrade := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
 		command := "headgate status"
-		if s.Grade.Has(grade.Network) {
+		if s.Grade.Has(grade.Network) { // a network problem is one cause of the low grade
 			command = "headgate reach"
 		}
 		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'",
@@ -90,7 +90,7 @@ func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	case v.Unrouted:
 		return health.New(health.VIPNotRouted, "%s reaches no router, because no BGP session carries it: see 'headgate bgp status'", v.Name), true
 	// A missing owner is normal in the state Init, while this host waits for the others. In the mode ByAll, every healthy host should
-	// announce the VIP by BGP.
+	// announce the VIP by BGP. Intent says what this host is doing about the VIP, such as "stands by".
 	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
 		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Intent), true
 	case v.Owner == "" && v.State != speaker.Init:
@@ -107,7 +107,7 @@ func (s Status) memberConditions() (list health.List) {
 	for _, m := range s.Members {
 		var c health.Condition
 		switch {
-		case m.Error != "":
+		case m.Error != "": // its messages cannot be decoded
 			c = health.New(health.MemberIncompatible, "%s is not understood: %s", m.Host, m.Error)
 		case !m.Alive:
 			c = health.New(health.MemberDown, "%s is down: %s", m.Host, WhyDown(m))

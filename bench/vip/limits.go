@@ -53,7 +53,7 @@ type limitedGroup struct {
 // measureGroupLimits measures the smallest and the largest group size, capped at 8 hosts. More would overload a two-core machine.
 func (b *bench) measureGroupLimits(t testing.TB) {
 	t.Helper()
-	product.Must(t, product.Use(b.opts.headgate))
+	product.Must(t, product.Use(b.opts.headgate)) // selects the headgate binary that the hosts run
 	const maxHosts = 8
 	smallest := min(slices.Min(b.opts.sizes), maxHosts)
 	largest := min(slices.Max(b.opts.sizes), maxHosts)
@@ -65,9 +65,11 @@ func (b *bench) measureGroupLimits(t testing.TB) {
 	}
 }
 
+// startLimitedGroup starts size hosts that serve rate.example.com with the shared rate limit, and quota.example.com with the shared quota.
 func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	t.Helper()
 	lab := hosts.New(t)
+	// The backend responds to everything with 200. It listens on this process's own lab address (Ours), on any free port.
 	pod := lab.Listen(hosts.Ours, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
 	// The hosts trust X-Forwarded-For, so that one HTTP client can act as several client IPs.
@@ -78,6 +80,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 		h.Write("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(pod.Addr().String()),
 			limitedSite("rate", groupRate, "second"), limitedSite("quota", groupQuota, "month"))
 	}
+	// Wait until each host serves the manifests, has heard from all other hosts, and exchanges counters with all of them.
 	for _, h := range g.hosts {
 		h.Settle(t)
 		h.Await(t, "it knows the others", func(s admin.Status) bool { return s.Group.Compared == size-1 && len(s.Group.Replication.Behind) == 0 })
@@ -107,7 +110,8 @@ func (g *limitedGroup) measure() limitAccuracy {
 	clients.Go(func() { result.Tenfold = g.measureRate("198.18.0.2", 10*groupRate) })
 	clients.Go(func() { result.Known = g.measureQuotaSync("198.18.0.3") })
 	clients.Wait()
-	admittedPerSecond := g.send("quota", "198.18.0.4", groupQuota/2, 3)
+	const quotaSeconds = 3 // the quota is used up after two seconds, so the third shows any overshoot
+	admittedPerSecond := g.send("quota", "198.18.0.4", groupQuota/2, quotaSeconds)
 	result.Admitted = ratio(sum(admittedPerSecond), groupQuota)
 	return result
 }
@@ -124,7 +128,8 @@ func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy 
 
 // measureQuotaSync uses a tenth of the quota, and returns the fraction of that usage that every host knows of one second later.
 func (g *limitedGroup) measureQuotaSync(clientIP string) float64 {
-	sent := sum(g.send("quota", clientIP, groupQuota/10, 1))
+	const sendSeconds = 1
+	sent := sum(g.send("quota", clientIP, groupQuota/10, sendSeconds))
 	<-time.After(time.Second)
 	counts := make([]int, len(g.hosts))
 	var asking sync.WaitGroup

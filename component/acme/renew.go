@@ -34,7 +34,7 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 			counts.valid++
 			continue
 		}
-		now := m.ca.now()
+		now := m.ca.now() // the time by the CA's clock
 		record := m.store.Get(certificate.Name)
 		// A pending name that has not failed needs no change, because it is already due.
 		if waitsAfterFailure(record) {
@@ -43,9 +43,9 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 			m.renewValid(certificate.Name, now)
 		}
 		m.mu.Lock()
-		isPostponed := m.postponed[certificate.Name] != ""
+		isPostponed := m.postponed[certificate.Name] != "" // the map holds the reason for each delayed order
 		m.mu.Unlock()
-		if isPostponed || record.State.EarliestRetry.After(now) {
+		if isPostponed || record.State.EarliestRetry.After(now) { // EarliestRetry is when the CA's limits allow the next order
 			counts.limited++
 		} else {
 			counts.ordered++
@@ -67,7 +67,7 @@ func markForRenewal(r *replica.Record, now time.Time) {
 	state := &r.State
 	state.RenewAt = now
 	state.RenewFor = r.Issued.Number // RenewAt applies only to the current certificate
-	state.Forced = true
+	state.Forced = true              // keeps the CA's suggestion from replacing RenewAt
 	state.RetryAt = time.Time{}
 	state.Failure = ""
 	state.FailureLink = ""

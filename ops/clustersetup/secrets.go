@@ -17,6 +17,14 @@ import (
 // `headgate bootstrap` can let the ServiceAccount read all Secrets (--secrets all), or only the Secrets of namespaces that an
 // administrator grants one by one (--secrets granted). This file detects the current mode and switches between the two. In the second
 // mode, the cluster-wide binding for Secrets points to an empty role, NoSecretsRole.
+//
+// These methods of rbac.Account return the names of the roles:
+//   - ReadRole: the ClusterRole for Ingresses and Services, if headgate serves all namespaces.
+//   - SecretsRole: the ClusterRole for Secrets, which is bound either cluster-wide or in each granted namespace.
+//   - NoSecretsRole: a ClusterRole without rules, which exists only with --secrets granted.
+//   - NamespaceRole: the Role in each namespace, if headgate is limited to some namespaces with --namespaces.
+//
+// In the code, a grant is an existing binding of one of these roles to the ServiceAccount.
 
 // clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
 func clusterObject(kind, name string) *unstructured.Unstructured {
@@ -33,7 +41,8 @@ func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Acc
 	if err != nil || bindsRole(grants, account.SecretsRole()) {
 		return false, err
 	}
-	// The mode shows in a ClusterRole that exists but is not bound cluster-wide.
+	// The account cannot read all Secrets, but the cluster may simply be new. An existing ClusterRole tells the two cases apart. That is
+	// normally NoSecretsRole. For an account that reads all namespaces, it is enough that SecretsRole exists without its binding.
 	markerRole := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
 		markerRole = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
@@ -107,7 +116,7 @@ func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) erro
 
 // refuseKeptSecrets fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still allow them.
 func (c *Cluster) refuseKeptSecrets(ctx context.Context, plan Plan) error {
-	if plan.Prune {
+	if plan.Prune { // --prune removes that permission
 		return nil
 	}
 	account := plan.Roles.Account

@@ -21,7 +21,7 @@ func EffectiveConfig(c config.Config) config.Config {
 	}
 	record, _ := clusters.ReadRecord(c.StateDir) // the daemon reports a damaged record
 	chosen := clusterNamed(&c, record.Home)
-	if chosen == nil || chosen.Home {
+	if chosen == nil || chosen.Home { // no listed cluster was chosen, or it is the configured home anyway
 		return c
 	}
 	c.Kubeconfig = chosen.Kubeconfig
@@ -41,11 +41,11 @@ func HandlesReload(before, next config.Config) bool {
 	return before.Kubeconfig != "" && len(before.Clusters)+len(next.Clusters) > 0
 }
 
-// CheckReload rejects a configuration that would change the home, because only the command may do that. The path of the home's
-// kubeconfig may change, as long as the file names the same API server.
+// CheckReload rejects a configuration that would change the home, because only `headgate clusters home` may do that.
+// The path of the home's kubeconfig may change, as long as the file names the same API server.
 func (k *Coordinator) CheckReload(file string, next config.Config) error {
 	// Find the home's API server. Prefer the address that the running watch uses, because the file may have been edited since.
-	homePath := k.wantedKubeconfig()
+	homePath := k.wantedKubeconfig() // the path of the effective home's kubeconfig
 	watched, server := k.daemon.Watch.Kubeconfig()
 	if watched != homePath || server == "" {
 		server = serverOf(homePath)
@@ -71,6 +71,7 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
 	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds it, so that this host can follow.
+	// That exception does not apply if this host once listed the cluster. Forgotten counts the clusters removed from its configuration.
 	removedOnThisHost := record.Forgotten != 0
 	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
 	if neverListed && isHome(next.Kubeconfig) {
@@ -96,7 +97,7 @@ func reloadError(before, next *config.Config, record clusters.Record, isHome fun
 		return "kubeconfig", fmt.Sprintf("%s is the home, and the file no longer names it: write kubeconfig: %s; %s", home, homePath, advice)
 	case !slices.ContainsFunc(next.Clusters, func(c config.Cluster) bool { return isHome(c.Kubeconfig) }):
 		return "clusters", fmt.Sprintf("%s is the home, and the file no longer lists it: list it again; %s", home, advice)
-	case isHome(next.Kubeconfig):
+	case isHome(next.Kubeconfig): // the configured home is right, but the chosen name now refers to a different cluster
 		return "clusters", fmt.Sprintf("the name %s belongs to the home (%s): give the other cluster a new name", chosen, homePath)
 	}
 	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", home, advice)

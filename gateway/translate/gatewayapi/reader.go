@@ -40,14 +40,16 @@ func newReader(s Source) *reader {
 }
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
-// The result says whether Owns may now decide differently for an unchanged claim, which never happens with this reader.
+//
+// Read always returns false. A reader of other kinds returns true if the caller must ask Owns again for the unchanged claims too.
+// This reader never needs that, because its Owns depends only on the claim itself.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s)
 	if len(r.stale) == 0 {
 		return false
 	}
 	r.change = change
-	for key := range r.stale.take(KindGatewayClass) {
+	for key := range r.stale.take(KindGatewayClass) { // take removes the stale objects of a kind from the set, and returns them
 		r.readClass(key)
 	}
 	r.readGateways()
@@ -77,14 +79,14 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 }
 
 // orphanWarning returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files
-// (Origin is set), because an object in a cluster may be meant for another controller.
+// (Origin is set), because an object in a cluster may be meant for another controller. f describes the missing reference.
 func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	if meta.Origin == "" || f == nil {
 		return nil
 	}
 	c := newClaim(kind, meta)
 	c.Object = claimObject{kind: kind, orphan: true}
-	c.Problems = []problem.Problem{f.toProblem(c).AsWarning().WithEffect(problem.LeftOut)}
+	c.Problems = []problem.Problem{f.toProblem(c).AsWarning().WithEffect(problem.LeftOut)} // LeftOut: the object is not served
 	return c
 }
 

@@ -40,6 +40,10 @@ local function write_histogram(buf, series, sum_slot)
     end
 end
 
+--- Write the compact line of a route. For example, with | in place of each tab:
+--   #route|900|4000|12 2 1|9 3|GET/200=3 ||shop.example.com|shop/web|web|80
+-- The fields are the bytes received and sent, the histograms of the request and upstream durations, the request counts, the failures
+-- (none here), and the fields of the label. "12 2 1" means 12 ms in total, with two requests in the first bucket and one in the second.
 local function write_route(buf, label, series, failures)
     buf:put("#route\t", series.slot[metrics.RECEIVED - 1], "\t", series.slot[metrics.SENT - 1])
     write_histogram(buf, series, metrics.DURATION)
@@ -117,6 +121,7 @@ local function single_value_writer(field)
     end
 end
 
+-- `method` names a method of a shared dict that returns a size: "capacity" or "free_space".
 local function dict_writer(method)
     return function(buf, _, named_dict, name)
         local dict = named_dict.dict
@@ -125,7 +130,7 @@ local function dict_writer(method)
     end
 end
 
-local SLOT = metrics.OF_UPSTREAM
+local SLOT = metrics.OF_UPSTREAM -- the slot number of each counter of an upstream, by name
 
 -- Write the numbers of requests that an upstream has refused at its concurrency limit (broken), and in its queue (overflowed).
 local function write_refusals(buf, _, upstream_item, name)
@@ -178,7 +183,8 @@ local function write_line(buf, _, line)
 end
 
 --- Write one metric family, given as { name, type, labels, help }. A family without series produces no output.
--- A family that is not in WRITERS is either a filter's counter, or is already covered by the compact lines.
+-- A family that is not in WRITERS is either a filter's counter, or is already covered by the compact lines. The items of a filter's
+-- counter are finished lines of text. For the other families, filter_counters.lines() finds nothing.
 local function write_family(scrape, family, print, yield)
     local name, metric_type, help = family[1], family[2], family[4]
     local buf = scrape.buf

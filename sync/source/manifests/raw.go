@@ -67,6 +67,7 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 			APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(name, d.line), JSON: d.json, file: name, document: d,
 		})
 	}
+	// The items of an IngressList default to the kind Ingress. A plain List has an empty itemKind, and passes no defaults on.
 	outer = header{}
 	if itemKind != "" {
 		outer.APIVersion = h.APIVersion

@@ -13,6 +13,10 @@
 --   status             the status of a return, or of a rewrite that redirects
 --   query, dropQuery   a rewrite's new query, and whether it discards the old query
 --   stop               a rewrite's flag: "last" or "break"
+--   name, escape       the variable that a `set` assigns, and whether the value is percent-encoded first
+--
+-- r:answer(status, reason) ends the request with the default page for a status, and r:respond() ends it with a given body. Both return
+-- true. r:note(text) adds a line to the output of `headgate explain`.
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -37,7 +41,8 @@ _M.UNSAFE = "[^!-~]"
 --- Send a redirect.
 -- @treturn true
 function _M.redirect(r, target, status)
-    local relative = r.route.steps.rules.program.relative -- if set, a path is not turned into an absolute URL
+    local program = r.route.steps.rules.program -- the route's translated snippet
+    local relative = program.relative -- if set, a path is not turned into an absolute URL
     return r:redirect(url.location(r, encode(target, _M.UNSAFE), relative), status)
 end
 
@@ -49,8 +54,8 @@ local function evaluate(r, action, value)
         result = r.snippet.groups ~= nil
     elseif action.equals then
         local other = action.equals(r)
-        -- r.alike exists only in dry runs. It compares paths without regard to letter case and a trailing slash.
         result = value == other
+        -- r.alike exists only in dry runs. It compares paths without regard to letter case and a trailing slash.
         if not result and r.alike then
             result = r.alike(value, other) or false
         end
@@ -98,6 +103,7 @@ local function assign(r, action)
     r.snippet.values[action.name] = action.escape and ngx.escape_uri(value) or value
 end
 
+-- Run the block of an `if`, and queue its allow/deny list for the later access check.
 local function enter_scope(r, scope)
     local state = r.snippet
     state.scope = scope
@@ -112,7 +118,7 @@ end
 local function effect_of(scope)
     for _, action in ipairs(scope.actions or EMPTY) do
         if action.verb ~= "set" then
-            -- The first other action decides. A rewrite is certain to match only with "^".
+            -- The first action that is not a `set` decides. A rewrite may not match the path, unless its pattern is "^".
             local always_applies = action.verb ~= "rewrite" or action.pattern == "^"
             if action.status and always_applies then
                 return "answers"
@@ -122,7 +128,8 @@ local function effect_of(scope)
     end
 end
 
---- Handle an `if` whose result depends on whether the removed headers are visible. matches_original is the result with those headers.
+--- Handle an `if` whose result depends on whether the removed headers are visible. matches_original is the result with those headers,
+-- and the result without them is the opposite.
 -- claimed.doubted means that one of them may be forged, and claimed.secret that one is a credential. Neither kind may influence
 -- routing, so such a request is rejected.
 local function run_ambiguous_if(r, scope, matches_original)

@@ -2,9 +2,12 @@
 -- It does not depend on the other clusters, so adding or removing a cluster does not move any session.
 local ring = require "headgate.upstream.affinity.ring"
 
---- @tparam table cluster must have at least one peer. Its earlier_rings, from before the last change, are reused if possible.
+--- @tparam table cluster the endpoints of an upstream in one Kubernetes cluster; it must have at least one
+--   ready, draining  the peers that take new requests, and the peers that are shutting down
+--   rings            caches the rings by algorithm: "ketama", or "own" for headgate's algorithm
+--   earlier_rings    the rings from before the last change of the peers, which are reused if possible
 -- @tparam function crc32
--- @tparam boolean|nil ketama true builds the same ring as ingress-nginx, which leaves out draining peers
+-- @tparam boolean|nil ketama true builds the same ring as ingress-nginx. It leaves out draining peers, unless no peer is ready.
 return function(cluster, crc32, ketama)
     local name = ketama and "ketama" or "own"
     cluster.rings = cluster.rings or {}
