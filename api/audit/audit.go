@@ -47,7 +47,7 @@ func (t *Trail) Record(ctx context.Context, e Entry) {
 	e.Time = time.Now()
 	e.Detail = shorten(e.Detail)
 	e.Error = shorten(e.Error)
-	line := slog.NewRecord(e.Time, slog.LevelInfo, "audit", 0)
+	line := slog.NewRecord(e.Time, slog.LevelInfo, "audit", 0) // 0: the record has no source code position
 	line.Add("who", e.Who, "action", e.Action)
 	if e.Detail != "" {
 		line.Add("detail", e.Detail)
@@ -59,7 +59,10 @@ func (t *Trail) Record(ctx context.Context, e Entry) {
 	_ = t.log.Handler().Handle(ctx, line) // there is nowhere to report a failure of the log
 
 	t.mu.Lock()
-	t.latest = append(t.latest[max(0, len(t.latest)+1-maxEntries):], e) // Drops the oldest entry if the list is full.
+	if len(t.latest) >= maxEntries {
+		t.latest = t.latest[1:] // drop the oldest entry
+	}
+	t.latest = append(t.latest, e)
 	t.mu.Unlock()
 	if t.notify != nil {
 		t.notify(e)

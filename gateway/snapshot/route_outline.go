@@ -46,6 +46,7 @@ type outlineMatch struct {
 
 // String formats the match with Gateway API's defaults filled in, so that an omitted value equals the default.
 func (m outlineMatch) String() string {
+	// Of a gRPC method match, keep only the service and the method. Its third field, type, may have been filled in by an API server.
 	if grpc, isMapping := m.Method.(map[string]any); isMapping {
 		m.Method = []any{grpc["service"], grpc["method"]}
 	}
@@ -107,7 +108,7 @@ func (g *Gateway) ClientValidation() (texts []string) {
 		return nil
 	}
 	frontend := g.Spec.TLS.Frontend
-	defaults := gatewayv1.TLSPortConfig{Port: 0, TLS: frontend.Default}
+	defaults := gatewayv1.TLSPortConfig{Port: 0, TLS: frontend.Default} // Port 0 stands for the ports without their own settings.
 	for _, port := range append([]gatewayv1.TLSPortConfig{defaults}, frontend.PerPort...) {
 		texts = append(texts, fmt.Sprint("port ", port.Port))
 		if v := port.TLS.Validation; v != nil {

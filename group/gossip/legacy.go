@@ -28,7 +28,7 @@ import (
 // secret and both random values. The greeting (host name, group name and key ID) is authenticated but not encrypted.
 const (
 	legacyMagic   = "HGK1"
-	legacyLabel   = "gossip control"
+	legacyLabel   = "gossip control" // the HKDF label of the key
 	randomBytes   = 16
 	maxFrameBytes = 60 << 10
 	// tlsMarker begins the random bytes of a server that supports the TLS channel. Old clients ignore it. It cannot be removed in transit,
@@ -45,7 +45,8 @@ type envelope struct {
 	Sealed   []byte   `json:"sealed,omitempty"`
 }
 
-// exchangeLegacy sends one request. The response is authenticated only if the error is nil and the greeting's Verdict is welcome.
+// exchangeLegacy sends one request, and returns the server's greeting and response. The response is authenticated only if the error is
+// nil and the greeting's Verdict is welcome, which means that the server has accepted the client's key.
 func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (greeting, peerResponse, error) {
 	dialer := net.Dialer{Timeout: controlTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
@@ -151,11 +152,12 @@ func (g *Gossip) handleLegacy(peer string, them greeting, r request) peerRespons
 	if r.Op != opHello && !legacyMember {
 		return peerResponse{Error: "it does not list this host as a member that needs the legacy protocol: see headgate gossip status there"}
 	}
-	if r.Op.isControl() { // a hello or a step of a key rotation; anything else is a feature's request
+	if r.Op.isControl() { // a hello or a step of a key rotation
 		return g.handleControl(peer, them, r)
 	}
+	// Any other operation is the topic of a query, which another part of headgate handles.
 	payload, err := g.handleQuery(Topic(r.Op), r.Payload)
-	if errors.Is(err, ErrOlderRelease) {
+	if errors.Is(err, ErrOlderRelease) { // this host does not know the topic
 		err = unknownOperation(r.Op)
 	}
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 // cannot be converted, and makes its route fail closed.
 //
 // An HTTPProxy can include others. For example, if it includes one with the prefix /shop, and that one has a route with the prefix
-// /cart, the route matches /shop/cart.
+// /cart, the route matches /shop/cart. The type host is a virtual host, and its members are all HTTPProxies that contribute routes to
+// it. The type route embeds its combined conditions, and its field points to its entry in spec.routes.
 
 // conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
@@ -53,8 +54,7 @@ func (c conditions) and(list framework.Field) conditions {
 	c.valueConditions = slices.Clone(c.valueConditions)
 	pathCount := 0
 	for _, item := range list.Items() {
-		// The keys are in the order of the pathKind constants.
-		for kind, key := range []string{"prefix", "exact", "regex"} {
+		for kind, key := range []string{byPrefix: "prefix", byExact: "exact", byRegex: "regex"} {
 			text := item.Get(key).Text()
 			if text == "" {
 				continue
@@ -138,7 +138,7 @@ func (h *host) resolveRouteOverlaps() {
 		earlier := byKey[r.key()]
 		switch {
 		case earlier == nil: // the first route with these conditions
-		case r.invalidInclude: // the placeholder for an invalid include never displaces a route
+		case r.invalidInclude: // r only stands in for an invalid include, to make its paths fail closed, so it never displaces a route
 			r.replaced = true
 			continue
 		default:
@@ -158,7 +158,8 @@ func (h *host) resolveRouteOverlaps() {
 			r.originalPrefix = r.path
 		}
 		// A condition that matches a missing header is left out of the Gateway API match. That is only correct if a route with the opposite
-		// condition exists, because that route is more specific and takes the other requests.
+		// condition exists, because that route is more specific and takes the other requests. For example, the route for
+		// "X-Beta is not present" can match all requests, as long as a route for "X-Beta is present" goes first.
 		for i, v := range r.valueConditions {
 			opposite := r.conditions
 			opposite.valueConditions = slices.Clone(r.valueConditions)
@@ -173,11 +174,12 @@ func (h *host) resolveRouteOverlaps() {
 
 // keepBarePaths handles a difference in prefix matching: in Gateway API, the prefix /a/ also matches /a, but in Contour it does not.
 // If the route that gets /a in Contour has different access checks, it receives an extra exact match for /a.
+// For example, with a login on / and none on /public/, a request for /public (the "bare" path) must still require the login.
 func (h *host) keepBarePaths() {
 	routes := slices.DeleteFunc(h.routes(), func(r *route) bool { return r.replaced })
 	for _, r := range routes {
 		bare, hasSlash := strings.CutSuffix(r.path, "/")
-		// Only a prefix such as /a/ is affected, and only without a prefix rewrite, with which Contour also sends /a to this route.
+		// Only a prefix such as /a/ is affected. If the route rewrites its prefix, Contour also sends /a to it, so nothing differs.
 		isPrefixWithSlash := r.kind == byPrefix && hasSlash && bare != ""
 		if !isPrefixWithSlash || r.field.Get("pathRewritePolicy").Exists() {
 			continue
@@ -227,7 +229,7 @@ func outerRoute(routes []*route, path string) (found *route) {
 func (r *route) accessKey() string {
 	text := strconv.FormatBool(r.invalidInclude)
 	for _, key := range []string{"ipAllowPolicy", "ipDenyPolicy", "jwtVerificationPolicy", "authPolicy", "directResponsePolicy"} {
-		text += fmt.Sprint(key, r.field.Get(key).Peek())
+		text += fmt.Sprint(key, r.field.Get(key).Peek()) // Peek returns the value without marking the field as converted
 	}
 	return text
 }
@@ -240,7 +242,7 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 		m = framework.Exact(c.path)
 	case byRegex:
 		m = framework.Regex(c.path)
-	case byPrefix:
+	case byPrefix: // already set above
 	}
 	// Conditions that match a missing header are left out; see resolveRouteOverlaps.
 	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v valueCondition) bool { return v.orMissing })

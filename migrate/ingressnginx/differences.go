@@ -22,10 +22,11 @@ import (
 // comparison finds the cases in which headgate serves an Ingress differently from ingress-nginx. These Ingresses are valid for
 // headgate, so its usual validation does not report them.
 type comparison struct {
+	// migration has the input objects, the ingress-nginx controller that is replaced, and headgate's new configuration (effective).
 	*migration
 	// builtHosts holds the virtual hosts that headgate would serve, by hostname.
 	builtHosts map[string]model.Host
-	paths      map[[2]string]bool // host and path of every rule
+	paths      map[hostAndPath]bool // the set of all rules
 	// serverSnippets has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	serverSnippets map[string][]snapshot.Key
 	endpoints      map[snapshot.Key][]*snapshot.EndpointSlice
@@ -33,11 +34,13 @@ type comparison struct {
 	risky []string
 }
 
+type hostAndPath struct{ host, path string }
+
 func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose.Result) *comparison {
 	c := &comparison{
 		migration:      m,
 		builtHosts:     map[string]model.Host{},
-		paths:          map[[2]string]bool{},
+		paths:          map[hostAndPath]bool{},
 		serverSnippets: map[string][]snapshot.Key{},
 		endpoints:      map[snapshot.Key][]*snapshot.EndpointSlice{},
 		risky:          m.riskyAnnotations(),
@@ -50,7 +53,7 @@ func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose
 	}
 	for _, ing := range ingresses {
 		for host, path := range ingressPaths(ing) {
-			c.paths[[2]string{host, path.Path}] = true
+			c.paths[hostAndPath{host, path.Path}] = true
 		}
 		// m.effective is the new configuration, which ignores snippets if ingress-nginx does.
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
@@ -78,10 +81,12 @@ func (m *migration) riskyAnnotations() (names []string) {
 		level = string(annotations.High)
 	}
 	risks := []annotations.Risk{annotations.Low, annotations.Medium, annotations.High, annotations.Critical}
-	maxAllowedRisk := max(0, slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) }))
+	// Risks are compared by their index in that list. An unknown level gives -1, which becomes the index of Low.
+	levelIndex := slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) })
+	maxAllowedRisk := max(0, levelIndex)
 	for _, a := range filters.Annotations() {
-		// `known` is false for the annotations that only headgate has.
-		if _, known := m.CompatibilityNote(a.Name); known && slices.Index(risks, a.Risk) > maxAllowedRisk {
+		_, existsInIngressNginx := m.CompatibilityNote(a.Name) // the annotations that only headgate has have no such note
+		if existsInIngressNginx && slices.Index(risks, a.Risk) > maxAllowedRisk {
 			names = append(names, a.Name)
 		}
 	}
@@ -142,7 +147,7 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 		withoutSlash, hasTrailingSlash := strings.CutSuffix(path.Path, "/")
 		// nginx redirects /a to the path /a/, unless the host uses regular expressions or has a rule for /a.
 		isDirectory := hasTrailingSlash && withoutSlash != ""
-		hasRuleWithoutSlash := c.paths[[2]string{host, withoutSlash}]
+		hasRuleWithoutSlash := c.paths[hostAndPath{host, withoutSlash}]
 		rewritesToItself := path.Path != "" && path.Path == c.annotation(ing, "rewrite-target")
 		switch {
 		case isDirectory && !c.builtHosts[host].Regex && !hasRuleWithoutSlash:
@@ -172,8 +177,9 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
 					"copy the Secret into this one, and add spec.tls", host, parentDomain))
 		}
-		for _, other := range c.serverSnippets[host] {
-			if !slices.Contains(c.serverSnippets[host], ing.Key) {
+		hasOwnSnippet := slices.Contains(c.serverSnippets[host], ing.Key)
+		if !hasOwnSnippet {
+			for _, other := range c.serverSnippets[host] {
 				findings = append(findings, newDifference(
 					"the server-snippet of Ingress %s also covers these paths of %s in ingress-nginx, but not in headgate; "+
 						"copy its restrictions and headers into a configuration-snippet here", other, host))
@@ -197,7 +203,7 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.controller.flagEnabled("enable-ssl-passthrough") {
 		f := newDifference("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; " +
 			"remove the annotation to keep today's behaviour")
-		// the trailing "-" removes the annotation
+		// Lines holds the command that the report suggests. The trailing "-" makes kubectl remove the annotation.
 		f.Lines = []string{report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.fullAnnotationName("ssl-passthrough")+"-")}
 		findings = append(findings, f)
 	}
@@ -260,7 +266,8 @@ func (c *comparison) missingEndpointPort(s *snapshot.Service, port networkingv1.
 		return "", false
 	}
 	name = s.Ports[at].Name
-	return name, !slices.ContainsFunc(c.endpoints[s.Key], func(slice *snapshot.EndpointSlice) bool {
+	someSliceHasName := slices.ContainsFunc(c.endpoints[s.Key], func(slice *snapshot.EndpointSlice) bool {
 		return slices.ContainsFunc(slice.Ports, func(p snapshot.EndpointPort) bool { return p.Name == name })
 	})
+	return name, !someSliceHasName
 }

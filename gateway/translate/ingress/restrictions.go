@@ -10,6 +10,7 @@ import (
 // IP allow-list or global authentication. It finds them by parsing an empty Ingress, to which only the defaults apply.
 // It implements claim.Restricter.
 func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
+	// A Source holds the settings for reading Ingresses. A class may have its own Source, which then replaces the general one.
 	defaults := &s
 	for _, listed := range s.Classes {
 		if listed.Name == string(class) && listed.Defaults != nil {
@@ -18,7 +19,10 @@ func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
 	}
 	parsed := defaults.newReader().newParser(&snapshot.Ingress{})
 	parsed.readFilters()
-	// Clients is the IP allow-list, Checks are the filters that restrict access, and Guards is a fingerprint of the checks.
-	// Withheld is set if the settings cannot be enforced, and says why requests must fail closed.
-	return claim.Restrictions{Clients: parsed.Clients, Checks: parsed.filters.Checks, Guards: parsed.Guards, Withheld: parsed.Withheld}
+	return claim.Restrictions{
+		Clients:  parsed.Clients,        // the IP allow-list
+		Checks:   parsed.filters.Checks, // the filters that restrict access
+		Guards:   parsed.Guards,         // a fingerprint of those filters
+		Withheld: parsed.Withheld,       // why requests must fail closed, if the settings cannot be enforced
+	}
 }

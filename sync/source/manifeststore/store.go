@@ -72,10 +72,10 @@ type Manifest struct {
 
 // manifest is the parsed current version of a manifest. It is immutable once it is part of a state.
 type manifest struct {
-	Version
+	Version // the metadata; Version.Version is the version number, which starts at 1
 	objects []manifests.Object
 	plugin  *snapshot.Plugin
-	faults  []snapshot.Fault
+	faults  []snapshot.Fault  // the errors from reading or parsing it
 	digest  [sha256.Size]byte // of the text
 }
 
@@ -117,11 +117,12 @@ func Open(stateDir string) (*Store, error) {
 	return s, nil
 }
 
-// parse parses a stored version, and sets the creation time of each object.
+// parse parses a record, which is one version as it is stored on disk: its metadata, its Text, and in Created the creation times of
+// the objects that earlier versions already had. Any other object counts as created at the time of this version.
 func (r record) parse() (m manifest) {
-	defer func() { m.digest = sha256.Sum256([]byte(r.Text)) }()
-	origin := snapshot.AppliedOrigin + r.Name
-	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
+	defer func() { m.digest = sha256.Sum256([]byte(r.Text)) }() // sets the digest for every return below
+	origin := snapshot.AppliedOrigin + r.Name                   // such as "applied/shop"; it stands in for a file name in messages
+	if r.Damaged {                                              // Do not fall back to an older version, because it may lack access control.
 		message := fmt.Sprintf("the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
 			r.Version.Version, r.Name)
 		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
@@ -181,7 +182,8 @@ func (s *Store) History(name string) ([]Version, error) {
 		switch r, err := s.disk.read(name, number); {
 		case err == nil:
 			list = append(list, r.Version)
-		case !errors.Is(err, fs.ErrNotExist): // a change may have removed it meanwhile
+		case errors.Is(err, fs.ErrNotExist): // skip a version that a concurrent change has removed
+		default:
 			return nil, err
 		}
 	}
@@ -200,10 +202,10 @@ func (s *Store) Get(name string, version int) (Manifest, error) {
 		return Manifest{}, err
 	}
 	if r.Plugin {
-		return Manifest{r.Version, r.Text}, nil
+		return Manifest{Version: r.Version, YAML: r.Text}, nil
 	}
 	text, err := manifests.Parse(name, []byte(r.Text)).Redacted()
-	return Manifest{r.Version, text}, err
+	return Manifest{Version: r.Version, YAML: text}, err
 }
 
 // readContent reads a version, and returns a 404 error if it is missing, damaged or a deletion.

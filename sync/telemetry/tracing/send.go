@@ -68,7 +68,7 @@ func (s *sender) updateTransport(caFile string) (err error) {
 		if pem, err = os.ReadFile(caFile); err != nil {
 			return fmt.Errorf("tracing.caFile: %w", err)
 		}
-		if pem, err = textfile.PEM(pem); err != nil {
+		if pem, err = textfile.PEM(pem); err != nil { // removes comments, indentation and byte order marks
 			return fmt.Errorf("tracing.caFile: %s: %w", caFile, err)
 		}
 		pem = append(pem, '\n') // so that an empty file does not compare equal to having no caFile
@@ -99,7 +99,7 @@ func readHeaders(file string) (http.Header, error) {
 	}
 	text, err := os.ReadFile(file)
 	if err == nil {
-		text, err = textfile.Decode(text)
+		text, err = textfile.Decode(text) // converts to UTF-8 with LF line endings
 	}
 	if err != nil {
 		return nil, fmt.Errorf("tracing.headersFile: %w", err)
@@ -157,7 +157,7 @@ func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint6
 	defer func() { _ = response.Body.Close() }()
 	responseBody, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status alone decides about success
 	if response.StatusCode/100 != 2 {
-		return 0, &statusError{response.StatusCode, parseRetryAfter(response.Header.Get("Retry-After"))}
+		return 0, &statusError{status: response.StatusCode, retryAfter: parseRetryAfter(response.Header.Get("Retry-After"))}
 	}
 	return rejectedSpans(responseBody), nil
 }
@@ -170,7 +170,8 @@ func portHint(u *url.URL) string {
 }
 
 func parseRetryAfter(value string) time.Duration {
-	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
+	const maxBits = 31 // small enough that the conversion to a Duration cannot overflow
+	if seconds, err := strconv.ParseUint(value, 10, maxBits); err == nil {
 		return time.Duration(seconds) * time.Second
 	}
 	if at, err := http.ParseTime(value); err == nil {

@@ -15,6 +15,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file finds the peers (backend addresses) of an upstream whose Service has the type ExternalName. An upstreamBuild is the state
+// while one upstream is built: u.ref names the Service and port, and u.service is that Service. The build does no DNS lookups. It adds a
+// name to u.dnsNames, the daemon resolves it, and a later build finds the result in Inputs.Resolutions.
+
 // ServiceMeantBy returns the cluster Service that a DNS name refers to, if any. An ambiguous name, such as "web.shop", counts only if
 // DNS has reported that it does not exist.
 func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
@@ -44,7 +48,7 @@ func (u *upstreamBuild) followAliases() {
 		u.followedServices = append(u.followedServices, key) // Rebuild when the target changes or appears.
 		target := u.Inputs.Services[key]
 		if target == nil {
-			return
+			return // The name is then resolved through DNS, and addExternalNamePeers reports the failure.
 		}
 		u.keepResolvingIfAmbiguous(name)
 		port, reason, why := u.targetPort(target)
@@ -73,7 +77,8 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace)) // Rebuild when the grants change.
+	// Rebuild when the grants change. They are tracked like a Service, under a key that no real Service can have.
+	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace))
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
 		return true
@@ -86,12 +91,13 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 // targetPort returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
 // the message of a problem. The reason code has no meaning if the message is "".
 func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Reason, string) {
-	if len(u.aliasSettings) == snapshot.MaxAliases {
+	if len(u.aliasSettings) == snapshot.MaxAliases { // The list has one entry for each alias that has been followed.
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
 	// Refuse a target whose annotations expect access control from another gateway product, unless it accepts that risk.
-	unenforced := foreign.FirstFailClosed(foreign.OfService(target), "")
+	const wholeObject = "" // as opposed to a named section of it
+	unenforced := foreign.FirstFailClosed(foreign.OfService(target), wholeObject)
 	if unenforced != nil && !snapshot.IgnoresForeign(target.Annotations) {
 		return 0, problem.ClosedForProtection,
 			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, unenforced.Why(), snapshot.IgnoreForeign)
@@ -153,6 +159,7 @@ func (u *upstreamBuild) addExternalNamePeers() {
 	u.addExternal(resolution.Addresses, port)
 }
 
+// addExternal adds the addresses as peers. It leaves out and reports the addresses on the deny-list (u.Denied), such as loopback.
 func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
 	for _, a := range addresses {
