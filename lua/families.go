@@ -27,11 +27,13 @@ func Families() []Family {
 	}
 	var all []Family
 	for _, m := range familyEntry.FindAllStringSubmatch(string(source), -1) {
+		name, kind, labels, helpExpression := m[1], m[2], m[3], m[4]
+		// The help text may consist of several Lua strings that are joined with "..".
 		var help strings.Builder
-		for _, piece := range luaStringLiteral.FindAllStringSubmatch(m[4], -1) {
+		for _, piece := range luaStringLiteral.FindAllStringSubmatch(helpExpression, -1) {
 			help.WriteString(piece[1])
 		}
-		all = append(all, Family{Name: m[1], Kind: m[2], Labels: m[3], Help: help.String()})
+		all = append(all, Family{Name: name, Kind: kind, Labels: labels, Help: help.String()})
 	}
 	return all
 }

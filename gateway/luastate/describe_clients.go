@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,6 +17,8 @@ import (
 const maxShownRanges = 10
 
 // describeAllowListOfRoute describes the IP allow-list that a route references. If the list cannot be found, it shows only the name.
+// The list is a separate object of the proxy's configuration, whose JSON refs looks up by key. The result is one human-readable
+// setting without a default value, such as allowlist-source-range = "10.0.0.0/8,192.0.2.7".
 func describeAllowListOfRoute(name string, refs References) filter.Settings {
 	if refs.Clients != nil {
 		var f fields
@@ -36,7 +39,7 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 	var bounds4, bounds6 []netip.Addr
 	for _, n := range v4 {
 		// The bound after 255.255.255.255 is not an address. Dropping it leaves the last range open-ended.
-		if n <= 1<<32-1 {
+		if n <= math.MaxUint32 {
 			var address [4]byte
 			binary.BigEndian.PutUint32(address[:], uint32(n))
 			bounds4 = append(bounds4, netip.AddrFrom4(address))
@@ -106,7 +109,7 @@ func rangeText(first, last netip.Addr) string {
 		// Set all host bits to get the network's last address.
 		end := slices.Clone(firstBytes)
 		for i := bits; i < first.BitLen(); i++ {
-			end[i/8] |= 0x80 >> (i % 8)
+			end[i/8] |= 0x80 >> (i % 8) // bit i, counted from the most significant bit of the address
 		}
 		if slices.Equal(end, lastBytes) {
 			return network.String()

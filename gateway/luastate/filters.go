@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeFilters writes a route's filters for nginx, as "steps": {kind: settings}. It adds "optional": true if all filters are optional.
+// encodeFilters writes a route's filters for nginx, as "steps": {kind: settings}. It adds "optional": true if all filters are optional,
+// which means that the route may be served without them until nginx has been reloaded.
 func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	if model.AllOptional(filters) {
 		j.trueField(fieldOptional)

@@ -47,15 +47,16 @@ type Gateways struct {
 
 // Port is one address and port with the listeners that share it.
 type Port struct {
-	// Address may be unspecified, such as 0.0.0.0:80. It then covers every address of that family that has no Port with this number
-	// and is not in Gateways.Addresses.
+	// Address may be unspecified, such as 0.0.0.0:80. It then covers port 80 of every IPv4 address, except for the addresses that have a
+	// Port of their own for port 80, and the addresses in Gateways.Addresses.
 	Address netip.AddrPort
 	Scheme  Scheme
 	// Shared is true if Ingresses are served on this port too. Their hosts take precedence.
 	Shared bool
 	// Listeners has each listener under its host name. A wildcard stands for one or more labels.
 	Listeners map[HostName]ListenerID
-	// Kept pins the hostnames of routes to their listener. An Ingress or a listener can take such a name only with a more specific hostname.
+	// Kept reserves hostnames for the listener whose route had them first, and overrides the usual precedence. For example, an HTTPRoute
+	// keeps shop.example.com when an Ingress for that name is created later. Only a more specific hostname beats a reserved one.
 	Kept map[HostName]ListenerID `json:",omitempty"`
 }
 
@@ -69,8 +70,8 @@ type PortListener struct {
 	Stream bool
 	// Certificates first lists the ACME certificates for the routes, and then the listener's own certificates in their original order.
 	Certificates []NamedCertificate
-	// Waiting lists the host names that wait for their first certificate from ACME. Their handshakes get the generated certificate
-	// instead of an error, because a CDN in front of the gateway may fetch the CA's token over HTTPS.
+	// Waiting lists the host names that wait for their first certificate from ACME. Their handshakes get headgate's self-signed
+	// certificate instead of an error, because a CDN in front of the gateway may forward the HTTP-01 challenge over HTTPS.
 	Waiting []HostName `json:",omitempty"`
 	// Clients configures mutual TLS. It is nil if clients are not asked for a certificate.
 	Clients *ClientAuthorities
@@ -82,7 +83,7 @@ type NamedCertificate struct {
 	ID    CertificateID
 	Names []HostName
 	Key   string // "RSA", "ECDSA" or "Ed25519"
-	// Only marks the certificate that was chosen for Names. Clients that ask for one of those names get no other certificate, and
+	// Only makes the certificate exclusive to Names. Clients that ask for one of those names get no other certificate, and
 	// clients that ask for another name never get this one.
 	Only bool `json:",omitempty"`
 }
@@ -96,7 +97,8 @@ type ClientAuthorities struct {
 	Optional bool
 }
 
-// Covers reports whether the socket of the listener accepts the connections to an address.
+// Covers reports whether l accepts the connections to an address. A Listener is a listening socket of the proxy, and not a Gateway API
+// listener. For example, a Listener on 0.0.0.0:80 covers 192.0.2.1:80.
 func (l Listener) Covers(a netip.AddrPort) bool {
 	return l.Address == a || l.Address == AllAddresses(a)
 }

@@ -9,19 +9,23 @@ type Rules struct {
 	Program *Program
 	// Summary describes the Program and its related settings for users, without secrets.
 	Summary []string
-	// Restricts is set if the rules reject some requests. Everywhere is set if the Ingress's own rules do so outside of any Location.
-	Restricts, Everywhere bool
+	// Restricts is set if the rules reject some requests.
+	Restricts bool
+	// Everywhere is set if the Ingress's own rules reject requests outside of any Location, so that any path may be affected.
+	Everywhere bool
 	// Routes is set if the rules respond to some requests directly, or rewrite their path.
 	Routes bool
 }
 
 // Program is data for lua/headgate/filter/snippet, which reads it by these JSON names.
+// Many of its values are a Template, which is text with request variables, such as "https://${host}${request_uri}".
 type Program struct {
 	// As in nginx.conf, Server inherits from HTTP, and Paths (the Ingress's locations) inherits from Server.
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// OwnAdd and OwnErrorPages keep Paths from inheriting Scope.Add and Scope.ErrorPages.
+	// OwnAdd and OwnErrorPages keep Paths from inheriting the add_header and error_page directives of the outer scopes.
+	// They are set if the Ingress has auth-url or custom error pages, respectively.
 	OwnAdd        bool `json:"ownAdd,omitempty"`
 	OwnErrorPages bool `json:"ownErrorPages,omitempty"`
 	// Relative keeps a redirect to a path relative, instead of adding the scheme and host.
@@ -33,7 +37,7 @@ type Program struct {
 	FromAuth map[string]Template `json:"fromAuth,omitempty"`
 }
 
-// JSON gives equal bytes for equal programs.
+// JSON encodes the program. Equal programs result in equal bytes.
 func (p *Program) JSON() []byte {
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -48,7 +52,7 @@ type Scope struct {
 	Locations []Location `json:"locations,omitempty"`
 	// Internal responds with 404 unless a rewrite or an error page has led the request here.
 	Internal bool `json:"internal,omitempty"`
-	// OtherMethods replaces Access for requests whose method is not in Methods.
+	// Methods and OtherMethods are nginx's limit_except. OtherMethods replaces Access for requests whose method is not in Methods.
 	Methods      []string      `json:"methods,omitempty"`
 	OtherMethods []AddressRule `json:"otherMethods,omitempty"`
 
@@ -70,7 +74,7 @@ type Scope struct {
 	Expires        Template      `json:"expires,omitempty"`
 	ContentType    string        `json:"contentType,omitempty"` // for responses that the gateway generates
 	Cookies        []CookieRule  `json:"cookies,omitempty"`
-	Replace        [][2]Template `json:"replace,omitempty"` // substitutions in the response body; at most MaxReplacements
+	Replace        [][2]Template `json:"replace,omitempty"` // {old, new} texts for the response body; at most MaxReplacements
 	ReplaceTypes   []string      `json:"replaceTypes,omitempty"`
 	ErrorPages     []ErrorRule   `json:"errorPages,omitempty"`
 	NoLog          bool          `json:"noLog,omitempty"`
@@ -89,14 +93,22 @@ type Location struct {
 // Verb is what an Action does.
 type Verb string
 
-// The verbs, and the fields that they use.
+// The verbs. Their comments name the fields of Action that they use.
 const (
-	DoSet      Verb = "set"      // Name, Value, Escape
-	DoIf       Verb = "if"       // Value; Pattern, Equals or neither; Negated, Normalized, Then
-	DoAnswer   Verb = "answer"   // Status, Value
-	DoRedirect Verb = "redirect" // Status, Value
-	DoRewrite  Verb = "rewrite"  // Pattern, Value, Query, DropQuery; Status for a redirect, or Stop
-	DoBreak    Verb = "break"
+	// DoSet assigns Value to the variable Name. With Escape, it percent-encodes the value first.
+	DoSet Verb = "set"
+	// DoIf enters the scope Then if Value matches Pattern, or equals Equals. Without either, it tests Value itself, like `if ($name)`.
+	// Negated inverts the test.
+	DoIf Verb = "if"
+	// DoAnswer responds with Status and the body Value, like `return 403 "denied"`.
+	DoAnswer Verb = "answer"
+	// DoRedirect redirects to the URL Value with Status.
+	DoRedirect Verb = "redirect"
+	// DoRewrite replaces a path that matches Pattern by Value, and adds Query. DropQuery discards the request's own query.
+	// With a Status, it redirects to the result. Otherwise Stop may hold the directive's flag.
+	DoRewrite Verb = "rewrite"
+	// DoBreak is nginx's break directive.
+	DoBreak Verb = "break"
 )
 
 // Action is one directive such as set, if, return or rewrite. Actions run in order, before the access checks.
@@ -126,15 +138,15 @@ type HeaderRule struct {
 	// In Scope.Add, Always adds the header to error responses too. In Scope.Set, Append keeps the header's existing values.
 	Always bool `json:"always,omitempty"`
 	Append bool `json:"append,omitempty"`
-	// IfPresent, Statuses and Types narrow the rule.
+	// IfPresent, Statuses and Types limit the rule to a header that already exists, to some response statuses, or to some media types.
 	IfPresent bool     `json:"ifPresent,omitempty"`
 	Statuses  []int    `json:"statuses,omitempty"`
 	Types     []string `json:"types,omitempty"`
 }
 
-// AddressRule gives a value, such as "allow" or "deny", to a range of addresses. The first rule that holds an address counts.
+// AddressRule gives a value, such as "allow" or "deny", to a range of addresses. The first rule that contains an address wins.
 type AddressRule struct {
-	// First and Last are "4" or "6" and the address in hexadecimal, so that they compare as text.
+	// First and Last are "4" or "6" and the address in hexadecimal, so that they compare as text. 10.0.0.1 is "40a000001".
 	First string `json:"first"`
 	Last  string `json:"last"`
 	Value string `json:"value"`
@@ -154,8 +166,8 @@ type Limit struct {
 // CookieRule changes the attributes of the backend's cookies whose name matches Pattern.
 type CookieRule struct {
 	Pattern string   `json:"pattern"`
-	Remove  []string `json:"remove"` // in lower case
-	Append  string   `json:"append"` // "; Secure"
+	Remove  []string `json:"remove"` // the attributes to remove, in lower case
+	Append  string   `json:"append"` // the attributes to add, such as "; Secure"
 }
 
 // ErrorRule is nginx's error_page directive. Value is a path, a named location or a redirect URL.

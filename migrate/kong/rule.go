@@ -17,7 +17,8 @@ import (
 // rule is a Gateway API rule while it is being converted. It corresponds to a route in Kong, together with its service.
 //
 // Reading a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close
-// also makes the affected routes fail closed.
+// also makes the affected routes fail closed. Exists and Peek look at a field without marking it.
+// Annotation names are given without annotationPrefix, so "strip-path" means konghq.com/strip-path.
 type rule struct {
 	*converter
 	*framework.Rule
@@ -34,7 +35,7 @@ type rule struct {
 	referenced, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// accessKey is equal for rules with the same access control.
+	// accessKey is a text to which each kind of access control appends something. It is equal for rules with the same access control.
 	accessKey string
 }
 
@@ -114,6 +115,7 @@ func (r *rule) convert() {
 		return
 	}
 	// These annotations are never read, so the framework makes the rule fail closed. Record that as its access control.
+	// The last name, "configuration.konghq.com", is also the name of Kong's API group.
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", group} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
@@ -132,7 +134,7 @@ func (r *rule) convert() {
 	// The credentials come from all namespaces, so keep the policy and its Secret out of the route's namespace.
 	if r.spec["authenticate"] != nil {
 		name = source.Namespace + "-" + name
-		namespace = r.Gateway("").Namespace // the main Gateway's
+		namespace = r.Gateway("").Namespace // "" selects the main Gateway
 	}
 	if len(r.spec) > 0 {
 		r.Policies = append(r.Policies, r.PolicyIn(namespace, source.Get("metadata.name"), name, r.spec))
@@ -151,7 +153,7 @@ func (r *rule) findService() {
 		} else {
 			r.service = cmp.Or(r.service, service)
 			r.From = append(r.From, service.Get("metadata.name"))
-			noteIgnored(service, routeAnnotations)
+			noteIgnored(service, routeAnnotations) // on a Service, Kong ignores the annotations that are meant for routes
 			for _, name := range service.Annotations(annotationPrefix) {
 				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
 				if service != r.service { // only the first Service's annotations are converted
@@ -170,6 +172,7 @@ func (r *rule) findService() {
 // reference plugins.
 func (r *rule) reportMissingService(namespace, name string) {
 	const remedy = "add the Service to the input, or read the cluster"
+	// Search the JSON of the namespace's Helm releases for the annotation that attaches plugins.
 	for _, release := range r.ReleasesIn(namespace) {
 		if strings.Contains(report.Compact(release.Peek()), annotationPrefix+"plugins") {
 			r.failClosed(r.reportField, "the input lacks Service %s, and %s may give it plugins that restrict access; %s", name, release, remedy)
@@ -178,7 +181,8 @@ func (r *rule) reportMissingService(namespace, name string) {
 	}
 	// Check whether the Service could reference a restricting plugin: one in its namespace, or a cluster plugin that is not global.
 	restricting := slices.ContainsFunc(append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...), func(plugin *framework.Object) bool {
-		return cmp.Or(plugin.Namespace, namespace) == namespace && plugin.Labels["global"] != "true" && mayRestrict(plugin)
+		isVisible := plugin.Namespace == "" || plugin.Namespace == namespace
+		return isVisible && plugin.Labels["global"] != "true" && mayRestrict(plugin)
 	})
 	if restricting && !r.ReadsCluster() { // in a cluster, a missing Service really does not exist
 		r.reportField.Differs("the input lacks Service %s, whose annotations may name a plugin that restricts access; %s", name, remedy)
@@ -238,7 +242,7 @@ func (r *rule) applyProxySettings() {
 		r.proxy["bufferRequests"] = buffer.Bool()
 	}
 	if retries := r.serviceAnnotation("retries"); retries.Int() > 0 {
-		r.SetRetry(retries, retries.Int(), nil)
+		r.SetRetry(retries, retries.Int(), nil) // no status codes, so only failed connections are retried
 	} else if retries.Exists() {
 		retries.Differs("headgate's own settings for retries apply")
 	}
@@ -248,6 +252,7 @@ func (r *rule) applyProxySettings() {
 	if protocol == "" && field.Exists() && field.Text() != "http" {
 		field.Close("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")
 	}
+	// Add a command to the migration plan that sets appProtocol on each backend's Service port.
 	for _, b := range r.BackendRefs {
 		if protocol != "" && b.Port != nil {
 			r.AppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), protocol)

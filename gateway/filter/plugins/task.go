@@ -12,7 +12,8 @@ import (
 // taskListName is the fixed name under which the TaskList is pushed. The proxy finds all tasks through it (filter/plugins/tasks.lua).
 const taskListName = "plugin-tasks"
 
-// Task is one use of a plugin that has the hook "task". The proxy runs it periodically, whether or not its routes get requests.
+// Task is the periodic job of a Lua plugin that implements the hook "task". There is one for each use of such a plugin in an EdgePolicy.
+// The proxy runs it whether or not the policy's routes get requests.
 type Task struct {
 	Policy string `json:"policy" show:"plain"`
 	Name   string `json:"name" show:"plain"`
@@ -21,6 +22,8 @@ type Task struct {
 	Use  string `json:"use"`
 }
 
+// Describe lists the task as human-readable settings. Add takes a name, a value and a default value. A Derived value is reported only
+// when it changes, and a Secret value is compared but never shown.
 func (t Task) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("task of "+t.Policy, t.Name, "").
@@ -33,6 +36,7 @@ type TaskList struct {
 	Names []string `json:"names"`
 }
 
+// Describe reports the number of tasks, and a hash that changes whenever the list changes.
 func (l TaskList) Describe() filter.Settings {
 	return filter.Settings{}.
 		Derived("tasks of plugins", strconv.Itoa(len(l.Names))).

@@ -2,8 +2,10 @@
 --
 -- Lua's cosockets support neither HTTP/2 nor TLS with a custom CA. Calls that need either have a "profile", which names an nginx
 -- location with the right settings. They go to an internal nginx server on a Unix socket, which forwards them to the backend.
+--
+-- The module `head` writes the request line and the headers into a shared buffer: begin() starts, add() appends, finish() returns them.
 local head = require "headgate.upstream.call_head"
-local pool = require("headgate.upstream.balancer").pool
+local keepalive_pool_name = require("headgate.upstream.balancer").pool
 
 local _M = {}
 
@@ -47,8 +49,8 @@ function _M.request(backend, method, target, headers)
     end
     return {
         method = method, host = host, head = head.finish(),
-        -- `through` makes the client send the request through the internal server.
-        timeout = TIMEOUT_SECONDS, keepalive = KEEPALIVE, through = backend.profile ~= nil,
+        timeout = TIMEOUT_SECONDS, keepalive = KEEPALIVE,
+        through = backend.profile ~= nil, -- makes the client send the request through the internal server
         max_answer = _M.MAX_ANSWER,
     }
 end
@@ -72,6 +74,7 @@ function _M.server(deps)
         -- The header has the form "profile,h2,TLS settings,upstream ID". The second and third part may be empty.
         local header = get("http_x_headgate_call") or ""
         local profile, version, tls, id = header:match("^(.-),(.-),(.-),(.+)$")
+        -- The stamp identifies the current version of the pushed configuration.
         local upstream = deps.profiles[profile] and deps.upstreams:get(id, deps.state:stamp())
         if not upstream then
             return ngx.exit(503)
@@ -79,7 +82,7 @@ function _M.server(deps)
         local pool_name
         if tls == "" then
             -- A call without TLS settings only comes here for HTTP/2, so it uses the upstream's keepalive pool for gRPC.
-            pool_name = pool(upstream, "_grpc")
+            pool_name = keepalive_pool_name(upstream, "_grpc")
         else
             -- secure() applies the TLS settings and returns their pool, or nil if they are unusable.
             pool_name = deps.policy_tries.secure(tls, upstream, version == "h2")
@@ -93,6 +96,7 @@ function _M.server(deps)
         return ngx.exec("@" .. profile)
     end
 
+    -- Record the outcome for the endpoint that has served the call, and release the call's state.
     local function log()
         if handover.upstream() then
             deps.peers:finished(handover.upstream(), ngx.status, get)

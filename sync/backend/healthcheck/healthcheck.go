@@ -3,7 +3,7 @@
 // It does not steer traffic itself: the next build of the routing model sets Peer.Down, and the proxy avoids such peers unless all
 // peers of an upstream are down.
 //
-// The daemon calls Want after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
+// The daemon sets the wanted checks after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
 // the Kubernetes control plane (sync/backend/controlplane).
 package healthcheck
 
@@ -310,7 +310,7 @@ func (scheduler *scheduler) lacksResources(failure error) bool {
 func (scheduler *scheduler) applyResult(p *probe, failure error) {
 	scheduler.shortageLogged = false
 	before := p.state
-	changed := p.recordResult(failure)
+	changed := p.recordResult(failure) // true if the peer has gone down, or has come up again
 	scheduler.adjustPeerCount(before, -1)
 	scheduler.adjustPeerCount(p.state, 1)
 	if !changed {
@@ -358,7 +358,7 @@ func (scheduler *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	}
 	scheduler.applied = wanted
 	if idle && len(scheduler.probes) > 0 {
-		scheduler.stalls.observe(time.Now())
+		scheduler.stalls.observe(time.Now()) // resumes the stall detection, which Run has paused
 		ticker.Reset(tickInterval)
 	}
 	if scheduler.verdictsChanged {
@@ -414,7 +414,7 @@ func (scheduler *scheduler) acquireProbes(check compose.Check, checkPolicy *poli
 		}
 		if _, known := peerProbe.users[check.Upstream]; !known {
 			peerProbe.users[check.Upstream] = struct{}{}
-			// Verdicts are listed per upstream, so a new user of a probe that is down adds one.
+			// Verdicts are listed per upstream, so an upstream that joins a probe whose peer is down needs a verdict of its own.
 			if peerProbe.state == down {
 				scheduler.verdictsChanged = true
 			}

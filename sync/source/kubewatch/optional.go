@@ -26,7 +26,10 @@ const (
 type optionalRequest struct{}
 
 // optionalKind watches a kind that RBAC may forbid, or whose CRD may not be installed. Both can change at any time. The objects, or
-// the reason why they cannot be read, are stored in the session's tables.
+// the reason why they cannot be read, are stored in the session's tables, from which snapshots of the cluster are made.
+//
+// For example, while the CRD of EdgePolicy is missing, the kind is marked as "unread" with the cause NotInstalled. Once the CRD has been
+// installed, the next attempt lists the objects and removes the mark. session.changed announces each such update of the tables.
 type optionalKind struct {
 	session    *session
 	kind       snapshot.Kind
@@ -162,13 +165,16 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 func (o *optionalKind) servedVersion(ctx context.Context) string {
 	client := o.session.client
 	// For another product's kind (Foreign), the cached list of API groups usually shows at once that it is not installed.
-	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, o.recheck/2) {
+	maxCacheAge := o.recheck / 2
+	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, maxCacheAge) {
 		return ""
 	}
-	version := ServedVersion(ctx, client, o.kind)
+	version := ServedVersion(ctx, client, o.kind) // asks the API server's discovery endpoint
 	if version != "" {
 		return version
 	}
+	// The kind seems to be missing. Ingresses can use EdgePolicies and other products' middlewares (ForeignFilters) at any time. All other
+	// kinds matter to routes only while Gateway API is in use.
 	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
 	routesDependOnIt := inUse && affectsRoutes(o.kind)
 	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
@@ -267,7 +273,7 @@ func (o *optionalKind) markListed(stores []cache.Store) {
 			return exists
 		})
 	})
-	if o.session.health.synced.Load() { // Log only after the session's start.
+	if o.session.health.synced.Load() { // Do not log the initial lists of a new session.
 		o.session.log.Info("an optional kind can be read now", "resource", o.kind.Resource)
 	}
 	o.session.changed()

@@ -1,6 +1,9 @@
 --- Matches deny prefixes. A deny prefix makes a route reject requests that it would otherwise serve, because another rule protects
 -- their path. For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
 -- The daemon computes the list (model.Closing in Go, route.closings here).
+--
+-- A deny prefix has a `type` and a `path` like a routing rule, so it can also be a regex. Its list `except` holds rules of the same
+-- form for the requests that it lets pass, such as "/admin/public". `matcher` gives access to the current request.
 local conditions = require "headgate.route.matching.conditions"
 local matches_path = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
@@ -12,12 +15,14 @@ local ipairs, tonumber = ipairs, tonumber
 
 local _M = {}
 
-local NONE = {}
+local DEFAULT_READING = {} -- the URL as nginx interprets it; see _M.find
 local STAR, UNIX = byte("*"), byte("u")
 -- These options ignore letter case. The regex of a Gateway API route switches that off with "(?-i)".
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
---- Prepare the deny prefixes of a route. `holds` tests the method, headers and query, and `route` rejects a matching request.
+--- Prepare the deny prefixes of a route. Each gets two more fields:
+--   holds  a function(matcher) that tests the conditions on the method, headers and query; not set if there are none
+--   route  a substitute route that rejects the request. Its fields `source` and `rule` describe the deny prefix for diagnostics.
 function _M.build(list)
     for _, deny_prefix in ipairs(list) do
         deny_prefix.holds = conditions.compile(deny_prefix)
@@ -34,6 +39,7 @@ function _M.build(list)
     return list
 end
 
+-- Report whether a deny prefix or one of its exceptions matches the path and the request. A regex error is saved in matcher.failure.
 local function matches(matcher, rule, path)
     local found
     if rule.type == "regex" then
@@ -106,7 +112,7 @@ function _M.find(matcher, route, path, reading)
     -- Clear the header, the query and the regex error that the matcher has kept from its last use.
     matcher.header, matcher.query, matcher.failure = false, false, false
     for _, deny_prefix in ipairs(route.closings) do
-        if applies(matcher, deny_prefix, path, reading or NONE) or matcher.failure then
+        if applies(matcher, deny_prefix, path, reading or DEFAULT_READING) or matcher.failure then
             return deny_prefix.route
         end
     end
