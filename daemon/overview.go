@@ -23,7 +23,8 @@ type overviewQuery struct {
 	Host   string `query:"host" doc:"Limits groupTraffic to this host of the group."`
 }
 
-// overviewOperations returns the API operations behind `headgate top` and the dashboard's overview.
+// overviewOperations returns the API operations behind `headgate top` and the dashboard's overview. api.Read declares a GET
+// endpoint. api.Poll declares a server-sent event, whose value is computed at an interval and sent when it changes.
 func (srv *apiServer) overviewOperations() []api.Operation {
 	const summary = "Hosts, VIPs, the traffic of the last hour, and what needs attention: as headgate top."
 	return []api.Operation{
@@ -38,6 +39,7 @@ func (srv *apiServer) overviewOperations() []api.Operation {
 	}
 }
 
+// overview collects the state of this host, and of its group: the gateway hosts that share virtual IPs (VIPs).
 func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.Overview, error) {
 	if q.Routes < 0 || q.Routes > maxRoutes {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "routes: %d is out of range: write 1 to %d", q.Routes, maxRoutes)
@@ -47,11 +49,13 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}
-	// Closed explains the routes that fail closed, and Leases are the addresses that are assigned from pools.
 	return overview.Of(overview.Facts{
 		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx),
-		Traffic:      srv.telemetry.traffic.Traffic(routeCount),
-		GroupTraffic: groupTraffic, Closed: srv.reporter.whyClosed, Upstreams: srv.syncer.upstreams(), Leases: srv.syncer.leases(),
+		Traffic:      srv.telemetry.traffic.Traffic(routeCount), // of this host only
+		GroupTraffic: groupTraffic,
+		Closed:       srv.reporter.whyClosed, // a function that explains why a route fails closed
+		Upstreams:    srv.syncer.upstreams(),
+		Leases:       srv.syncer.leases(), // the IP addresses that are assigned from pools
 	}), nil
 }
 

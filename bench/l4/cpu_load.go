@@ -23,25 +23,28 @@ const (
 // workload is a traffic pattern whose CPU cost is measured. amount is its full number of repetitions.
 // The benchmark calls run with a fraction of that number, and extrapolates.
 type workload struct {
-	key, name string
+	key, name string // key identifies the result, and name is shown to the user
 	amount    int
 	run       func(to netip.AddrPort, amount int) error
 }
 
 func workloads() []workload {
 	buffer := make([]byte, bufferBytes)
-	return []workload{
-		{"cpu_gb", "1 GB", 1e9 / bulkBytes, func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, bulkBytes, buffer) }},
-		{"cpu_10k", "10,000 connections", 10_000, func(to netip.AddrPort, n int) (err error) {
-			for ; n > 0 && err == nil; n-- {
-				err = exchangeMessages(to, 1, messageBytes, buffer)
+	download := func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, bulkBytes, buffer) }
+	pingPong := func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, messageBytes, buffer) }
+	openConnections := func(to netip.AddrPort, n int) error {
+		const messagesPerConnection = 1
+		for range n {
+			if err := exchangeMessages(to, messagesPerConnection, messageBytes, buffer); err != nil {
+				return err
 			}
-			return err
-		}},
-		{
-			"cpu_pingpong", "10,000 ping-pongs", 10_000,
-			func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, messageBytes, buffer) },
-		},
+		}
+		return nil
+	}
+	return []workload{
+		{key: "cpu_gb", name: "1 GB", amount: 1e9 / bulkBytes, run: download},
+		{key: "cpu_10k", name: "10,000 connections", amount: 10_000, run: openConnections},
+		{key: "cpu_pingpong", name: "10,000 ping-pongs", amount: 10_000, run: pingPong},
 	}
 }
 
@@ -85,13 +88,14 @@ func readBytes(fd, size int, buffer []byte) error {
 
 // startPod starts the backend server in a network namespace. It serves one connection at a time.
 func (l *cpuLab) startPod(namespace *netns.Namespace) {
+	const backlog = 128
 	var listener int
 	l.must(namespace.Do(func() (err error) {
 		listener, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 		return errors.Join(err, unix.SetsockoptInt(listener, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
-			unix.Bind(listener, &unix.SockaddrInet4{Port: int(l.pod.Port())}), unix.Listen(listener, 128))
+			unix.Bind(listener, &unix.SockaddrInet4{Port: int(l.pod.Port())}), unix.Listen(listener, backlog))
 	}))
-	l.Cleanup(func() { _ = unix.Shutdown(listener, unix.SHUT_RD) })
+	l.Cleanup(func() { _ = unix.Shutdown(listener, unix.SHUT_RD) }) // makes Accept4 fail, which ends the goroutine
 	go func() {
 		defer func() { _ = unix.Close(listener) }()
 		buffer := make([]byte, bufferBytes)

@@ -18,7 +18,11 @@ import (
 	"headgate/ops/setup"
 )
 
+// joinFlags holds the flags of `headgate join`, which sets up another host for a group of gateway hosts that share virtual IPs (VIPs).
+// Its methods wrap errors to choose the exit code: usageError gives 3, and failed gives 1.
 type joinFlags struct {
+	// setupFlags has the flags that `headgate init` has too, such as config (the file to write), address (this host's IP address) and
+	// start (start the systemd units afterwards). Its method writeMode says whether existing files may be replaced (--force).
 	setupFlags
 	show bool
 }
@@ -96,14 +100,16 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	// The addresses of the VIPs and of the routers reveal which network interface to use.
+	// The addresses of the VIPs and of the routers reveal which network interface to use. ControlPlane is set if the group also
+	// load-balances the Kubernetes API servers, which takes one more VIP.
 	vips := config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}
 	allVIPs := setup.WithControlPlane(vips, invitation.ControlPlane)
 	neighbours := setup.InterfaceHints(allVIPs, invitation.BGP)
 	// Prompt for missing values, unless standard input has already been used for the join string.
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
-		if invitation.ControlPlane == nil { // otherwise the cluster may not exist yet
+		// A load balancer for the API servers may be set up before the cluster exists, so there may be no kubeconfig yet.
+		if invitation.ControlPlane == nil {
 			err = f.promptForKubeconfig(cmd.Context(), t)
 		}
 		if err == nil {
@@ -196,6 +202,7 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return usageError(errors.New("--show takes no string: it prints one"))
 	}
+	// Load the file without overrides, and accept it even if it names no source of Kubernetes objects.
 	c, err := config.Load(f.config, nil, config.SourceOptional)
 	if err != nil {
 		return usageError(fmt.Errorf("configuration:\n%w", err))
@@ -217,8 +224,8 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// secretInUse returns the group's current secret. After a rotation it is in the keyring, while gossip.keyFile still has the old
-// one. The running VIP process knows which one is in use; without it, the keyring takes precedence.
+// secretInUse returns the group's current secret. After a rotation it is in the keyring, a file in the state directory, while
+// gossip.keyFile still has the old secret. The VIP process knows which one is in use. If it is not running, the keyring takes precedence.
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	paths := vipclient.PathsOf(c)
 	var secrets []gossip.Secret

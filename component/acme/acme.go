@@ -70,11 +70,11 @@ type Manager struct {
 	resolve       func(ctx context.Context, name string) ([]netip.Addr, error) // tests replace it
 	publicRoots   *x509.CertPool                                               // nil means the system's roots; tests replace it
 	settings      settingsWatch                                                // detects changes of the settings
-	txtRecords    recordLocks                                                  // lets one order at a time use a TXT record
-	addingRecords chan struct{}                                                // a semaphore for maxStartingOrders calls of the DNS provider
+	txtRecords    recordLocks                                                  // lets one order at a time use a DNS TXT record
+	addingRecords chan struct{}                                                // a semaphore that limits concurrent DNS provider calls
 
 	mu             sync.Mutex           // guards the fields below
-	wanted         []claim.Order        // sorted by name
+	wanted         []claim.Order        // the names that need a certificate, sorted
 	hasBuildResult bool                 // Want has been called; before that, wanted only lists the names from Config.Served
 	openOrders     map[string]openOrder // this host's orders in progress, by name
 	// postponed holds, by name, the reason why this host delays an order.
@@ -93,13 +93,14 @@ func New(cfg Config) *Manager {
 	m.group = newGroupView(cfg, m.store)
 	m.challenges = &challenges{store: m.store, setTokens: cfg.SetTokens, now: m.ca.now}
 	m.dns = dns01.New(cfg.DNS, cfg.Resolver, cfg.Log)
-	m.overlay.Notifier = layers.NewNotifier()
-	m.overlay.restoring = true // builds wait until the stored certificates are loaded
+	m.overlay.Notifier = layers.NewNotifier() // tells the daemon when the synthetic Secrets change
+	m.overlay.restoring = true                // builds wait until the stored certificates are loaded
 	return m
 }
 
 // Tasks returns the Manager's background work. The tasks fail independently. For example, a host that cannot read acme.caFile orders
 // nothing, but still serves its certificates and receives renewed ones from the other hosts.
+// A task's Start function prepares it, and its Run function works until the daemon stops. After an error, the task is started again.
 func (m *Manager) Tasks() []component.Task {
 	tasks := []component.Task{
 		{Start: m.loadRecords},

@@ -27,7 +27,7 @@ type Problem struct {
 	Message string `json:"Message"`
 	// Warning is true when the object is served anyway.
 	Warning bool `json:"Warning"`
-	// Effect is what happens to traffic until the problem is fixed.
+	// Effect is what happens to traffic until the problem is fixed. For example, the last valid version of the object is served.
 	Effect Effect `json:"Effect"`
 	// Consequence is the end of Message that puts the effect into words, such as "; until then the paths return 503". It may be empty.
 	Consequence string `json:"Consequence"`
@@ -137,6 +137,7 @@ func StartsWithField(message, field string) bool {
 	return strings.Trim(first, `":`) == field
 }
 
+// mapEntry captures the key at the end of a field path, such as "a/b" in "metadata.annotations[a/b]".
 var mapEntry = regexp.MustCompile(`(?:annotations|data)\[(.+)\]$`)
 
 // Quote quotes a value for a message. It truncates long values, because an annotation can have up to 256 KiB.

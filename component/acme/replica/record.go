@@ -53,11 +53,13 @@ func (Key) GoString() string { return "[redacted]" }
 
 // State tracks the orders and the renewal of a name. All times are by the CA's clock.
 type State struct {
-	// After, Version and Writer decide, in this sequence, which of two states wins a merge. After is the Number of the certificate that
-	// the writing host had. So a new certificate discards the orders and failures of hosts that did not know it yet.
+	// The next three fields decide, in this sequence, which of two states wins a merge.
+
+	// After is the Number of the certificate that the writing host had. So a new certificate discards the orders and failures of hosts
+	// that did not know it yet.
 	After   int64  `json:"after,omitempty"`
 	Version int    `json:"version"`
-	Writer  string `json:"writer"`
+	Writer  string `json:"writer"` // the gateway host that wrote this state
 	// Namespace is the Kubernetes namespace that requested the last order, which began at Started.
 	Namespace string    `json:"namespace,omitempty"`
 	Started   time.Time `json:"started,omitzero"`
@@ -78,8 +80,9 @@ type State struct {
 	FailedCA string    `json:"failedAt,omitempty"`
 	RetryAt  time.Time `json:"retryAt,omitzero"`
 
-	// Release 0.3 drops the fields below when it replicates a record. Add new fields at the end. The stripped copy then wins the final
-	// byte comparison in compareStates on every host, so that old and new hosts still converge.
+	// Release 0.3 drops the fields below when it replicates a record. Old and new hosts converge only if the stripped copy wins the
+	// final byte comparison in compareStates. So add new fields at the end: the stripped JSON then has "}" where the full JSON has ",",
+	// and "}" is the higher byte.
 
 	// FailureLink is a link from the CA's error that only the administrator may see. Failure, which tenants read, leaves it out.
 	FailureLink string        `json:"failureLink,omitempty"`
@@ -152,7 +155,7 @@ func (r *Record) finalize() error {
 	return nil
 }
 
-// merge combines the newer Issued with the newer State. It returns the pointer ours if nothing changes.
+// merge combines the newer Issued with the newer State. If nothing changes, it returns ours itself instead of a copy.
 func merge(ours, theirs *Record) *Record {
 	if ours == nil {
 		return theirs

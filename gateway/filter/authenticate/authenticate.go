@@ -19,12 +19,16 @@ import (
 // maxMethods is high enough for 100,000 API key consumers. Each apiKey method has one Secret, which holds about 12,000 of them.
 const maxMethods = 16
 
-// Kind describes the filter.
+// Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
+		Zero:   Filter{},               // identifies the Go type of the settings
+		Access: filter.Restricts,       // The filter is an access check.
+		Module: "authenticate.handler", // the Lua module that runs it
 		// Ignored names the JSON fields that do not change who is admitted. "heirs" is Entry.Inheritors.
-		Zero: Filter{}, Access: filter.Restricts, Module: "authenticate.handler", Ignored: []string{"heirs", "realm", "namespace"},
-		Policy: filter.ReadsBlock("authenticate", readBlock),
+		Ignored: []string{"heirs", "realm", "namespace"},
+		Policy:  filter.ReadsBlock("authenticate", readBlock),
+		// API keys and identity providers are pushed to the proxy once, and routes refer to them by name.
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		// The daemon keeps only those entries of Secrets that some filter may read.
 		ReadsKey: func(key string, value []byte) bool {
@@ -41,13 +45,15 @@ type Filter struct {
 
 // Entry is the authenticate block of one policy. A request passes if any of its methods succeeds.
 type Entry struct {
-	filter.Origin
-	Methods []Method `json:"methods"`
+	filter.Origin          // has the field Policy, the "namespace/name" of the policy
+	Methods       []Method `json:"methods"`
 	// Inheritors lists the more specific policies that use this entry's identity claims, because they have no authenticate block.
+	// The tags say that the list needs no redaction, and is always pushed with the route, because it differs between routes.
 	Inheritors []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
 // readBlock parses the block, such as [{jwt: …}, {apiKey: …}]. Each element of the list must set exactly one method.
+// b collects the errors: b.At selects a nested field, Refuse reports an error, and the field name "" means the selected field itself.
 func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
@@ -149,10 +155,10 @@ func (f Filter) SessionCheck() (mode, message string) {
 	return mode, strings.Join(slices.Compact(messages), ". ")
 }
 
-// ReadsBody implements filter.BodyReader.
+// ReadsBody implements filter.BodyReader. The request body must be buffered if an HMAC signature over it is verified.
 func (f Filter) ReadsBody() bool { return f.hasMethod(func(m Method) bool { return m.HMAC != nil }) }
 
-// HashesPasswords implements filter.Hasher.
+// HashesPasswords implements filter.Hasher. With basic authentication, nginx needs a thread for the slow password hashes.
 func (f Filter) HashesPasswords() bool {
 	return f.hasMethod(func(m Method) bool { return m.Basic != nil })
 }

@@ -17,7 +17,7 @@ import (
 
 // reconcilePass makes the kernel's routes to pods match the desired routes, once. An example is "10.244.1.0/24 via the node
 // 10.0.0.21". It writes only the differences, and adds new routes before it removes old ones. All routes that headgate installs have
-// the same metric, the constant Metric, which netlink calls Priority.
+// the same metric, the constant Metric, which netlink calls Priority. headgate recognizes its own routes by their protocol number.
 type reconcilePass struct {
 	*kernel                   // the netlink sockets, and yield, which lets this real-time process pause
 	current   kernelState     // the kernel's state at the start of the pass
@@ -61,7 +61,7 @@ func (p *reconcilePass) indexExistingRoutes() {
 			p.own[to] = &p.current.OwnRoutes[i]
 		}
 	}
-	for _, r := range p.current.Routes {
+	for _, r := range p.current.Routes { // the routes of all other programs
 		if r.Metric == Metric {
 			p.foreign[r.To] = true
 		}
@@ -87,7 +87,7 @@ func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
 }
 
 func (p *reconcilePass) install(r reach.Route) error {
-	link, err := p.validator.validate(r)
+	link, err := p.validator.validate(r) // link is the network interface that leads to the node.
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,10 @@ func (c *ClaimedPath) Fields() claim.PathFields { return c.Version.Object.PathFi
 // Route makes the route of one path. A path that cannot be served still gets a route, with the reason in Unavailable, so that its
 // requests fail instead of falling through to another path. The steps that can fail return such a reason, or "" on success.
 // inline lists the HTTPS redirect and the rewrite, which the router applies without a filter.
+//
+// A route's Profile is the part of its proxy settings that needs a location in nginx.conf. Besides making routes, the Builder collects
+// problem reports for the user, and the Services and upstreams on which the routes depend (SeenServices and UsedUpstreams).
+// AppendChanged appends to such a list, unless the value equals the last element.
 func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := &model.Route{
 		Match:        match,
@@ -45,10 +49,10 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		Retry:        b.Options.Defaults.Retry,
 		MaxBodyBytes: b.Options.DefaultMaxBodyBytes,
 		Profile:      b.DefaultProfile,
-		Checks:       b.ChecksOfPath(claimed.Entry, claimed.Path),
+		Checks:       b.ChecksOfPath(claimed.Entry, claimed.Path), // a fingerprint of the path's access control
 		Policies:     claimed.Path.Filters.AttachedPolicies().Names,
-		Withdrawn:    claimed.Path.Withdrawn, // The path exists only in the last good version of an object that is now invalid.
-		SkipsLogin:   claimed.Path.SkipsLogin(),
+		Withdrawn:    claimed.Path.Withdrawn,    // The path exists only in the last good version of an object that is now invalid.
+		SkipsLogin:   claimed.Path.SkipsLogin(), // The setting noAuthLocations exempts the path from authentication.
 		Source: model.Source{
 			Kind: claimed.Version.Kind, Namespace: claimed.Version.Meta.Namespace, Name: claimed.Version.Meta.Name,
 			Service: claimed.Path.Backend.Service,
@@ -65,7 +69,7 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.Streams() {
 		route.MustBuffer = true
 	}
-	// The route must fail if its whole object is blocked, or if its match cannot be run.
+	// The route must fail if its whole object is blocked, or if it has a regex that the proxy has not compiled successfully.
 	closedReason := cmp.Or(claimed.Entry.Closed, b.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
 		route.Unavailable = closedReason
@@ -73,7 +77,8 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		b.finishRoute(claimed, route)
 		return route
 	}
-	// Find the backend. If there is none, a snippet such as "return 301" may still be able to respond.
+	// Find the backend, or else the Service from the default-backend annotation. If there is neither, an nginx snippet such as
+	// "return 301" may still be able to respond.
 	ref, hasStickyCookie, backendError := b.resolveOrStandby(claimed)
 	if backendError != "" && closedReason == "" {
 		finished := b.respondWithoutBackend(claimed, route)
@@ -111,7 +116,8 @@ func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 		route.Unavailable = b.addFilters(claimed, route)
 	}
 	if route.Unavailable == "" {
-		route.Profile.BodyClass = b.bodyClass(route)
+		route.Profile.BodyClass = b.bodyClass(route) // the body size limit that nginx itself enforces
+		// This fails if the namespace has used up its quota of profiles.
 		route.Unavailable = b.requestProfile(claimed, route.Profile)
 	}
 	if route.Unavailable == "" {
@@ -171,8 +177,9 @@ func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 			why+"; the path returns 503"))
 		return upstream.Ref{}, false, why
 	}
-	// A path that overrides the Service's load balancing gets a separate upstream, which Variant names.
+	// Sticky cookies are compatible with those of ingress-nginx, which depend on the port as the user wrote it, such as "http" or 80.
 	overrides := WithWrittenPort(claimed.Path.Settings.Balancing, backend, port)
+	// A path that overrides the Service's load balancing gets a separate upstream, which Variant names.
 	choice := b.ChooseBalancing(overrides, service)
 	return upstream.Ref{Service: key, Port: port, Variant: choice.Variant}, choice.Cookie, ""
 }
@@ -205,8 +212,8 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 		return ""
 	}
 	mapper := foreign.Mapper{Mappings: b.Options.Mappings, Objects: b.Inputs.Foreign}
-	// Each finding is a foreign setting that headgate does not enforce. Drop those that the configuration replaces by a policy, which the
-	// attach stage has already added.
+	// Each finding is a foreign setting that headgate does not enforce. Drop the findings that headgate.yaml replaces by an
+	// EdgePolicy. The second result lists these policies, but an earlier stage of the build has already attached them.
 	findings, _ := mapper.Replace(foreign.OfService(service), foreign.TargetAliases{})
 	// An annotation on the Ingress or on the Service can accept the risk of serving without that access control.
 	if claimed.Entry.Parsed.IgnoresForeign || snapshot.IgnoresForeign(service.Annotations) {
@@ -220,7 +227,8 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 			b.Problems = append(b.Problems, p)
 		}
 	}
-	if f := foreign.FirstFailClosed(findings, ""); f != nil {
+	const noSection = "" // A Service has no sections, such as listeners or rules.
+	if f := foreign.FirstFailClosed(findings, noSection); f != nil {
 		return f.Why()
 	}
 	return ""

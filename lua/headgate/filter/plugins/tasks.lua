@@ -12,7 +12,8 @@ local TASK_LIST = "plugin-tasks"
 local DEFAULT_SECONDS, RETRY_SECONDS, MAX_SECONDS = 60, 10, 86400
 -- While a task runs, its next run is kept this far in the future. If its worker dies, the task soon becomes due again.
 local LEASE_SECONDS = 10
--- Each running task uses one of the worker's 256 timers. A namespace may hold at most as many slots as are still free.
+-- Each running task uses one of the worker's 256 timers. A namespace may start another task only while it holds fewer of these slots
+-- than are free. So one namespace alone gets at most 16, and leaves room for others.
 local MAX_RUNNING = 32
 -- Failures are reported to `headgate status` through a small shared dict, so their number and length are limited.
 local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
@@ -20,7 +21,7 @@ local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 --- @tparam table pdk the proxy's services for filters
 -- @tparam table deps
 --   load(entry, r): loads the plugin's code into entry.loaded, and its configuration into entry.used
---   prepare(entry): sets entry.title and entry.store
+--   prepare(entry): sets entry.title (names the plugin and the policy) and entry.store (the policy's keys in shared memory)
 --   view_mt: the metatable of the API object that a plugin receives
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
@@ -30,7 +31,7 @@ function _M.new(pdk, deps)
     local lists = pdk.setting(function(list) return list.names end)
     local entries = pdk.setting(function(entry, name)
         entry.due_key = "due " .. name
-        entry.namespace = entry.policy:match("^[^/]*")
+        entry.namespace = entry.policy:match("^[^/]*") -- entry.policy is "namespace/name"
         deps.prepare(entry)
         return entry
     end)
@@ -38,15 +39,16 @@ function _M.new(pdk, deps)
     local running = {}
 
     local function schedule_in(entry, seconds)
-        entry.store:set(entry.due_key, pdk.now() + seconds, seconds + LEASE_SECONDS)
+        local ttl = seconds + LEASE_SECONDS
+        entry.store:set(entry.due_key, pdk.now() + seconds, ttl)
     end
 
     --- @return the seconds until the next run, or nil and an error
     local function call_hook(entry)
-        -- A task has no request, so pdk.background() stands in for it. budget.run calls the task under a CPU limit, unless it cannot
-        -- loop (`finite`).
+        -- A task has no request, so pdk.background() stands in for it. The methods of the API object find `state` at index 1.
         local state = { r = pdk.background(), entry = entry, use = entry.used, hook = "task" }
         local api = setmetatable({ state }, deps.view_mt)
+        -- budget.run works like pcall, with a CPU limit. It skips the limit if the plugin's code cannot loop (`finite`).
         local ok, result = budget.run(entry.loaded.finite, entry.loaded.task, api, entry.used.config)
         state.hook = false -- the API object is invalid from now on
         if not ok then

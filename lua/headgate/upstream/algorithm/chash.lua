@@ -16,13 +16,13 @@ local mt = { __index = _M }
 --   random  math.random
 function _M.new(peers, previous, options)
     local subset = options.subset and min(options.subset, #peers) or 1
-    -- A key such as the client IP often represents a session, so it stays with a peer that briefly stops responding.
+    -- A sticky ring keeps a key with a peer that briefly stops responding, because a key such as the client IP often represents a session.
     -- With a subset, the key is not bound to one peer, so it can move at once.
     local sticky = subset == 1
     return setmetatable({
         peers = peers, random = options.random,
         ring = chash.new(peers, previous and previous.ring, options.hash, options.ketama, sticky),
-        random_picker = weighted_random.new(peers, nil, options),
+        random_picker = weighted_random.new(peers, nil, options), -- nil: there is no previous instance to take state from
         subset = subset,
     }, mt)
 end
@@ -35,9 +35,11 @@ function _M:pick(ctx)
         return self.random_picker:pick(ctx)
     end
     if subset > 1 then
-        return self.ring:ranked(key, ctx, self.random(subset)) -- the key's first, second, … choice, at random
+        -- The ring puts the peers into a fixed order of preference for each key. Take one of the first `subset` peers at random.
+        local rank = self.random(subset)
+        return self.ring:ranked(key, ctx, rank)
     end
-    return self.ring:winner(key, ctx) -- the key's first available choice
+    return self.ring:winner(key, ctx) -- the first available peer in the key's order of preference
 end
 
 return _M
