@@ -45,7 +45,8 @@ func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []ne
 	if len(found) == 0 {
 		return dnsAnswer{hint: "the name has no address in DNS"}, nil
 	}
-	d := dnsAnswer{addressHash: filter.Hash(fmt.Append(nil, found)), pointsHere: true}
+	addressText := fmt.Append(nil, found) // such as "[192.0.2.1 192.0.2.2]"
+	d := dnsAnswer{addressHash: filter.Hash(addressText), pointsHere: true}
 	if i := slices.IndexFunc(found, func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }); i >= 0 {
 		d.pointsHere = false
 		d.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
@@ -57,14 +58,14 @@ func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []ne
 type addressWatch struct {
 	busy atomic.Bool // set while a goroutine looks names up
 
-	mu   sync.Mutex // guards seen
+	mu   sync.Mutex // guards the map below
 	seen map[string]lookupResult
 }
 
 // lookupResult is the outcome of one lookup.
 type lookupResult struct {
 	dnsAnswer
-	at     time.Time // when the lookup began, by the CA's clock
+	at     time.Time // when the lookup began, by the clock of the certificate authority (CA), which the scheduler uses
 	failed bool
 }
 
@@ -104,7 +105,7 @@ func (w *addressWatch) record(name string, seen lookupResult) bool {
 }
 
 // watchAddresses looks the names up in the background, and wakes the scheduler if a result changes. It skips names that use the DNS-01
-// challenge, which does not depend on their addresses.
+// challenge, which does not depend on their addresses. waiting has one record for each name that waits for a certificate.
 func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Record) {
 	if s.addresses.busy.Load() {
 		return

@@ -8,7 +8,8 @@ import (
 )
 
 // Delivery holds the settings for sending a request to a backend: TLS, timeouts, retries and sticky sessions. Lua code enforces them,
-// so changing them never reloads nginx. The route must have Profile.Supervised set.
+// so changing them never reloads nginx. The route must have Profile.Supervised set, which gives it an nginx location in which Lua
+// controls the attempts.
 type Delivery struct {
 	// TLS is set if the route uses TLS to the backend.
 	TLS *BackendTLS `json:",omitempty"`
@@ -23,7 +24,8 @@ type Delivery struct {
 // MaxRetries limits Retries.Attempts. Each retry is an internal redirect, and nginx allows ten of those per request.
 const MaxRetries = 8
 
-// Retries repeats a request after a connection error, a timeout, or a response with one of Codes. The retry budget does not apply.
+// Retries repeats a request after a connection error, a timeout, or a response with one of Codes.
+// These retries are exempt from the retry budget, which otherwise limits the share of requests that the proxy may retry.
 type Retries struct {
 	Attempts int      // after the first try
 	Codes    []uint16 // 400–599, sorted
@@ -45,7 +47,8 @@ type Session struct {
 // BackendTLSID is a hash of the content of a BackendTLS.
 type BackendTLSID string
 
-// BackendTLS configures TLS from the proxy to a backend. Unlike an Identity, it is not written into nginx.conf.
+// BackendTLS configures TLS from the proxy to a backend. It is pushed to Lua at runtime, unlike the type Identity, which holds
+// similar settings that are written into nginx.conf.
 // Requests with different BackendTLS settings never share a connection.
 type BackendTLS struct {
 	ID BackendTLSID
@@ -62,7 +65,7 @@ type BackendTLS struct {
 	Key         Secret
 }
 
-// NewBackendTLS returns t with its ID.
+// NewBackendTLS returns a copy of t whose ID is set to the first 128 bits of a hash of all other fields.
 func NewBackendTLS(t BackendTLS) *BackendTLS {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %t %t %q %q %x %x %x", string(t.ServerName), t.Unverified, t.SystemCA, t.DNSNames, t.URIs,
 		sha256.Sum256(t.CA), sha256.Sum256(t.Certificate), sha256.Sum256(t.Key)))

@@ -1,11 +1,12 @@
 package nginxconf
 
-// retrySocket serves a self-test. With it, a worker finds out whether this nginx retries a request after the backend has closed
+// retrySocket is the name of the Unix socket for a self-test. With it, a worker finds out whether this nginx retries a request after the backend has closed
 // a keepalive connection (spare_try.lua).
 const retrySocket = "retry.sock"
 
 // writeRetryTestServer writes the server for that test. /ask proxies to /answer, which drops any reused connection.
-// The response header Tries lists the attempts that nginx made.
+// The response header Tries lists the attempts that nginx made. The first request to /ask leaves a keepalive connection in the pool.
+// The next request reuses it, and /answer closes it without a response (444). If Tries then has two entries, nginx has retried.
 func (c conf) writeRetryTestServer(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.retrySocket.text}, literal("max_fails=0"))

@@ -43,6 +43,7 @@ func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	}
 	held, _ := r.listeningSockets()                                                             // checkListeners reports this error
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") } // the command line of `headgate run`
+	// holderOf finds the process that has the port, and sets ours if isDaemon accepts it.
 	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
 	portOwner := holderOf(address, held, isDaemon)
 	if portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
@@ -51,6 +52,8 @@ func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	}
 }
 
+// checkMetricsTLSFiles checks that the certificate, key and CA files are valid. If root runs the check and the daemon has its own user
+// account, it also checks that this account can read the files.
 func (r *checker) checkMetricsTLSFiles() {
 	remote := r.Config.Metrics.Remote
 	daemon, packaged := r.daemonAccount()

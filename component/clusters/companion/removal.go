@@ -31,8 +31,12 @@ func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
 	return ports
 }
 
-// retire removes unneeded ports from ports in two steps. After one period, it marks a port as unused. A host that needs the port then
-// clears the mark. If the mark is still there after a second period, retire deletes the port. It also schedules the next step.
+// retire removes unneeded ports in two steps from the map that keptPorts has returned. After one period, it marks a port
+// as unused. A host that needs the port then clears the mark. If the mark is still there after a second period, the port is deleted.
+// The function also schedules the next step.
+//
+// e holds the state of one Service. e.Needed lists the ports that this host cannot reach without the companion, and e.Routed lists all
+// ports to which it sends traffic, by whichever way.
 func (e *entry) retire(ports map[Port]bool, period time.Duration, now time.Time) {
 	before := e.idle
 	e.idle = map[Port]idlePort{}

@@ -40,18 +40,22 @@ func NewEdits(list []Edit) Edits {
 		action, name := edit[0], edit[1]
 		summary[i] = action + " " + name
 	}
-	encoded := filter.Append([]byte(`"edits":`), list)
+	encoded := filter.Append([]byte(`"edits":`), list) // appends the list as JSON
 	return Edits{List: list, Summary: strings.Join(summary, ", "), ID: filter.Hash(encoded)}
 }
 
 // describe lists header changes as settings for display. direction is "request" or "response", and set holds [name, value] pairs.
 func describe(direction string, edits Edits, set [][2]string) (s filter.Settings) {
+	const noDefault = ""
 	if edits.List != nil {
 		name := direction + "HeaderModifier"
-		s = s.Add(name, edits.Summary, "").Secret("values of "+name, filter.HashPrefix+edits.ID)
+		s = s.Add(name, edits.Summary, noDefault)
+		// The values are never shown. Their hash only reveals whether they have changed.
+		s = s.Secret("values of "+name, filter.HashPrefix+edits.ID)
 	}
 	for _, header := range set {
-		s = s.Add(direction+" header "+header[0], strconv.Quote(header[1]), "")
+		name, value := header[0], header[1]
+		s = s.Add(direction+" header "+name, strconv.Quote(value), noDefault)
 	}
 	return s
 }
@@ -64,6 +68,7 @@ const (
 
 // readEdits validates a header modifier, and returns its edits in the order remove, set, add. It skips, with a warning,
 // hop-by-hop and framing headers, and the headers in reserved.
+// r collects the errors, each with a field path within the filter such as ".set[0].value". Any error makes the route rule invalid.
 func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string) []Edit {
 	reserved = append(reserved, "connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade")
 	removed := make([]gatewayv1.HTTPHeader, len(h.Remove))

@@ -16,10 +16,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "mirror.handler", Skippable: true,
+		Zero:        Filter{},         // identifies the Go type
+		Access:      filter.Open,      // the filter is not an access check
+		Module:      "mirror.handler", // the Lua module that runs the filter
+		Skippable:   true,             // an authentication subrequest to a route with a mirror need not be mirrored
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestMirror"}},
@@ -27,8 +30,9 @@ func Kind() filter.Kind {
 }
 
 // Filter holds a route's mirrors. It has either a URL, from the annotation mirror-target, or Copies, from Gateway API's RequestMirror.
+// fromIngress or fromRule creates it, Resolve looks up its backends, and the result is pushed to the proxy as JSON.
 type Filter struct {
-	// Upstream, Host, Target and TLS are the resolved URL; see model.Remote.
+	// Upstream, Host, Target and TLS are the resolved URL: its endpoints, the Host header, the path and query, and whether to use https.
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	Host     string           `json:"host" show:"plain"`
 	Target   model.Template   `json:"target" show:"url"`
@@ -46,7 +50,7 @@ type Filter struct {
 
 // Copy mirrors a share of the requests to one backend.
 type Copy struct {
-	call.Call
+	call.Call // the backend, and how the request is sent to it
 	// Share is the mirrored fraction as {numerator, denominator}.
 	Share [2]int32 `json:"share"`
 }
@@ -56,10 +60,11 @@ func (Filter) Kind() string { return "mirror" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
-// ReadsBody implements filter.BodyReader.
+// ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.Body }
 
-// Behind implements filter.Merger. It appends this filter's mirrors to the earlier ones. Each new mirror sees the request
+// Behind returns the combined filter for running f after a rule's earlier filters (filter.Merger).
+// It appends this filter's mirrors to the earlier ones. Each new mirror sees the request
 // as the earlier filters have changed it.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before)
@@ -83,7 +88,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		usable = f.resolveCopies(env)
 	}
 	if !usable {
-		return nil, nil
+		return nil, nil // a nil filter is left out of the route
 	}
 	return f, nil
 }
@@ -111,7 +116,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	// The route works without its mirror, so every problem is only a warning.
 	for _, p := range problems {
 		if !p.Warning {
-			p = p.AsWarning().Until(problem.NotMirrored)
+			p = p.AsWarning().Until(problem.NotMirrored) // adds to the message that no copies are sent until the problem is fixed
 		}
 		env.Report(p)
 	}
@@ -137,7 +142,8 @@ func (f Filter) Describe() (s filter.Settings) {
 		s = append(s, c.Describe(name)...)
 		s = s.Add(name+".fraction", fmt.Sprintf("%d/%d", c.Share[0], c.Share[1]), "100/100")
 	}
-	return s.Add("mirror-target", string(f.Upstream)+" "+string(f.Target), " ").
+	const noTarget = " " // the value below if both of its parts are empty
+	return s.Add("mirror-target", string(f.Upstream)+" "+string(f.Target), noTarget).
 		Add("TLS to the mirror", filter.OnOff(f.TLS), "off").
 		Add("mirror-host", f.Host, "").
 		Add("mirror-request-body", filter.OnOff(f.Body), "on").
@@ -156,7 +162,8 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	hasBothForms := m.Fraction != nil && m.Percent != nil
 	inRange := denominator > 0 && numerator >= 0 && numerator <= denominator
 	if hasBothForms || !inRange {
-		r.Refuse("", "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
+		const wholeFilter = "" // the error is not about a single field
+		r.Refuse(wholeFilter, "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
 	}
 	to := call.FromRule(r, m.BackendRef)
 	if to.Callee.Backend.Invalid == "" && numerator > 0 {
@@ -165,6 +172,7 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	}
 }
 
+// fromIngress adds the filter to an Ingress that has a valid mirror-target. The annotations have already been parsed into a Filter.
 func fromIngress(in *filter.Ingress) {
 	if f := annotations.Get[Filter](in.Values); f.URL != nil {
 		f.Target = cmp.Or(f.URL.Target, "${request_uri}")
@@ -174,6 +182,7 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
+// declareAnnotations defines the three mirror annotations. All of them are parsed into one Filter, which starts as Filter{Body: true}.
 func declareAnnotations() []annotations.Annotation {
 	withoutMirror := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation",
 		func(f *Filter) bool { return f.URL == nil })

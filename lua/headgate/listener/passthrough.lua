@@ -55,14 +55,16 @@ local function new_connection_sender(deps)
         if not hello then
             return err
         end
+        -- The first line is the recipient, such as "shop.example.com". With the PROXY protocol, it is followed by
+        -- " <source IP> <destination IP> <source port> <destination port>".
         local message = recipient .. handshake.proxy_addresses(ssl) .. "\n" .. to_tls_records(hello)
         -- Discard OpenSSL's output, so that the client gets no TLS alert when nginx aborts its handshake.
         handshake.mute(ssl)
-        return descriptor.give(deps.socket, fd, message)
+        return descriptor.give(deps.socket, fd, message) -- sends the client's file descriptor along with the message
     end
 
     return function(recipient)
-        local ssl = handshake.current()
+        local ssl = handshake.current() -- OpenSSL's SSL object for this connection, or nil if it is not accessible
         local err = "this build of nginx or its TLS library is not supported"
         if ssl then
             err = hand_over(ssl, recipient)

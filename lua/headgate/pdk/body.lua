@@ -43,7 +43,7 @@ end
 -- @treturn[1] true
 -- @return[2] nil, and the HTTP status with which to reject the request, such as 413 for a body over max_bytes
 function _M.each(r, max_bytes, on_chunk)
-    local ngx = r.phase.ngx
+    local ngx = r.phase.ngx -- the nginx API, which specs can replace
     local length = r.body_length() -- the length is -1 if unknown
     if length > max_bytes then
         return nil, 413
@@ -57,7 +57,8 @@ function _M.each(r, max_bytes, on_chunk)
     -- lua-nginx-module 0.10.26 raises an error for HTTP/2 requests without Content-Length. That is harmless if there is no body.
     local was_read = pcall(ngx.req.read_body)
     if not was_read then
-        return length == 0 or nil, 411 -- callers ignore the status if the first result is true
+        local ok = length == 0 or nil -- true if there is no body, and otherwise nil
+        return ok, 411 -- Length Required; callers ignore the status if ok is true
     end
     local path = ngx.req.get_body_file()
     if path then

@@ -13,7 +13,7 @@ local NONE = {}
 -- the header, so there is no verified value to compare with.
 local NO_CLAIM = ""
 
---- @treturn string|nil the lower-case name of the forwarded header that a variable reads
+--- @treturn string|nil the lower-case name of the forwarded header that an nginx variable reads: "x-user" for "http_x_user"
 local function forwarded_header(route, variable)
     -- route.steps holds the route's filters. The filter "forward" lists the policies that pass identity headers to the backend.
     local forward = route.steps and route.steps.forward
@@ -30,6 +30,7 @@ local function forwarded_header(route, variable)
 end
 
 --- Set route.matched_identity if a pushed rule matches on an identity header of its route.
+-- The field maps header names to nginx variables, for example { ["x-user"] = "http_x_user" }.
 function _M.mark(route, rule)
     for _, condition in ipairs(rule.headers or NONE) do
         -- A condition starts with the header's name. Compare nginx variable names, because X-User and X_User share $http_x_user.
@@ -50,7 +51,8 @@ function _M.remember(r)
     end
 end
 
---- Has the client claimed an identity other than the verified one? Call this after the checks.
+--- Has the client claimed an identity other than the verified one? Call this after the checks, when the policy has replaced the
+-- client's headers, so that r:header returns the verified value.
 function _M.is_forged(r)
     for name, claimed in pairs(r.claimed_identity) do
         if claimed ~= r:header(name) then

@@ -8,8 +8,8 @@ local token = require "headgate.filter.authenticate.token"
 
 local SECRET = ("s"):rep(32)
 local NOW = 1000
--- keys.pushed parses the keys that the daemon sends. keys.published, below, parses a key set that a provider serves.
-local KEY = keys.pushed({ { kty = "oct", k = base64url.encode(SECRET) } })[1]
+-- parse_pushed reads the keys that the daemon sends. parse_published, below, reads a key set that a provider serves.
+local KEY = keys.parse_pushed({ { kty = "oct", k = base64url.encode(SECRET) } })[1]
 local HEADER = '{"alg":"HS256","kid":"a"}'
 local CLAIMS = '{"iss":"app","aud":["x","shop"],"sub":"ann","exp":2000,"nbf":900}'
 -- Fragments that mutate() inserts. They are chosen to confuse the JWT, base64 and JSON parsers.
@@ -101,7 +101,7 @@ describe("a JWT", function()
                 { kty = "OKP", crv = "Ed25519", x = random_number(32), use = "sig" },
             })
             local damaged_set = fixture.decode(mutate(set))
-            for _, key in ipairs(keys.published(damaged_set)) do
+            for _, key in ipairs(keys.parse_published(damaged_set)) do
                 for _, alg in ipairs({ "RS256", "PS512", "ES256", "EdDSA", "HS256" }) do
                     if keys.fits(key, { alg = alg }) then
                         tried = tried + 1
@@ -114,7 +114,7 @@ describe("a JWT", function()
     end)
 
     it("is never verified with a symmetric key from a public key set", function()
-        assert.same({}, keys.published({ { kty = "oct", k = base64url.encode(SECRET) } }))
+        assert.same({}, keys.parse_published({ { kty = "oct", k = base64url.encode(SECRET) } }))
     end)
 end)
 

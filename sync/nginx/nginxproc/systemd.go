@@ -11,8 +11,8 @@ import (
 // busTimeout limits a D-Bus call to systemd. It is long because reloading nginx's unit includes a test of the configuration.
 const busTimeout = 30 * time.Second
 
-// UnitReloader returns a Config.ReloadUnit that asks systemd over D-Bus. A user other than root needs a polkit rule for the action
-// org.freedesktop.systemd1.manage-units.
+// UnitReloader returns a function that reloads a systemd unit over D-Bus, for use as Config.ReloadUnit.
+// A user other than root needs a polkit rule for the action org.freedesktop.systemd1.manage-units.
 func UnitReloader(unit string) func(context.Context) error {
 	return func(ctx context.Context) error { return ReloadUnit(ctx, unit) }
 }
@@ -27,7 +27,8 @@ func ReloadUnit(ctx context.Context, unit string) error {
 	}
 	defer bus.Close()
 	done := make(chan string, 1) // buffered, because the result may arrive after this function has returned
-	if _, err := bus.ReloadUnitContext(ctx, unit, "replace", done); err != nil {
+	const jobMode = "replace"    // replace conflicting queued jobs, as systemctl does by default
+	if _, err := bus.ReloadUnitContext(ctx, unit, jobMode, done); err != nil {
 		return fmt.Errorf("reload %s: %w", unit, err)
 	}
 	select {

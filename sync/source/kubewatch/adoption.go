@@ -7,6 +7,7 @@ import (
 )
 
 // Adoption lists the additional kinds to watch when headgate is configured to adopt, that is to serve, another controller's objects.
+// For example, to serve Traefik's routes, headgate must also read the Traefik Middlewares that those routes refer to.
 type Adoption struct {
 	// Gateways enables watching Gateway API objects even if no GatewayClass belongs to headgate.
 	Gateways bool
@@ -27,6 +28,7 @@ func (s *Source) SetAdoption(a Adoption) {
 	s.onSessionChange()
 }
 
+// setAdoption passes the setting to a session's tables, which store the watched objects and build snapshots from them.
 func (t *tables) setAdoption(a Adoption) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

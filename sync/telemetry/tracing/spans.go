@@ -72,8 +72,9 @@ func (s *span) setError(errorType string) {
 
 // newSpan returns a span with a random, non-zero ID. from and to are microseconds since the start of the request.
 func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64) span {
+	id := binary.BigEndian.AppendUint64(nil, rand.Uint64()|1) // setting the lowest bit rules out 0, which is not a valid span ID
 	s := span{
-		traceID: r.traceID, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parentID: parent, name: name, kind: kind,
+		traceID: r.traceID, id: id, parentID: parent, name: name, kind: kind,
 		start: r.timeAt(from), end: r.timeAt(max(from, to)),
 	}
 	// The client's tracestate applies only if the proxy continued the client's trace.
@@ -138,12 +139,12 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
 	routePath := r.matchedPath(m)
 	method, name := r.method()
-	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.Micros)
+	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.Micros) // r.Micros is the request's duration
 	// The route's own template for span names (r.Name) overrides the global template.
 	if template := cmp.Or(r.Name, operationName); template != "" {
 		s.name = r.expandSpanName(template, routePath, key)
 	}
-	s.attributes = make(attributes, 0, 20)
+	s.attributes = make(attributes, 0, 20) // room for all attributes below
 	a := &s.attributes
 	a.addString("http.request.method", method)
 	if method != r.Method {
@@ -231,6 +232,7 @@ func (r *record) matchedPath(m *model.Model) string {
 	}
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
 	// Search the host of Ingresses first, and then the hosts with the same name on Gateway listeners.
+	// BeforeListeners returns a key that sorts directly before those hosts.
 	for _, first := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, first) // m.Hosts is sorted, so this is the first host at or after the key
 		for _, h := range m.Hosts[at:] {

@@ -47,9 +47,9 @@ for bits, curve in pairs({ [256] = "P-256", [384] = "P-384", [512] = "P-521" }) 
 end
 
 -- The DER-encoded object identifiers of the key types. Each curve below has its coordinate size and its object identifier.
-local RSA_ID = "\42\134\72\134\247\13\1\1\1"
-local EC_ID = "\42\134\72\206\61\2\1"
-local ED25519_ID = "\43\101\112"
+local RSA_ID = "\42\134\72\134\247\13\1\1\1" -- 1.2.840.113549.1.1.1
+local EC_ID = "\42\134\72\206\61\2\1" -- 1.2.840.10045.2.1
+local ED25519_ID = "\43\101\112" -- 1.3.101.112
 local CURVES = {
     ["P-256"] = { bytes = 32, id = "\42\134\72\206\61\3\1\7" },
     ["P-384"] = { bytes = 48, id = "\43\129\4\0\34" },
@@ -72,7 +72,7 @@ local function der_element(tag, content)
 end
 
 local function strip_leading_zeros(bytes)
-    return bytes:match("^%z*(.*)$")
+    return bytes:match("^%z*(.*)$") -- %z matches a zero byte
 end
 
 -- DER integers are signed, so a value whose top bit is set needs a leading zero byte.
@@ -140,6 +140,7 @@ local function is_signature_key(jwk)
 end
 
 -- Parse one JWK, or return nil if it is unusable. The type "oct" is an HMAC secret, which must have at least 32 bytes.
+-- The result has the JWK's fields kty, alg, kid and crv, and either `secret` (HMAC), or `der` and `signature_bytes` (a public key).
 local function read_key(jwk)
     if type(jwk) ~= "table" or not is_signature_key(jwk) then
         return nil
@@ -171,17 +172,17 @@ local function read_all(jwks, accept)
 end
 
 --- Parse the JWKs that the headgate daemon has pushed to nginx. Keys that cannot verify a signature are skipped.
-function _M.pushed(jwks)
+function _M.parse_pushed(jwks)
     return read_all(jwks, function() return true end)
 end
 
 --- Parse the JWKs that an identity provider publishes. HMAC secrets are skipped too, because anybody could sign with a public secret.
-function _M.published(jwks)
+function _M.parse_published(jwks)
     return read_all(jwks, function(key) return not key.secret end)
 end
 
 --- Report whether a signature algorithm is supported. The algorithm "none" is not supported.
-function _M.knows(alg)
+function _M.supports_algorithm(alg)
     return ALGORITHMS[alg] ~= nil
 end
 
@@ -220,7 +221,7 @@ local function verify_public(key, algorithm, text, signature)
         signature = der_element(SEQUENCE,
             der_integer(signature:sub(1, half)) .. der_integer(signature:sub(half + 1)))
     end
-    local digest = algorithm.digest and crypto.named(algorithm.digest) -- nil for Ed25519, which has its hash built in
+    local digest = algorithm.digest and crypto.named(algorithm.digest) -- OpenSSL's EVP_MD; nil for Ed25519, whose hash is built in
     local context = C.EVP_MD_CTX_new()
     -- Each step must succeed: load the key, initialize the context, select PSS padding if needed, and verify.
     local valid = context ~= nil and load_key(key)

@@ -16,7 +16,7 @@ local FAILURE_LIMIT = rate.bucket(FAILURES_PER_PERIOD, PERIOD_SECONDS, FAILURE_B
 
 -- Add the field `usable` to a provider: the list of its parsed signing keys.
 local function parse_provider(provider)
-    provider.usable = keys.pushed(provider.keys) -- parses keys in the format in which the daemon pushes them
+    provider.usable = keys.parse_pushed(provider.keys)
     return provider
 end
 

@@ -29,7 +29,7 @@ local REQUEST = { method = "GET", timeout = TIMEOUT }
 -- Return the usable public keys of a JWKS document, or nil if it has none.
 local function parse_jwks(body)
     local document = body and json.object(body) -- decodes a JSON object
-    local list = document and keys.published(document.keys) -- parses the keys that the provider has published
+    local list = document and keys.parse_published(document.keys)
     if list and #list > 0 then
         return list
     end

@@ -33,7 +33,7 @@ function _M.parse(text)
         return nil, MALFORMED
     elseif header.kid ~= nil and type(header.kid) ~= "string" then -- the key ID (kid) is optional
         return nil, MALFORMED
-    elseif not keys.knows(header.alg) then
+    elseif not keys.supports_algorithm(header.alg) then
         return nil, "the algorithm of the token is not supported"
     elseif header.crit ~= nil then
         -- `crit` lists extensions that the recipient must understand, and this parser supports none.

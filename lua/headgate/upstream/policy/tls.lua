@@ -7,6 +7,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- pcall ignores the error if these OpenSSL functions are already declared.
 pcall(ffi.cdef, [[
 const void *TLS_client_method(void);
 void *SSL_CTX_new(const void *method);
@@ -79,25 +80,25 @@ local function new_context(ssl, settings, ca_paths)
     return context
 end
 
---- Return the function that builds pushed TLS settings, for state:kind("setting").
+--- Return function(settings), which converts the TLS settings that the daemon has pushed. Each worker caches its results.
 -- @tparam table ssl ngx.ssl
 -- @tparam string ca_paths further paths of system CAs; see system_authorities.lua
--- @treturn function returns nil and an error, or a table for hooks.lua:
+-- @treturn function returns nil and an error, or a table for the code that opens TLS connections to backends (ffi/hooks.lua):
 --   context      the SSL_CTX
 --   server_name  the name to send with SNI
 --   names        the names to verify in the backend's certificate; nil if it is not verified
 function _M.builder(ssl, ca_paths)
     return function(settings)
-        local ok, context = pcall(new_context, ssl, settings, ca_paths)
+        local ok, context_or_error = pcall(new_context, ssl, settings, ca_paths)
         C.ERR_clear_error() -- nginx would attribute leftover errors to an unrelated connection
         if not ok then
-            return nil, context -- after an error, `context` is the error message
+            return nil, context_or_error
         end
         local names
         if not settings.unverified then
             names = settings.names or ""
         end
-        return { context = context, server_name = settings.serverName, names = names }
+        return { context = context_or_error, server_name = settings.serverName, names = names }
     end
 end
 
