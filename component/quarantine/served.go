@@ -13,9 +13,14 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// servedView is the part of the proxy's configuration that the quarantine works on. The quarantine stops traffic to pod addresses that
-// a rebuilt cluster may have given to other pods. An upstream is a port of a Service, and its peers are the addresses that the proxy
-// connects to. The view still includes the quarantined peers.
+// The quarantine stops traffic to pod addresses that a rebuilt cluster may have given to other pods. This file uses these terms:
+//
+//   - An upstream is a port of a Service, and its peers are the addresses that the proxy connects to.
+//   - An Endpoint is such an address together with the name of its cluster.
+//   - A cluster is "unconfirmed" if the proxy's endpoints for it may be outdated. Either it cannot be read, or so many objects are
+//     missing from its latest LIST responses (the "listing") that the daemon keeps serving the old objects.
+
+// servedView is the part of the proxy's configuration that the quarantine works on. It still includes the quarantined peers.
 type servedView struct {
 	upstreams []*model.Upstream
 	// backends lists all pods of each upstream, including unreachable pods. It is empty before the first build.
@@ -51,7 +56,8 @@ func (v servedView) leadsToACluster(u *model.Upstream) bool {
 }
 
 // isAmbiguous reports whether a stored upstream could be either an external name or a hand-written EndpointSlice with pods. Both are
-// stored as Outside. Such an upstream is not probed, but it loses an address that the cluster now lists for a pod of another Service.
+// stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed. One of its
+// addresses is still quarantined if the cluster now lists it for a pod of another Service.
 func (v servedView) isAmbiguous(u *model.Upstream) bool {
 	return v.stored && u.Outside && v.findService(u) == nil
 }
@@ -109,7 +115,7 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 		nodeIPs[node.Name] = node.InternalIPs
 	}
 	for _, cluster := range v.objects.Clusters {
-		for _, node := range cmp.Or(cluster.Objects, v.objects).Nodes {
+		for _, node := range cmp.Or(cluster.Objects, v.objects).Nodes { // cluster.Objects is nil for the home cluster
 			nodeIPs[snapshot.QualifiedNode(cluster.Qualifier(), node.Name)] = node.InternalIPs
 		}
 	}
@@ -129,8 +135,9 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// reassigned returns the served endpoints whose address the cluster now lists only for other Services. It is needed while the daemon
-// distrusts and withholds the cluster's listing. It compares Services, because the stored upstreams do not name their pods.
+// reassigned returns the served endpoints whose address the cluster now lists only for other Services. For example, the proxy
+// still uses 10.0.1.5:80 for shop/web, but the listing has that address for bank/db. This matters while the listing is "withheld":
+// the daemon does not use it, and the proxy serves the stored upstreams. These do not name their pods, so only Services are compared.
 func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
 	hasItsService := map[Endpoint]bool{}
 	for u, e := range v.endpoints() {

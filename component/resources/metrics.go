@@ -5,6 +5,8 @@ import (
 	"headgate/internal/metric"
 )
 
+// metricTable declares the Prometheus metrics for the host's finite resources, such as disk space and connections.
+// An example of a series is headgate_resource_used{resource="disk",name="stateDir"}.
 func metricTable() metric.Table[[]admin.Resource] {
 	return metric.Table[[]admin.Resource]{
 		resourceGauge("headgate_resource_used", "Amount of a finite resource that is in use, in bytes or as a count.",

@@ -22,19 +22,21 @@ import (
 // So the host accepts any packet that a router sends to it, and connections survive a route withdrawal or a restart of this process.
 type loopback struct {
 	config   addr.Config
-	lifetime time.Duration
+	lifetime time.Duration                         // how long the kernel keeps an address without a refresh
 	changed  func()                                // called when failures has changed
 	failures atomic.Pointer[map[netip.Addr]string] // why an address could not be added; never nil
-	opened   chan struct{}                         // closed once set has been created
+	opened   chan struct{}                         // closed once the addr.Set below has been created
 
 	mu     sync.Mutex // guards the fields below
-	set    *addr.Set  // nil until the host needs its first address
+	set    *addr.Set  // manages the addresses in the kernel; nil until the host needs its first address
 	wanted []netip.Addr
 }
 
 // loopbackRefresh is how often the addresses' lifetimes are renewed, and failures are retried.
 const loopbackRefresh = 5 * time.Second
 
+// newLoopback returns a loopback without addresses. stateFile records the added addresses for the next process. yield is called
+// during long operations, so that this real-time process can give up the CPU.
 func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yield, changed func()) *loopback {
 	l := &loopback{
 		config: addr.Config{StateFile: stateFile, Log: log, Yield: yield}, lifetime: lifetime, changed: changed, opened: make(chan struct{}),
@@ -120,7 +122,7 @@ func (l *loopback) addToKernel() (held []addr.Address, err error) {
 
 // hideFromARP stops the other interfaces from answering ARP for loopback addresses, which Linux does by default. IPv6 needs no setting.
 func hideFromARP() error {
-	settings, err := addr.EnsureSysctls("all")
+	settings, err := addr.EnsureSysctls("all") // sets net.ipv4.conf.all.arp_ignore=1, among others, and returns a result for each setting
 	for _, s := range settings {
 		if s.AffectsARP() && s.Err != nil {
 			return errors.New(s.Warning())
@@ -137,7 +139,7 @@ func (l *loopback) run(ctx context.Context) error {
 	case <-l.opened:
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return l.set.Run(ctx) })
+	g.Go(func() error { return l.set.Run(ctx) }) // watches the kernel's address events, and signals Changes
 	for {
 		select {
 		case <-ctx.Done():

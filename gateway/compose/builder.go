@@ -96,7 +96,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// Find out what has changed, and which version of each changed object to serve.
 	b.placement.MarkIfPoolsChanged(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
 	b.intake.Read(s)
-	b.certs.Advance(now)                                  // Marks a Secret as changed if, for example, its certificate has expired since the last build.
+	b.certs.Advance(now)                                  // Marks a Secret as changed if, for example, its certificate has expired.
 	objectsChanged := b.state.Inputs.TakeObjectsChanged() // false if only endpoints have changed
 	b.policies.Resolve()
 	b.intake.ChooseVersions()

@@ -24,7 +24,7 @@ type MetalLB struct {
 }
 
 // WithMetalLB adds the IPAddressPools of one namespace to the pools from headgate.yaml. If both have a pool of the same name,
-// headgate.yaml wins. If two IPAddressPools overlap, the older pool wins.
+// headgate.yaml wins. If two IPAddressPools overlap, the older pool wins. An empty namespace selects no MetalLB pools.
 func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) MetalLB {
 	m := MetalLB{Pools: slices.Clone(configured), objects: s}
 	byAge := func(a, b *snapshot.IPAddressPool) int { return a.Created.Compare(b.Created) }
@@ -37,7 +37,7 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 		}
 	}
 	if len(m.Peering.Advertisements) > 0 {
-		m.addPeers(namespace)
+		m.addPeers(namespace) // adds the BGPPeers, which matter only if some pool is announced by BGP
 	}
 	// s.Unread lists the kinds of objects that could not be read. If reading a MetalLB kind has failed, mark the BGP settings as
 	// incomplete, so that the previous settings stay active.
@@ -52,6 +52,7 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 
 // Outdated reports whether m, which was computed from the old snapshot, must be recomputed for the next snapshot.
 func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
+	// Snapshots share the pointers of unchanged objects, so comparing pointers is enough.
 	sameObjects := slices.Equal(old.IPAddressPools, next.IPAddressPools) &&
 		slices.Equal(old.L2Advertisements, next.L2Advertisements) &&
 		slices.Equal(old.BGPPeers, next.BGPPeers) &&
@@ -102,7 +103,8 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	}
 	// Do not expose a Service that MetalLB would not announce. It must match both a selector of the pool and a selector of an
 	// advertisement. In a label selector, a comma means AND.
-	if !slices.Contains(advertised, "") {
+	announcesAllServices := slices.Contains(advertised, "")
+	if !announcesAllServices {
 		pool.Selectors = nil
 		for _, allowed := range selectorsOrMatchAll(ipPool.ServiceSelectors) {
 			for _, announced := range advertised {

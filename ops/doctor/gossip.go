@@ -36,6 +36,9 @@ func (p peer) String() string {
 
 // checkGossip checks the shared secret and the other hosts. If the VIP process is running, it reports that process's view. Otherwise,
 // it checks that the gossip ports are free, and contacts the other hosts itself.
+//
+// r.ok, r.warn and r.fail add a finding to the report. The first argument of warn and fail is the "fix", which tells the user what to
+// do. The other arguments are the format and values of the message.
 func (r *checker) checkGossip(ctx context.Context) {
 	g := r.Config.Gossip
 	if !r.Config.SharesAddresses() || len(g.Peers) == 0 {
@@ -86,7 +89,7 @@ func (r *checker) readKeyring() (secrets []gossip.Secret, err error) {
 		return err
 	}
 	if daemon, ok := r.daemonAccount(); ok {
-		err = daemon.WithFileAccess(read)
+		err = daemon.WithFileAccess(read) // runs read with the file permissions of the daemon's user
 		return secrets, err
 	}
 	err = read()
@@ -123,6 +126,7 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 // reportUnreachableMember adds a failure if the host has been a member before. Otherwise it only warns, because the first host of a
 // group is set up before the others exist.
 func (r *checker) reportUnreachableMember(fix, address, message string) {
+	// The VIP process saves the addresses of the members that it has seen in a JSON file.
 	text, err := r.readAsDaemon(vipclient.PathsOf(r.Config).Members)
 	var formerMembers []string
 	if err == nil {
@@ -136,6 +140,7 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 	r.fail(fix, "%s", message)
 }
 
+// fixForGossipProblem returns the advice for a kind of problem with a peer.
 func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer string) string {
 	switch k {
 	case gossip.Unreachable:
@@ -163,17 +168,22 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer s
 func (r *checker) checkGossipPorts() {
 	held, _ := r.listeningSockets() // only used to name the process that has a port
 	var free []string
-	for _, p := range []struct {
-		key string
+	ports := []struct {
+		key string // the name of the setting
 		at  netip.AddrPort
-	}{{"gossip.listen", r.Config.Gossip.Listen}, {"vip.listen", r.Config.VIP.Listen}} {
+	}{
+		{key: "gossip.listen", at: r.Config.Gossip.Listen},
+		{key: "vip.listen", at: r.Config.VIP.Listen},
+	}
+	for _, p := range ports {
 		err := errors.Join(r.Host.Bind(p.at), r.Host.BindUDP(p.at))
 		switch {
 		case err == nil:
 			free = append(free, p.at.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
-			isOwnProcess := func(string) bool { return false } // The VIP process is not running.
+			// holderOf asks whether a process belongs to headgate. Here the answer is always no, because the VIP process is not running.
+			isOwnProcess := func(string) bool { return false }
 			if h := holderOf(p.at, held, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
 			}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"net"
 	"slices"
 	"time"
@@ -63,7 +64,8 @@ type entry struct {
 // claiming reports whether the host is preparing to take the VIP.
 func (e *entry) claiming() bool { return e.Claim == claimProbing || e.Claim == claimAdopting }
 
-// request asks the owner of a VIP to hand it to the host with the ID To. Nonce identifies the request, so that it is handled only once.
+// request asks the current owner of a VIP to hand it to the host with the ID To. Nonce identifies the request, so that it is
+// handled only once. The same 12 bytes also carry other data in "fake requests" (see below). A "record" is a real or a fake request.
 type request struct {
 	Nonce, VIP, To uint32
 }
@@ -76,7 +78,7 @@ type message struct {
 	Draining     bool   // the administrator wants the host to hand its VIPs over
 	Leaving      bool   // the process is shutting down
 	LongLifetime bool   // the host's addresses expire after Timing.LongLifetime
-	SupportsRing bool   // the host's release can forward packets of other hosts' connections (see Next)
+	SupportsRing bool   // the host's version of headgate can pass packets of other hosts' connections on to the next host in a ring
 	RingEnabled  bool   // that forwarding is enabled
 	MACAddresses []net.HardwareAddr
 	Entries      []entry
@@ -87,7 +89,7 @@ type message struct {
 	Level     int    // the host's health grade, from 0 (healthy) to 3 (down)
 	Facts     uint32 // one bit per cause of that grade; see grade.Assessment.Bits
 	HoldsBack bool   // the host does not yet want VIPs from an equally healthy host
-	Impeded   bool   // the lowest priority in an entry means that the host cannot fully serve that VIP
+	Impeded   bool   // the host cannot fully serve some VIPs, and has marked their entries with the lowest priority
 
 	// LoadedConfig summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
 	LoadedConfig served.Summary
@@ -210,8 +212,8 @@ func hash32(text string) uint32 {
 	return h.Sum32()
 }
 
-// encode writes the message: version, flags, boot, sequence, hardware addresses, successors, entries, requests. Numbers
-// are big-endian or, where most of them are small, unsigned varints.
+// encode writes the message: version, flags, boot ID, sequence, MAC addresses, successors, entries, records. Each list begins with one
+// byte for its length. Numbers are big-endian or, where most of them are small, unsigned varints.
 func (m *message) encode() []byte {
 	b := append(make([]byte, 0, 256), version, m.flags())
 	b = binary.BigEndian.AppendUint64(b, m.BootID)
@@ -337,7 +339,7 @@ func decode(encoded []byte) (*message, error) {
 		SupportsRing: f&flagSupportsRing != 0,
 		RingEnabled:  f&flagRingEnabled != 0,
 		BootID:       r.u64(),
-		Sequence:     r.uvarint(1<<63 - 1),
+		Sequence:     r.uvarint(math.MaxInt64),
 	}
 	for range r.count() {
 		m.MACAddresses = append(m.MACAddresses, bytes.Clone(r.take(6)))
@@ -378,7 +380,7 @@ func (r *reader) entry(successors []uint32) entry {
 		e.OfferedTo = successors[number-1]
 	}
 	e.Priority = r.byte()
-	e.Term = uint32(r.uvarint(1<<32 - 1))
+	e.Term = uint32(r.uvarint(math.MaxUint32))
 	return e
 }
 

@@ -5,7 +5,7 @@
 -- A host without a certificate gets the default certificate, never a wildcard host's, which may belong to another tenant.
 --
 -- In this file, `stamp` identifies the current configuration version for cache lookups. `suffix` is appended to a hostname
--- to look it up in an Ingress class that has its own addresses.
+-- to look it up in an Ingress class that has its own addresses. It is "/@internal" for the class "internal", and "" without a class.
 local class_suffix = require("headgate.route.class").suffix
 local normalize_name = require("headgate.http.text").server_name
 
@@ -88,7 +88,7 @@ function _M.new(deps)
     end
 
     --- @treturn table|nil the host's own certificate
-    -- @treturn boolean|nil whether the host exists, which ends the search
+    -- @return a true value if the host exists, which ends the search
     local function lookup_host(name, suffix, stamp)
         local id = deps.sni:get(name .. suffix, stamp)
         local found = id and get_parsed(id, stamp)

@@ -8,7 +8,7 @@ import (
 )
 
 // Match is one alternative of a Traefik rule: a set of requests that a single Gateway API match can describe. The zero value matches
-// all requests.
+// all requests. For example, the rule Host(`a.test`) && (Path(`/x`) || Path(`/y`)) has two alternatives, one for each path.
 type Match struct {
 	Host           Host
 	Path           Path
@@ -52,11 +52,12 @@ func (h Host) Includes(name string) bool {
 	if h.IsExact() {
 		return h.Name == name
 	}
+	// "*.example.com" requires the suffix ".example.com". The empty name requires no suffix, and so covers everything.
 	return strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
 }
 
 // IsWider reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name with two
-// additional labels, which a Gateway API wildcard always matches.
+// additional labels, which a Gateway API wildcard always matches. For *.example.com, that name is a-1.b.example.com.
 func (h Host) IsWider() bool {
 	return strings.HasPrefix(h.Name, "*") && !h.includesInTraefik(Host{Name: "a-1.b" + h.Name[1:]})
 }
@@ -71,7 +72,7 @@ func (h Host) includesInTraefik(other Host) bool {
 
 // intersect returns the narrower of two hosts, or false if they do not overlap.
 func (h Host) intersect(other Host) (Host, bool) {
-	otherMayBeNarrower := other.IsExact() || !h.IsExact()
+	otherMayBeNarrower := other.IsExact() || !h.IsExact() // a wildcard is never narrower than an exact hostname
 	switch {
 	case h.Name == other.Name:
 		return Host{Name: h.Name, traefikPattern: cmp.Or(h.traefikPattern, other.traefikPattern)}, true
@@ -145,6 +146,7 @@ func (m Match) coversIgnoringPath(other Match) bool {
 		return false
 	}
 	coversMethod := m.Method == "" || m.Method == other.Method
+	// Fewer conditions match more requests, so other must have every condition that m has.
 	return coversMethod && isSubset(m.Headers, other.Headers) && isSubset(m.Query, other.Query)
 }
 
