@@ -21,14 +21,14 @@ Exit codes:
 		Example: `  ExecCondition=/usr/bin/headgate vip configured`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.SourceOptional)
+			c, err := loadConfig(cmd, config.SourceOptional) // The file need not name a cluster or manifests.
 			if err != nil {
 				// Exit with 0 for an invalid configuration, so that systemd starts the unit's main process, which reports the error. If this
 				// ExecCondition failed, systemd would either restart the unit forever or skip it silently, depending on the exit code. Only the
 				// main process can fail a unit permanently (see RestartPreventExitStatus= in systemd.service(5)).
 				return nil //nolint:nilerr // see above
 			}
-			if !c.SharesAddresses() {
+			if !c.SharesAddresses() { // The host has no VIP, so exit with 1.
 				return failed(vipd.ErrNoVIP)
 			}
 			return nil

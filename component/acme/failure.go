@@ -56,6 +56,7 @@ func (f failure) kind() string {
 // isValidationFailure reports whether the CA has checked the name, and the check has failed.
 func (f failure) isValidationFailure() bool {
 	caProblem, _ := errors.AsType[acme.Problem](f.err)
+	// The acmez library attaches the authorization to the error of a failed challenge.
 	_, ok := caProblem.Resource.(acme.Authorization)
 	return ok
 }
@@ -84,7 +85,8 @@ func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time)
 		maxDelay = 24 * time.Hour
 	}
 	if leaf != nil && leaf.NotAfter.After(now) { // leave time for several attempts before the certificate expires
-		maxDelay = min(maxDelay, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
+		quarterOfRemainingLife := leaf.NotAfter.Sub(now) / 4
+		maxDelay = min(maxDelay, max(quarterOfRemainingLife, 15*time.Minute))
 	}
 	backoff := retry.Backoff{Initial: initialDelay, Max: maxDelay, Factor: 4}
 	return max(f.retryAfter, backoff.Delay(failures-1))
@@ -93,7 +95,7 @@ func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time)
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
 
 // privateLink matches a link with a query. When Let's Encrypt has paused an account, its error has such a link. Whoever has it can
-// unpause the account, and can read the paused names of all namespaces in it.
+// unpause the account, and can read the paused names of all namespaces in it. [!-~] is any visible ASCII character.
 var privateLink = regexp.MustCompile(`https://[!-~]+\?[!-~]+`)
 
 // link returns the private link in a rate limit error, or "". Only the administrator may see it.
@@ -107,6 +109,7 @@ func (f failure) link() string {
 }
 
 // withLink returns the failure as the administrator sees it, in the log and in `headgate certificates`.
+// s is the stored state of a certificate. Its message has the word LINK in place of the private link, so the link is appended.
 func withLink(s replica.State) string {
 	if s.Failure == "" || s.FailureLink == "" {
 		return s.Failure

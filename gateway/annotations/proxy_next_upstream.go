@@ -49,12 +49,13 @@ func proxyNextUpstream() Annotation {
 		Values:           fmt.Sprintf("a list with spaces of %s and %s; or \"off\" alone", strings.Join(words, ", "), nonIdempotent),
 		Default:          "the setting upstreams.nextUpstream (error timeout)",
 		Example:          "error timeout http_502",
-		Risk:             Medium,
-		Scope:            Paths,
-		DefaultIfInvalid: true, // An invalid value only causes a warning, and the default applies.
+		Risk:             Medium, // how much harm the annotation could do to other tenants
+		Scope:            Paths,  // it changes the paths of its own Ingress
+		DefaultIfInvalid: true,   // An invalid value only causes a warning, and the default applies.
 		Parse: func(value string, into *Values) error {
 			retryOn, retryNonIdempotent, err := ParseNextUpstream(value)
 			if err == nil {
+				// proxying returns the proxy settings, and allocates them on first use.
 				into.proxying().RetryOn = retryOn
 				into.proxying().NonIdempotent = retryNonIdempotent
 			}
@@ -134,7 +135,7 @@ func nextUpstreamFamily() []Annotation {
 		Risk:             Low,
 		Scope:            Paths,
 		DefaultIfInvalid: true,
-		ClampToMax:       true,
+		ClampToMax:       true, // A value above the maximum only causes a warning, and the maximum applies.
 		Parse: Number(0, maxTries, func(v *Values, n int) {
 			if n == 0 {
 				n = UnlimitedTries

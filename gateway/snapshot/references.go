@@ -29,8 +29,10 @@ func ServiceOfName(host string) (key Key, certain bool) {
 	return key, labels[3] == "cluster.local"
 }
 
-// ServiceForDNSName returns the key of the Service that a DNS name refers to. The Service need not exist, and resolution may be nil. An
-// ambiguous name counts as a Service only after DNS has reported that it does not exist. Otherwise anybody could create a Service that
+// ServiceForDNSName returns the key of the Service that a DNS name refers to. The Service need not exist. resolution is the result of
+// looking the name up in DNS, or nil if there is none yet.
+//
+// An ambiguous name counts as a Service only after DNS has reported that it does not exist. Otherwise anybody could create a Service that
 // hijacks a real server such as auth.eu.svc.example.com.
 func ServiceForDNSName(name string, resolution *Resolution) (Key, bool) {
 	key, certain := ServiceOfName(name)

@@ -12,7 +12,7 @@ import (
 // This file converts the oidc, jwt and authorization sections of Envoy Gateway's SecurityPolicy into blocks of an EdgePolicy. Reading
 // a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close also makes
 // the affected routes fail closed.
-//
+
 // tokenPolicy returns the EdgePolicy spec for oidc and jwt, or nil if neither is set.
 func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framework.Map {
 	var methods []framework.Map
@@ -56,7 +56,8 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 
 // oidcMethod converts the oidc section into an authentication method of an EdgePolicy.
 func (c conversion) oidcMethod(section framework.Field) framework.Map {
-	// headgate reads the client ID and the client secret from one Secret, so generate it.
+	// headgate reads the client ID and the client secret from one Secret, so generate it. It is named after the policy, plus "-oidc".
+	// Each entry is either a literal text, or a reference to a key of an existing Secret (secretKey).
 	id := []framework.Value{{Text: section.Key("clientID").Text()}}
 	if ref := section.Key("clientIDRef"); ref.Exists() {
 		id = c.secretKey(ref, "client-id")
@@ -67,7 +68,8 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 	section.Key("redirectURL").
 		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
 	section.Key("logoutPath").Use()
-	// Accept these options only with the values that match headgate's behaviour. Any other value stays unread.
+	// Accept these options only with the values that match headgate's behaviour. Any other value stays unread, and is therefore
+	// reported as not converted.
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
 		acceptIfValue(section.Key(name), false)
 	}
@@ -117,6 +119,7 @@ func providerReadsIDToken(provider, login framework.Field) bool {
 }
 
 // keySetValue wraps a JSON Web Key Set for a generated Secret. Reports may show it only if it certainly contains nothing but public keys.
+// In that case it goes into the field Text, and otherwise into Hidden, which reports redact.
 func keySetValue(text string) framework.Value {
 	var set map[string][]map[string]any
 	if err := json.Unmarshal([]byte(text), &set); err != nil {
@@ -192,7 +195,8 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 	return methods
 }
 
-// convertAuthorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. Envoy applies the first
+// convertAuthorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. `clients` allows or
+// denies networks, while an entry of `allow` can also require methods and claims. Envoy applies the first
 // matching rule, but headgate applies all deny rules first. That can only be stricter.
 func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, out framework.Map) {
 	var deniedNetworks, allowedNetworks []string
@@ -214,6 +218,7 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 			onlyNetworks = onlyNetworks && hasOnlyCIDRs
 			continue
 		}
+		// This is a Deny rule.
 		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
 			rule.Close("a rule that denies is converted only if it has nothing but clientCIDRs")

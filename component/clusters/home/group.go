@@ -12,10 +12,13 @@ import (
 	"headgate/group/gossip"
 )
 
+// A gateway can serve several Kubernetes clusters, but only one of them, the "home", defines the routes. When the home moves from
+// cluster blue to cluster green, the objects in green inherit the IP addresses and cookie keys of their counterparts in blue. The record
+// of these is the "handover". This file replicates it between the gateway hosts. k.layer.current holds this host's copy.
+
 const (
-	// topic is the channel on which gateway hosts replicate the handover. When another Kubernetes cluster becomes the home, which defines
-	// the routes, the handover holds the IP addresses and cookie keys that its objects inherit. It is replicated separately from the
-	// traffic shares, because it can exceed one message, and because it is still needed when only one cluster is left.
+	// topic is the channel on which gateway hosts replicate the handover. It is separate from the channel for the clusters' shares of the
+	// traffic, because a handover can exceed one message, and because it is still needed when only one cluster is left.
 	topic gossip.Topic = "home"
 
 	callTimeout      = 5 * time.Second
@@ -98,6 +101,7 @@ func unknownHostsError(cause error) error {
 
 // syncHandover compares handover numbers with the other hosts, and fetches a newer handover. After an error, this host may still lack it.
 func (k *Coordinator) syncHandover(ctx context.Context) error {
+	// group.Sync sends Announce to all other hosts, calls Fetch with their responses, and stores a newer handover in k.layer.current.
 	results, err := group.Sync(ctx, k.layer.current, group.SyncProtocol[handover, hostResponse]{
 		Channel:         k.channel,
 		Announce:        k.newCall(hostRequest{}),
@@ -122,7 +126,7 @@ func (k *Coordinator) fetchNewerHandover(ctx context.Context, host string, respo
 	}
 	var text []byte
 	for {
-		part, err := k.call(ctx, host, hostRequest{Offset: new(len(text))})
+		part, err := k.call(ctx, host, hostRequest{Offset: new(len(text))}) // ask for the bytes after those received so far
 		if err != nil {
 			return nil, err
 		}

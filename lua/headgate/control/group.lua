@@ -38,12 +38,15 @@ function _M.new(deps, reply)
         -- Each record has a key, a text and two numbers, whose meaning depends on its kind.
         for kind, key, text, number1, number2 in records.each(reply.body() or "") do
             if kind == records.RATE then -- usage to add to a rate limiter's bucket
+                -- A bucket measures requests as time. At 10 requests per second, for example, one request uses 100,000 microseconds.
+                -- rate.charge calls the usage `step` and the capacity `depth`, and takes both in microseconds.
                 local namespace, usage_us, capacity_ms = text, number1, number2
                 local store = deps.stores:open("rates", namespace)
                 rate.charge(store, key, { step = usage_us, depth = capacity_ms * 1000 }, deps.now(), host_count)
             elseif kind == records.QUOTA and quotas then -- one host's count of a quota
                 local count, period_end = number1, number2
-                if text ~= "" then -- an empty text repeats the previous record's file
+                -- Quotas are counted in files. The text names the file, and an empty text means the file of the previous record.
+                if text ~= "" then
                     quota_file = text
                 end
                 local err = quotas:merge(own_origin, quota_file, key, count, period_end, ngx.now())
@@ -86,7 +89,7 @@ function _M.new(deps, reply)
         if cursor == "" then
             for key, seconds in pairs(tickets.all(dict)) do
                 if #out < PAGE_BYTES / 2 then -- leave room for the quota counts
-                    records.put(out, records.TICKET_KEY, tickets.name_of(key), key, seconds, 0)
+                    records.put(out, records.TICKET_KEY, tickets.name_of(key), key, seconds, 0) -- the second number is unused
                 end
             end
         end

@@ -5,7 +5,7 @@ local match = string.match
 local _M = {}
 
 --- Return the state and the parent PID of a process, from /proc/<pid>/stat. The pattern skips to the last ")",
--- because the process name in parentheses can contain any character.
+-- because the process name in parentheses can contain any character. For example, "812 (nginx) S 800 ..." gives "S" and "800".
 local function read_process_stat(open, pid)
     local file = open("/proc/" .. pid .. "/stat", "r")
     if not file then

@@ -22,12 +22,15 @@ local byte, floor, max, min = string.byte, math.floor, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
-local POINTS = 8
+-- Values for the parameter ignore_slow_start. During slow start, a new peer gets only a growing fraction of its keys.
+local RESPECT_SLOW_START, IGNORE_SLOW_START = false, true
+
+local BASE_POINTS = 8 -- the number of points of each peer if all weights are equal
 local PROBES = 16
-local RING_SIZE = 4294967296
+local RING_SIZE = 4294967296 -- 2^32
 -- The heaviest peer has at most this many times the points of an ordinary one.
 local MAX_UNITS = 32
--- The maximum number of points on the ring. It is exceeded only if that is needed to give each peer POINTS points.
+-- The maximum number of points on the ring. It is exceeded only if that is needed to give each peer BASE_POINTS points.
 local MAX_POINTS = 131072
 -- Hash constants: 2^32 divided by the golden ratio, and the two multipliers of MurmurHash3's finalizer.
 local GOLDEN, MIX_1, MIX_2 = 0x9E3779B9, 0x85EBCA6B, 0xC2B2AE35
@@ -35,10 +38,12 @@ local FNV_START, FNV_PRIME = 0x811C9DC5, 0x01000193
 
 --- Return the low 32 bits of a product. It multiplies in two halves, because a Lua number has only 53 bits of precision.
 local function multiply(a, b)
-    return tobit(band(a, 0xFFFF) * b + band(rshift(a, 16) * b, 0xFFFF) * 65536)
+    local low_product = band(a, 0xFFFF) * b
+    local high_product = band(rshift(a, 16) * b, 0xFFFF) -- higher bits would not fit into the result
+    return tobit(low_product + high_product * 65536)
 end
 
---- Each bit of a number changes each bit of the result (the finalizer of MurmurHash3).
+--- Scramble a 32-bit number, so that each of its bits affects each bit of the result (the finalizer of MurmurHash3).
 local function mix(h)
     h = multiply(bxor(h, rshift(h, 16)), MIX_1)
     h = multiply(bxor(h, rshift(h, 13)), MIX_2)
@@ -59,7 +64,7 @@ local function fnv(s)
     return h
 end
 
-local function greatest_divisor(a, b)
+local function greatest_common_divisor(a, b)
     while b > 0 do
         a, b = b, a % b
     end
@@ -72,20 +77,20 @@ local function point_counter(peers)
     local equal = true
     for i = 1, #peers do
         local weight = peers[i].weight
-        divisor = greatest_divisor(weight, divisor)
+        divisor = greatest_common_divisor(weight, divisor)
         largest = max(largest, weight)
         sum = sum + weight
         equal = equal and weight == peers[1].weight
     end
     if equal then
-        return function() return POINTS end
+        return function() return BASE_POINTS end
     end
-    local limit = max(MAX_POINTS, POINTS * #peers)
-    -- `unit` is the weight that earns POINTS points. It is the weights' greatest common divisor, unless that would give the heaviest
-    -- peer more than MAX_UNITS units, or the ring more than `limit` points.
-    local unit = max(divisor, largest / MAX_UNITS, sum * POINTS / limit)
+    local limit = max(MAX_POINTS, BASE_POINTS * #peers)
+    -- `unit` is the weight that earns BASE_POINTS points. It is the weights' greatest common divisor, unless that would give the heaviest
+    -- peer more than MAX_UNITS units, or the ring more than `limit` points. For example, the weights 10 and 30 give 8 and 24 points.
+    local unit = max(divisor, largest / MAX_UNITS, sum * BASE_POINTS / limit)
     return function(peer)
-        return max(1, floor(peer.weight / unit * POINTS + 0.5))
+        return max(1, floor(peer.weight / unit * BASE_POINTS + 0.5))
     end
 end
 
@@ -108,8 +113,8 @@ local function has_same_peers(self, previous)
     return true
 end
 
---- Finish sorting the points with an insertion sort. This is fast, because they are already ordered by slot,
--- and a slot has about one point.
+--- Finish sorting the points with an insertion sort. This is fast, because they are already ordered by slot (one of the equal
+-- sections into which build_ring divides the ring), and a slot has about one point.
 local function sort_slots(self)
     local points, owners, peers = self.points, self.owners, self.peers
     for i = 1, self.count - 1 do
@@ -129,6 +134,7 @@ end
 
 --- Build the ring with a bucket sort. self.points holds the sorted positions, and self.owners the index of each point's peer.
 -- For fast lookups, the ring is divided into equal slots, and self.starts holds the index of each slot's first point.
+-- These three are C arrays, whose indexes start at 0. The list of peers is a Lua table, and starts at 1.
 local function build_ring(self, hash)
     local peers = self.peers
     local points_of = self.ketama and ketama_points or point_counter(peers)
@@ -199,15 +205,16 @@ end
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
         peers = peers, hash = hash, ketama = as_ketama or false, sticky = sticky or false,
-        -- Copies for has_same_peers(), because a later push changes the peer tables in place.
+        -- Copies for has_same_peers(), because a later configuration update changes the peer tables in place.
         weights = {}, pods = {},
         seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
-        -- Each lookup is a new round. ranked() excludes peer i by setting chosen[i] = round, so no lookup needs to clear the table.
-        chosen = {}, round = 0,
+        -- Each lookup is a new round. ranked() excludes peer i by setting excluded_in_round[i] = round,
+        -- so no lookup needs to clear the table.
+        excluded_in_round = {}, round = 0,
     }, mt)
     for i = 1, #peers do
         self.weights[i] = peers[i].weight
-        self.chosen[i] = 0
+        self.excluded_in_round[i] = 0
         self.pods[i] = peers[i].pod
     end
     if has_same_peers(self, previous) then
@@ -245,7 +252,7 @@ local function probes(self, key_hash)
     return ring_position(first), ring_position(step), PROBES
 end
 
-local function forward(position, step)
+local function advance_on_ring(position, step)
     local next_position = position + step
     return next_position < RING_SIZE and next_position or next_position - RING_SIZE
 end
@@ -261,13 +268,13 @@ local function closest_peer(self, key_hash)
         if d < min_distance then
             best, min_distance = i, d
         end
-        position = forward(position, step)
+        position = advance_on_ring(position, step)
     end
     return self.owners[best]
 end
 
 --- Report whether a peer may receive a key. A peer in slow start receives only the fraction peer.share of its keys.
--- self.chosen excludes the peers that the current call of ranked() has already passed over.
+-- self.excluded_in_round excludes the peers that the current call of ranked() has already passed over.
 local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
     -- A peer is eligible if this request has not tried it and it is not blocked, for example by an ejection. A resumable peer may be
@@ -276,7 +283,7 @@ local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
     if not available and self.sticky then
         available = resumable(peer, ctx.tried)
     end
-    if self.chosen[peer_index] == self.round or not available then
+    if self.excluded_in_round[peer_index] == self.round or not available then
         return false
     end
     local share = peer.share
@@ -310,18 +317,19 @@ local function closest_admitted_peer(self, key_hash, ctx, ignore_slow_start)
         if d < min_distance then
             best, min_distance = i, d
         end
-        position = forward(position, step)
+        position = advance_on_ring(position, step)
     end
     return best and owners[best]
 end
 
 local function choose_peer(self, key_hash, ctx)
     local peer_index = closest_peer(self, key_hash)
-    if is_admitted(self, peer_index, key_hash, ctx, false) then
+    if is_admitted(self, peer_index, key_hash, ctx, RESPECT_SLOW_START) then
         return peer_index
     end
     -- If slow start rules out every available peer, ignore it rather than fail the request.
-    return closest_admitted_peer(self, key_hash, ctx, false) or closest_admitted_peer(self, key_hash, ctx, true)
+    return closest_admitted_peer(self, key_hash, ctx, RESPECT_SLOW_START)
+        or closest_admitted_peer(self, key_hash, ctx, IGNORE_SLOW_START)
 end
 
 --- The peer that a key belongs to, even if it is unavailable.
@@ -333,7 +341,9 @@ end
 
 --- The peer that gets a key: its owner or, while the owner is unavailable, the next closest peer.
 -- @tparam string key
--- @tparam table ctx tried: set of addresses or nil; any: true to take blocked peers, too
+-- @tparam table ctx
+--   tried  the set of addresses that this request has tried already, or nil
+--   any    true if blocked peers may be chosen too
 -- @treturn table|nil peer; nil when no peer is available
 function _M:winner(key, ctx)
     self.round = self.round + 1
@@ -356,7 +366,7 @@ function _M:ranked(key, ctx, rank)
             break
         end
         last = peer_index
-        self.chosen[peer_index] = self.round
+        self.excluded_in_round[peer_index] = self.round
     end
     return last and self.peers[last]
 end

@@ -10,6 +10,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// When an edit makes an object such as an Ingress invalid, headgate keeps serving its last good version. Kubernetes no longer has that
+// version, so this file carries it across a restart (in a snapshot.Kept) and over to a new builder.
+//
+// A reader translates the objects of one kind into claims: the hosts and paths that an object asks headgate to serve. A Version is the
+// claim of one revision of an object. For each object, the Stage remembers the last good version, and the last one with valid regexes.
+
 // exportVersions converts versions of objects into their storable form. The reader of each kind adds its own objects, sorted by key,
 // and any other state that it needs after a restart.
 func (st *Stage) exportVersions(list []*versions.Version) snapshot.Kept {
@@ -42,7 +48,7 @@ func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 func (st *Stage) PersistentState() snapshot.Kept {
 	var earlier []*versions.Version
 	for e := range st.Inputs.ServingLastGood {
-		id := e.Parsed.ID()
+		id := e.Parsed.ID() // e.Parsed is the current version. It need not be stored, because it is read again after the restart.
 		// Without a last good version, store the last version with valid regexes. It is needed to keep their paths blocked.
 		if v := cmp.Or(st.lastGood[id], st.lastRegexes[id]); v != nil && v != e.Parsed {
 			earlier = append(earlier, v)
@@ -51,7 +57,7 @@ func (st *Stage) PersistentState() snapshot.Kept {
 	return st.exportVersions(earlier)
 }
 
-// Restore takes back what Kept returned before a restart.
+// Restore loads the state that PersistentState returned before a restart.
 func (st *Stage) Restore(kept snapshot.Kept) {
 	for _, v := range st.restoreVersions(kept) {
 		st.rememberRegexes(v)
@@ -74,7 +80,7 @@ func (st *Stage) Inherit(from *Stage) {
 	for _, v := range reread(from.lastRegexes) {
 		st.lastRegexes[v.ID()] = v
 	}
-	// The Gateway API reader, the only Reporter, has state of its own to take over.
+	// The Gateway API reader, the only reader that implements claim.Reporter, has state of its own to take over.
 	for kind, reader := range st.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {
 			reporter.Inherit(from.readers[kind])
