@@ -4,14 +4,17 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
-	"strings"
 )
 
 // ACMEDNS is the acme.dns section of headgate.yaml. It configures the dns-01 challenge, in which headgate proves to a certificate
 // authority (CA) that it controls a name by writing a TXT record. RFC2136, CloudflareTokenFile, AcmeSh and Hook are alternative DNS
 // providers, of which at most one may be set.
 //
-// The comments and tags of the fields are published as the configuration reference. The type Key explains the tags.
+// The comments and tags of the fields are published as the configuration reference. The less obvious tags are:
+//   - change: what must be restarted for a new value to take effect.
+//   - show: "plain" marks a value that is no secret, and so is not redacted.
+//   - path: the value is a path of this kind, which `headgate backup` needs to know.
+//   - perHost: the value may differ between the edge hosts.
 type ACMEDNS struct {
 	// Names at or below these are checked by dns-01, whatever acme.challenge says.
 	Domains []string `mapstructure:"domains" values:"list of domains" example:"[internal.example.com]" change:"restart" show:"plain"`
@@ -64,8 +67,12 @@ type RFC2136 struct {
 // validateACMEDNS requires exactly one DNS provider if any setting needs the dns-01 challenge, and at most one otherwise. It also adds
 // the default port to resolvers that have none.
 func (checker *checker) validateACMEDNS(a ACME) {
-	providerSettings := []string{a.DNS.RFC2136.Server, a.DNS.CloudflareTokenFile, a.DNS.AcmeSh.Provider, a.DNS.Hook}
-	providerCount := len(slices.DeleteFunc(providerSettings, func(s string) bool { return s == "" }))
+	providerCount := 0
+	for _, setting := range []string{a.DNS.RFC2136.Server, a.DNS.CloudflareTokenFile, a.DNS.AcmeSh.Provider, a.DNS.Hook} {
+		if setting != "" {
+			providerCount++
+		}
+	}
 	const advice = "write one of acme.dns.rfc2136.server, acme.dns.cloudflareTokenFile, acme.dns.acmeSh.provider and acme.dns.hook"
 	switch {
 	case providerCount > 1:
@@ -106,7 +113,8 @@ func (checker *checker) validateRFC2136(server RFC2136) {
 	if server.KeyName == "" || server.KeyFile == "" {
 		checker.fail("acme.dns.rfc2136.server", "updates must be signed: write acme.dns.rfc2136.keyName and acme.dns.rfc2136.keyFile")
 	}
-	if bits, ok := strings.CutPrefix(server.Algorithm, "hmac-sha"); !ok || !slices.Contains([]string{"1", "224", "256", "384", "512"}, bits) {
+	algorithms := []string{"hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"}
+	if !slices.Contains(algorithms, server.Algorithm) {
 		checker.fail("acme.dns.rfc2136.algorithm", "%q is not known: write hmac-sha256, or the same with 1, 224, 384 or 512", server.Algorithm)
 	}
 }

@@ -37,12 +37,15 @@ type measurements struct {
 	reloads  uint64
 }
 
+// measure counts the requests that fail during rolling updates of a Deployment behind headgate.
+// The stage s owns the benchmark's temporary directory and child processes.
 func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return measurements{}, fmt.Errorf("find the program itself: %w", err)
 	}
-	// The test cluster runs this program for every pod whose image has the prefix.
+	// The test cluster runs pods as local processes. For each pod whose image has the prefix, it starts this very program, which then
+	// acts as the backend.
 	c, err := cluster.Start(ctx, s, cluster.Config{
 		Binary: opts.testcluster, Flags: []string{"--pods", "--image", imagePrefix + "*=" + self},
 	})
@@ -80,7 +83,8 @@ func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gat
 	results := measurements{}
 	for results.Requests < opts.requests && err == nil {
 		results.rollouts++
-		err = rollOut(ctx, c, opts, results.rollouts+1)
+		imageVersion := results.rollouts + 1 // The Deployment was created with version 1.
+		err = rollOut(ctx, c, opts, imageVersion)
 		results.Add(generator.Cut()) // the statistics since the previous call
 	}
 	results.Add(generator.Stop())

@@ -17,16 +17,15 @@ var ErrLayout = errors.New("layout")
 // administrator or from detection, never from Kubernetes objects. Render rejects a path that is relative, or that has a control
 // character or one of "'\;{}$`.
 type Layout struct {
-	// HTTP2Directive and HTTP3 are features of nginx (nginxproc.Features): http2 is a directive instead of a parameter of listen,
-	// and QUIC listeners exist. Without HTTP3, Listener.HTTP3 is ignored.
+	// HTTP2Directive is set if this nginx enables HTTP/2 with the directive "http2 on", instead of with a parameter of "listen".
 	HTTP2Directive bool `json:"HTTP2Directive"`
-	HTTP3          bool `json:"HTTP3"`
+	// HTTP3 is set if this nginx supports QUIC. Otherwise, a listener's request for HTTP/3 is ignored.
+	HTTP3 bool `json:"HTTP3"`
 	// NoThreads is set if nginx does not know thread_pool.
 	NoThreads bool `json:"NoThreads"`
 	// NginxVersion exists only for the `headgate diff` command of the first release, which needs it. Render does not read it.
 	NginxVersion string `json:"NginxVersion"`
-	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty). ndk is moved
-	// before lua, which needs it.
+	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty).
 	Modules []string `json:"Modules"`
 	// ModSecurity is the path of that module, and CoreRules lists its rule files. They are loaded only if a route needs them.
 	ModSecurity string `json:"ModSecurity"`
@@ -38,8 +37,8 @@ type Layout struct {
 	Group string `json:"Group"`
 	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.
 	Daemon bool `json:"Daemon"`
-	// ExplicitRetries is true if the administrator has set upstreams.nextUpstream to its default, "error timeout". Gateway API routes
-	// then repeat a request after a read timeout, as Ingresses do.
+	// ExplicitRetries is true if the administrator has written upstreams.nextUpstream as "error timeout" explicitly, although that is
+	// also its default. Gateway API routes then repeat a request after a read timeout, as Ingresses do.
 	ExplicitRetries bool `json:"ExplicitRetries,omitzero"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int `json:"OpenFiles"`
@@ -84,9 +83,10 @@ type Layout struct {
 	// KeepIdentities and KeepFastCGI hold the settings that KeepProfiles reference. The model's entries take precedence.
 	KeepIdentities []*model.Identity `json:"KeepIdentities"`
 	KeepFastCGI    []*model.FastCGI  `json:"KeepFastCGI"`
-	// TLSDir is the folder of Config.Files. A profile with a TLS identity is refused without one.
+	// TLSDir is the directory for the certificates and other files that nginx.conf references. Without it, a profile that has TLS
+	// settings for its backend (an identity) is refused.
 	TLSDir string `json:"TLSDir"`
-	// Includes are copied into TLSDir.
+	// Includes are files with the administrator's own nginx directives. They are copied into TLSDir.
 	Includes []Include `json:"Includes,omitempty"`
 	// KeepLogPhase writes the log phase even if the model does not need it, because the running configuration has it
 	// (Config.LogPhase).
@@ -129,15 +129,16 @@ const (
 	unavailableTLSSocket   = "unavail-tls.sock"
 )
 
-// Limits of the settings. minStateBytes is a size that lua_shared_dict accepts and that fits an empty state.
 const (
+	// minStateBytes and maxStateBytes limit the size of the shared dict that holds the routes. The minimum fits an empty configuration.
 	minStateBytes = 1 << 20
 	maxStateBytes = 1 << 40
-	// maxSocketBytes is sun_path without its final zero.
+	// maxSocketBytes is the longest path of a unix socket on Linux: the size of sun_path without its final zero.
 	maxSocketBytes = 107
 )
 
 // conf is the input of the renderer: a validated Layout, and the parts of the model that affect nginx.conf.
+// The types path and name hold strings that have been validated, so that they cannot break out of a directive.
 type conf struct {
 	settings       model.Settings
 	listeners      []model.Listener
@@ -145,11 +146,11 @@ type conf struct {
 	defaultProfile profile   // the settings of "location /"
 	hostTLS        hostTLS   // hosts with their own TLS settings
 	http           *model.HTTPSettings
-	includes       map[Context][]path
+	includes       map[Context][]path // by level of nginx.conf, such as "server"
 	includeFiles   []File
 
-	includesSetChunkSize    bool // see Include.SetsChunkSize
-	includesSetStreamBuffer bool // see Include.SetsStreamBuffer
+	includesSetChunkSize    bool // an include sets http2_chunk_size, which replaces headgate's default
+	includesSetStreamBuffer bool // an include sets http3_stream_buffer_size, which replaces headgate's default
 
 	// Most of the remaining fields are the validated forms of the Layout fields with similar names.
 	modules                                      []path
@@ -160,7 +161,9 @@ type conf struct {
 	controlSocket, unavailableSocket             path
 	unavailableHTTP2Socket, unavailableTLSSocket path
 	explainHTTPSocket, explainHTTPSSocket        path // accept the simulated requests of `headgate explain`
-	explainedSocket, retrySocket, callsSocket    path
+	explainedSocket                              path // the stand-in backend for those simulated requests
+	retrySocket                                  path // serves a self-test of how this nginx retries requests
+	callsSocket                                  path // proxies the outgoing requests of Lua filters
 	errorLog, accessLog, stateLog                path
 	errorQueue                                   path
 	luaDir, tlsDir                               path
@@ -185,10 +188,8 @@ type conf struct {
 func (l Layout) check(m *model.Model) (conf, error) {
 	c := conf{
 		daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, hasHTTP2Directive: l.HTTP2Directive,
-		noThreads: l.NoThreads,
+		noThreads: l.NoThreads, explicitRetries: l.ExplicitRetries, caPaths: l.CAPaths,
 	}
-	c.explicitRetries = l.ExplicitRetries
-	c.caPaths = l.CAPaths
 	var errs []error
 	setPath := func(field, value string, to *path) {
 		p, err := parsePath(value)
@@ -197,7 +198,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 		}
 		*to = p
 	}
-	setOptionalPath := func(field, value string, to *path) bool {
+	setOptionalPath := func(field, value string, to *path) (isSet bool) {
 		if value != "" {
 			setPath(field, value, to)
 		}
@@ -208,6 +209,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	setPath("TempDir", l.TempDir, &c.tempDir)
 	setPath("LuaDir", l.LuaDir, &c.luaDir)
 	setPath("ControlSocket", l.ControlSocket, &c.controlSocket)
+	// The paths of the other sockets derive from ControlSocket, so their errors name that field.
 	setSocket := func(fileName string, to *path) {
 		setPath("ControlSocket", filepath.Join(filepath.Dir(l.ControlSocket), fileName), to)
 	}

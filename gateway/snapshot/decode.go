@@ -9,7 +9,8 @@ import (
 	kjson "sigs.k8s.io/json"
 )
 
-// FieldPaths lists paths such as "spec.listeners[0].filters", one on each line. It is a string so that Meta stays comparable.
+// FieldPaths lists paths such as "spec.listeners[0].filters", one on each line. It is a string instead of a slice, so that an
+// object's metadata (Meta), which contains it, can be compared with ==.
 type FieldPaths string
 
 // List returns the paths.
@@ -40,7 +41,8 @@ func DecodeStrictly(raw []byte, into any) (wrongFields []error, err error) {
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
 		return nil, err
 	}
-	// The unknown fields may be the sessionPersistence of Gateway API 1.7. If so, they get their 1.6 names, and decoding is repeated.
+	// The Go types follow Gateway API 1.6, and version 1.7 has renamed fields of sessionPersistence. If the object uses the new names,
+	// change them to the old names, and decode again.
 	if !renameSessionFields(object) {
 		return wrongFields, nil
 	}
@@ -124,6 +126,7 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 }
 
 // hasNoFilters reports whether the value of a `filters` field is empty. Helm charts write such values, for example {} or {requests: []}.
+// The value is either a list of filters, or a map from a phase, such as "requests", to a list.
 func hasNoFilters(value any) bool {
 	isEmptyList := func(value any) bool {
 		if value == nil {
@@ -144,7 +147,8 @@ func hasNoFilters(value any) bool {
 	return true
 }
 
-// removeFields deletes the selected fields at any depth of a decoded JSON value.
+// removeFields deletes the selected fields at any depth of a decoded JSON value. path is the position of that value, such as
+// "spec.rules[0]", and is "" for the root.
 func removeFields(value any, path string, selected func(path string, value any) bool) {
 	switch value := value.(type) {
 	case []any:

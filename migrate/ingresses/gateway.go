@@ -18,10 +18,14 @@ import (
 func (h *host) label() string { return gateways.Label(string(h.name)) }
 
 // convert turns the parsed Ingresses (claims) into a Gateway, routes and policies, using migrate/framework.
+// That framework normally migrates other gateway products, such as Traefik: it calls the product's Convert function, which adds routes
+// to a Conversion, and then generates the Gateway API manifests. The manifests end up in t.Objects. The messages for the user end up in
+// t.Closed (rules that fail closed), t.Lost (behavior that is not carried over) and t.Notes.
 func (t *translation) convert(claims []*claim.Claim) {
 	// Present this converter to the framework as if it were a gateway product.
 	products := []framework.Product{{
-		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix}, ReadsSourceRanges: true,
+		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix},
+		ReadsSourceRanges: true, // The framework must not handle loadBalancerSourceRanges itself.
 		Convert: func(c *framework.Conversion) {
 			t.out = c
 			hosts := t.collectHosts(claims)
@@ -34,15 +38,19 @@ func (t *translation) convert(claims []*claim.Claim) {
 	in := framework.NewInput(products)
 	for _, c := range claims {
 		manifest := framework.Map{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": framework.Map{"name": c.Meta.Name}}
-		in.Add(framework.NewObject("", manifest, c.Meta.Namespace))
+		const noOrigin = "" // The object comes from no file.
+		in.Add(framework.NewObject(noOrigin, manifest, c.Meta.Namespace))
 	}
-	// TakeOver leaves the routes visible to external-dns. This command writes no configuration file.
+	// This command does not write headgate.yaml, so it refuses every setting that the framework asks for.
+	refuseSetting := func(string, string, ...string) bool { return false }
 	result := framework.Convert(in, products, framework.Options{
-		Gateway: t.Gateway, GatewayClass: t.GatewayClass, TakeOver: true, Set: func(string, string, ...string) bool { return false },
+		Gateway: t.Gateway, GatewayClass: t.GatewayClass, Set: refuseSetting,
+		TakeOver: true, // Otherwise the framework would hide the new routes from external-dns.
 	})
 	for _, m := range result.Manifests {
 		if m.Kind != "GatewayClass" { // --gateway-class names one that exists
-			t.Objects = append(t.Objects, Object{m.APIVersion, m.Kind, Metadata{m.Namespace, m.Name, m.Annotations}, m.Body["spec"]})
+			metadata := Metadata{Namespace: m.Namespace, Name: m.Name, Annotations: m.Annotations}
+			t.Objects = append(t.Objects, Object{APIVersion: m.APIVersion, Kind: m.Kind, Metadata: metadata, Spec: m.Body["spec"]})
 		}
 	}
 	t.listFindings(result)
@@ -58,8 +66,9 @@ func (t *translation) source(c *claim.Claim) *framework.Object {
 // closedField is the parent of the fields that closeRule makes up.
 const closedField = "closedRules"
 
-// closeRule returns a made-up input field with a finding. A rule that lists it in From fails closed. A real field cannot be used,
-// because some rules have none in the Ingress, such as the rule for a server-alias.
+// closeRule prepares a rule to fail closed. The framework closes a rule if one of the input fields in its list Rule.From is closed.
+// Some rules come from no field of the Ingress, such as the rule for a server-alias. So closeRule invents a field, such as
+// "closedRules.rule1", closes it with the given reason, and returns it for the caller to add to Rule.From.
 func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
 	t.closedRules++
 	field := t.source(c).Key(closedField).Key("rule" + strconv.Itoa(t.closedRules))

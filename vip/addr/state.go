@@ -62,6 +62,7 @@ func (l ledger) owns(actual kernelAddress) bool {
 }
 
 // checkNotForeign returns an error that wraps ErrForeign if another program has already added the IP of target to its interface.
+// target is an address that is about to be added, and existing holds the addresses that the kernel has now.
 func (l ledger) checkNotForeign(target resolvedAddress, existing inventory) error {
 	for _, actual := range existing.byIP[target.IP] {
 		if actual.index == target.index && !l.owns(actual) {

@@ -24,21 +24,31 @@ import (
 // The flow table is keyed by that hash, because nft 1.0.6 can load neither a key with two IPv6 addresses nor a key from the header
 // inside an ICMP error.
 //
-// A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. These parts set the
-// hash: flowHash from the client's address and port, and clientHash from the address alone, for session affinity.
-// p.sender() says that the client is the packet's source. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP packet.
+// Each port has these maps:
+//   - flowsMap, the flow table, maps a hash to a node's number. The rules fill it as packets pass.
+//   - pinsMap has the same form. It holds the assignments that the gateway hosts share with each other.
+//   - nodesMap maps a node's number to its address.
+//
+// A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. Parts pass values to
+// each other in the registers regFirst and regSpare. These parts occur often:
+//   - flowHash sets the hash from the client's address and port. clientHash uses the address alone, for session affinity.
+//     Their argument p.sender() says that the client is the packet's source.
+//   - syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) matches any other TCP packet.
+
 const (
 	// directMap is the verdict map from a service port to its chain "known".
 	directMap = "direct"
-	// These are the idle timeouts in the flow table, for open TCP connections, for opening or closing ones, and for UDP. openTimeout is
-	// longer than TCP's default keepalive time.
-	openTimeout, briefTimeout, udpTimeout = 3 * time.Hour, dsr.BriefTimeout, 2 * time.Minute
+	// These are the idle timeouts in the flow table.
+	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
+	briefTimeout = dsr.BriefTimeout // for a TCP connection that is opening or closing
+	udpTimeout   = 2 * time.Minute
 	// directHops caps the hop limit, because a node that does not serve the address sends the packet back. The number is even, so that
 	// this host finally drops the looping packet. The node would instead send an ICMP error, which aborts the client's handshake.
 	directHops = 16
 	// These priorities label a duplicate on its way out. The kernel sets the DF flag in every duplicate, so mayFragmentPriority records
 	// that the original did not have that flag.
-	duplicatePriority, mayFragmentPriority = 0x68680000, 0x68680001
+	duplicatePriority   = 0x68680000
+	mayFragmentPriority = 0x68680001
 )
 
 // directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list. A client's packet enters
@@ -89,8 +99,8 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 	return sets
 }
 
-// eraseDirect removes the DSR chains of a port, if it has any. The caller must have removed all jumps to them, except for those that
-// writeDirectHooks has written.
+// eraseDirect removes the DSR chains of a port, if it has any. The caller must have removed all jumps to them, except for the jumps
+// from the base chains, which unhookDirect removes here.
 func (t *table) eraseDirect(k forward.Key) {
 	if !slices.Contains(t.services[k].sets, serviceObjectName(k, flowsMap)) {
 		return
@@ -126,7 +136,7 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	for _, n := range p.Direct.Nodes {
 		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
 	}
-	for i, node := range slots {
+	for i, node := range slots { // The rules number the slots from firstSlot on.
 		filled = append(filled, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: nativeEndian(marks[node.Addr()])})
 	}
 	p.conn.FlushSet(p.set(p.ready))
@@ -141,12 +151,18 @@ func (p directPort) nodeBySlot(c clientFields) part {
 	return append(p.slotHash(p.Service, c, p.slotCount), lookupNode(p.slots)...)
 }
 
+// loadHash loads the packet's hash into regFirst.
+func loadHash() part { return meta(expr.MetaKeyPRIORITY, regFirst) }
+
+// loadNodeNumber loads the number of the node that has been chosen for the packet.
+func loadNodeNumber(register uint32) part { return meta(expr.MetaKeyMARK, register) }
+
 // lookupNode matches if the named map has the packet's hash, and stores the resulting node in the packet mark.
 func lookupNode(name string) part {
-	return setMeta(expr.MetaKeyMARK, lookupInMap(meta(expr.MetaKeyPRIORITY, regFirst), name, regFirst))
+	return setMeta(expr.MetaKeyMARK, lookupInMap(loadHash(), name, regFirst))
 }
 
-func (p directPort) isReady() part { return inSet(meta(expr.MetaKeyMARK, regFirst), p.ready) }
+func (p directPort) isReady() part { return inSet(loadNodeNumber(regFirst), p.ready) }
 
 // recordFlow adds the flow to the flow table, or updates its timeout. It never changes the node of an existing entry. If the table is
 // full, the rest of the rule is skipped.
@@ -165,12 +181,12 @@ func (p directPort) changeFlowTable(d *expr.Dynset) part {
 	d.SetName = p.objectName(flowsMap)
 	d.SrcRegKey = regFirst
 	d.SrcRegData = regSpare
-	return slices.Concat(meta(expr.MetaKeyPRIORITY, regFirst), meta(expr.MetaKeyMARK, regSpare), part{d})
+	return slices.Concat(loadHash(), loadNodeNumber(regSpare), part{d})
 }
 
 // changeClosingSet adds the flow to the set of connections that have seen a FIN or a reset, or deletes it from that set.
 func (p directPort) changeClosingSet(operation uint32, timeout time.Duration) part {
-	return append(meta(expr.MetaKeyPRIORITY, regFirst), &expr.Dynset{
+	return append(loadHash(), &expr.Dynset{
 		SrcRegKey: regFirst, SetName: p.objectName("closing"), Operation: operation, Timeout: timeout,
 	})
 }
@@ -180,23 +196,23 @@ func (p directPort) writeSend() {
 	addRule := p.newChain("hand_over")
 	// Drop a packet whose hop limit is used up, and cap the limit of all others.
 	hops := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}}
-	addRule(compare(hops, expr.CmpOpLte, 2), drop())
-	addRule(compare(hops, expr.CmpOpGt, directHops), constant(directHops),
-		part{
-			&expr.Payload{
-				OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1,
-			},
-		})
+	storeHops := part{&expr.Payload{
+		OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1,
+	}}
+	const tooFewHops = 2
+	addRule(compare(hops, expr.CmpOpLte, tooFewHops), drop())
+	addRule(compare(hops, expr.CmpOpGt, directHops), constant(directHops), storeHops)
 	// Label the packet for the output hook, and note whether an IPv4 packet lacks the DF flag.
 	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
-	if p.unspecified.Is4() {
+	if p.unspecified.Is4() { // This is the IPv4 table.
 		const dontFragment = 0x40
 		flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2}}
-		addRule(compare(masked(flags, []byte{dontFragment, 0}, []byte{0, 0}), expr.CmpOpEq, 0, 0),
-			setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
+		zeros := []byte{0, 0}
+		lacksDF := compare(masked(flags, []byte{dontFragment, 0}, zeros), expr.CmpOpEq, zeros...)
+		addRule(lacksDF, setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
 	}
 	// Send the duplicate to the node's address, and drop the original.
-	addRule(lookupInMap(meta(expr.MetaKeyMARK, regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
+	addRule(lookupInMap(loadNodeNumber(regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
 	addRule(drop())
 
 	addRule = p.newChain("send")
@@ -210,8 +226,10 @@ func (p directPort) writeSend() {
 	if p.Transport == model.TCP {
 		// A closing connection and a new one get only the brief timeout. Their entry is created with the long timeout, and only then
 		// shortened, because nft cannot load a saved entry whose remaining time exceeds its initial timeout.
-		addRule(tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0), p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
-		addRule(inSet(meta(expr.MetaKeyPRIORITY, regFirst), p.objectName("closing")), p.recordFlow(openTimeout), p.recordFlow(briefTimeout),
+		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
+		isClosing := inSet(loadHash(), p.objectName("closing"))
+		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
+		addRule(isClosing, p.recordFlow(openTimeout), p.recordFlow(briefTimeout),
 			p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
 		addRule(syn(expr.CmpOpEq), p.recordFlow(openTimeout), p.recordFlow(briefTimeout), handOver)
 	}
@@ -229,6 +247,7 @@ func (p directPort) idleTimeout() time.Duration {
 // flagsOffset is the position of the flags and the fragment offset in the IPv4 header.
 const flagsOffset = 6
 
+// hopLimitOffset returns the position of the TTL in the IPv4 header, or of the hop limit in the IPv6 header.
 func (f family) hopLimitOffset() uint32 {
 	if f.unspecified.Is4() {
 		return 8
@@ -253,7 +272,7 @@ func (p directPort) writeKnown() {
 // writeUnknown writes the chain that picks a node. It tries the flow table, then the pins (flows that the gateway hosts have tied to a
 // node), and then the hash. The chain returns for clients on this host, and for connections that began with NAT.
 func (p directPort) writeUnknown() {
-	const confirmed = 1 << 3 // IPS_CONFIRMED
+	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
 	send := goTo(p.objectName("send"))
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}

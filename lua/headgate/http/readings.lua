@@ -16,18 +16,21 @@ pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
 local DOT = byte(".")
 -- Clients control the path, so these limits bound the work per request.
-local MAX_READINGS, MAX_TOTAL_BYTES, MAX_NAME_LENGTH = 256, 128 * 1024, 253
+local MAX_READINGS = 256
+local MAX_TOTAL_BYTES = 128 * 1024
+local MAX_NAME_LENGTH = 253
 
 --- Return a function that percent-decodes only the characters that match a Lua character class. Control characters stay encoded.
 -- A backend treats them as part of a segment, but "." and "$" in a route's regex would treat a line feed as the end of the path.
 local function percent_decoder(class)
-    local decoded = {}
+    local decoded = {} -- maps two hex digits to their character, such as "2F" to "/"; gsub leaves all other escapes unchanged
     for code = 32, 255 do
         if find(char(code), class) then
             local high, low = match(format("%02X", code), "(.)(.)")
             -- Accept every combination of upper and lower case in the two digits.
             for _, digits in ipairs({ high .. low, lower(high) .. low, high .. lower(low) }) do
-                decoded[digits], decoded[lower(digits)] = char(code), char(code)
+                decoded[digits] = char(code)
+                decoded[lower(digits)] = char(code)
             end
         end
     end
@@ -43,7 +46,7 @@ local function truncate_at(pattern)
     return function(path) return sub(path, 1, (find(path, pattern) or 0) - 1) end
 end
 
---- Resolve "." and ".." as RFC 3986 section 5.2.4 does.
+--- Return a function that resolves "." and ".." as RFC 3986 section 5.2.4 does.
 -- @tparam string ending is appended if the last segment was "." or ".."; either "/" or ""
 local function dot_segment_resolver(ending)
     return function(path)
@@ -63,7 +66,8 @@ local function dot_segment_resolver(ending)
 end
 
 local decode = percent_decoder(".") -- the class "." matches every character
--- Decodes characters that are not delimiters and that clients normally encode, such as the space. Raw readings skip this step.
+-- Decodes the harmless escapes: characters that clients normally encode and that cannot change a path's structure, such as the space.
+-- The class excludes the unreserved characters (letters, digits and ._~-) and the delimiters / \ ; ? # %.
 local decode_text = percent_decoder("[^%w._~/\\;?#%%-]")
 
 -- Each step is { trigger, normalization }. The normalization runs only if the path contains the trigger.
@@ -82,9 +86,9 @@ local STEPS = {
     { ";", truncate_at(";") }, -- Fastify
     { "#", truncate_at("#") },
     { "?", truncate_at("?") }, -- after a proxy that decodes
-    { "%00", truncate_at("%%00") },
-    { "%0", truncate_at("%%0[aA]") }, -- "$" and "(.*)" of a regex
-    { "%0", truncate_at("%%0[dD]") },
+    { "%00", truncate_at("%%00") }, -- C strings end at a zero byte
+    { "%0", truncate_at("%%0[aA]") }, -- a regex whose "$" or "(.*)" stops at a line feed
+    { "%0", truncate_at("%%0[dD]") }, -- the same for a carriage return
 }
 
 --- List the readings of a request target.
@@ -115,7 +119,7 @@ function _M.of_path(target, raw)
     return readings
 end
 
---- Report whether a path has a harmless escape such as "%20", so that its raw readings differ from its normal readings.
+--- Report whether a path has a harmless escape such as "%20", so that the argument `raw` of of_path() makes a difference.
 function _M.has_text_escapes(path)
     return decode_text(path) ~= path
 end
@@ -124,17 +128,20 @@ end
 -- backend might do. Any delimiter that a backend may recognize ends the segment.
 function _M.has_parent_segment(path)
     local decoded = decode(decode(path)) .. "/"
+    -- Look for a slash or backslash, then "..", and then one of / \ ; ? # % or a control character.
     return find(decoded, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
 end
 
 --- Report whether a hostname has only one reading. This runs for every request to a wildcard host, so it avoids Lua patterns.
 function _M.is_plain_name(name)
-    return ffi.C.strcspn(name, "@\\?#%,;") == #name and byte(name, -1) ~= DOT
+    -- strcspn returns the number of bytes before the first of these delimiters.
+    local has_no_delimiter = ffi.C.strcspn(name, "@\\?#%,;") == #name
+    return has_no_delimiter and byte(name, -1) ~= DOT
 end
 
 --- List the other readings of a hostname. nginx accepts names that are invalid in a URL, such as "a@b.example".
 -- @tparam string name $host
--- @treturn table|nil names; nil if it is too long
+-- @treturn table|nil names; nil if the hostname is too long
 -- @treturn string|nil the part from the first "\", "?" or "#". A backend that joins Host and target reads it as part of the target.
 function _M.of_name(name)
     local names = {}

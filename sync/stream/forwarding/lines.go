@@ -30,6 +30,12 @@ const (
 // line is one entry in the JSON Lines format of requests, responses and the stored file. The format is not a single JSON value,
 // because the VIP process runs with real-time priority and must pause regularly. writeLines and readLines call yield for that after
 // each line.
+//
+// A line describes one service, one virtual IP address, or the BGP configuration. For example, this message replaces an address:
+//
+//	{"address":"192.0.2.20","remove":true}
+//	{"address":"192.0.2.21","interface":"eth0"}
+//	{"end":true}
 type line struct {
 	Service   *forward.Service `json:"service,omitempty"`
 	Address   netip.Addr       `json:"address,omitzero"`
@@ -78,7 +84,7 @@ func diffLines(from, to forward.Desired) []line {
 // applyLines returns a copy of base with the lines applied.
 func applyLines(base forward.Desired, lines []line) forward.Desired {
 	d := forward.Desired{Services: map[forward.Key]*forward.Service{}, Addresses: map[netip.Addr]string{}}
-	if !base.Empty() {
+	if !base.Empty() { // An empty base may have nil maps, whose clones could not be written to.
 		d = forward.Desired{Services: maps.Clone(base.Services), Addresses: maps.Clone(base.Addresses)}
 	}
 	d.Peering = base.Peering
