@@ -27,6 +27,7 @@ const allTraffic = config.MaxClusterWeight
 // and green, green=10 leaves 90% to blue. A standby cluster gets traffic only for failover.
 // Unless the shift is forced, every host first checks that no Service would lose all its endpoints.
 func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
+	// The Record holds the shares, and is replicated to all hosts. Update lets the callback edit a copy, and discards it after an error.
 	err := m.Update(ctx, func(r *Record) error {
 		if err := shift.applyTo(r, m.state.Load().clusters); err != nil {
 			return api.Errorf(http.StatusBadRequest, "%v", err)
@@ -140,7 +141,9 @@ func (s Shift) divide(before Shares) (Shares, error) {
 		return nil, fmt.Errorf("the remaining %d%% cannot be divided among %s: leave 1%% for each, or write %s=0",
 			rest, strings.Join(others, ", "), others[0])
 	}
-	for i, name := range others { // the last cluster also gets the rounding remainder
+	// Each cluster takes its proportion of the percentage that is still unassigned, so the last cluster gets the rounding remainder.
+	// For example, 50% for three clusters of equal weight gives 16, 17 and 17.
+	for i, name := range others {
 		part := rest * int(before[name].Weight) / weightOfOthers
 		if rest > 0 {
 			clustersLeft := len(others) - 1 - i
@@ -163,7 +166,7 @@ func (m *Manager) unknownNamespace(shift Shift) string {
 	if shift.Namespace == "" || shift.Reset {
 		return ""
 	}
-	lastSync := m.lastSync.Load()
+	lastSync := m.lastSync.Load() // the daemon's latest build of the routes; nil before the first
 	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
 	if lastSync == nil || lastSync.Result.Backends.ContainsFunc(inNamespace) {
 		return ""
@@ -209,7 +212,7 @@ func (m *Manager) whyPartnersCannotApply(ctx context.Context, r Record) string {
 	defer cancel()
 	call := group.NewCall[response](m.channel, request{Record: r, Proposal: true}) // a proposal is only checked, and not stored
 	results, err := group.CallAll(ctx, m.channel, call)
-	if err != nil {
+	if err != nil { // The hosts cannot be listed, so report the error for the group as a whole.
 		results = []group.Result[response]{{Host: wholeGroup, Err: err}}
 	}
 	for _, result := range results {

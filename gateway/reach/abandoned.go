@@ -10,6 +10,10 @@ import (
 // A pod that leaves its Service keeps its open connections, so that it can finish its work. If its node is dead, nobody ever closes
 // them. This file finds such "abandoned" endpoints, and the VIP process (headgate's privileged network process) then resets their
 // connections. An endpoint is abandoned only if the cluster has removed it and this host's probes of its node fail.
+//
+// The Planner decides how this host reaches the pods of each node. p.in is the input of the current planning run, and p.abandoned maps
+// each abandoned address to the time at which its entry expires.
+
 const (
 	// deadBeforeReset is how long a node must be unreachable, so that connections survive a short network fault.
 	deadBeforeReset = 10 * time.Second
@@ -37,7 +41,7 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 	if len(n.removals) >= maxPerNode {
 		n.removals = n.removals[1:] // forget the oldest removal
 	}
-	n.removals = append(n.removals, removedEndpoint{e.Address, settings.NodePort, p.in.Now})
+	n.removals = append(n.removals, removedEndpoint{address: e.Address, nodePort: settings.NodePort, at: p.in.Now})
 }
 
 // findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
@@ -114,6 +118,6 @@ func (n *node) nodePortFor(endpoint netip.AddrPort, port uint16) netip.AddrPort 
 	if port == 0 {
 		return netip.AddrPort{}
 	}
-	nodeIP := n.sites[familyOf(endpoint.Addr())].address
+	nodeIP := n.sites[familyOf(endpoint.Addr())].address // sites has one entry per IP family
 	return netip.AddrPortFrom(nodeIP, port)
 }

@@ -34,7 +34,7 @@ func (a *access) converts(annotation string) bool { return slices.Contains(a.con
 // would.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
-	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control. Its rules fail closed.
+	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (Withheld). Its rules fail closed.
 	if c.Invalid != "" || c.Withheld != "" {
 		return a
 	}
@@ -44,12 +44,14 @@ func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 		a.readBasicAuth(c, paths[0])
 		a.readLimits(paths[0])
 	}
+	// Copy the Ingress, and remove the converted annotations. For example, "auth-type" removes nginx.ingress.kubernetes.io/auth-type.
 	rest := *in
 	rest.Annotations = maps.Clone(in.Annotations)
 	maps.DeleteFunc(rest.Annotations, func(fullName, _ string) bool {
 		withoutPrefix := fullName[strings.IndexByte(fullName, '/')+1:]
 		return a.converts(withoutPrefix)
 	})
+	// Run the daemon's Ingress reader on a snapshot that has only this copy. The callback receives the parsed result.
 	alone := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{&rest}}
 	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.withoutConverted = read })
 	return a
@@ -119,7 +121,8 @@ func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	}
 	// The Secret must have one htpasswd file under the default key "auth". Map means one entry for each user instead.
 	hasStandardLayout := !password.Map && password.Key == ""
-	inSameNamespace := password.Secret.In(c.Meta.Namespace).Namespace == c.Meta.Namespace
+	secretKey := password.Secret.In(c.Meta.Namespace) // a reference without a namespace gets the namespace of the Ingress
+	inSameNamespace := secretKey.Namespace == c.Meta.Namespace
 	if !hasStandardLayout || !inSameNamespace {
 		return
 	}

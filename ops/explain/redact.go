@@ -12,15 +12,18 @@ import (
 func (e *explainer) redactURL(text string) string {
 	userURL := string(e.input.scheme) + "://" + e.input.hostHeader + e.input.target
 	decoded := unescapeIfValid(userURL)
+	// probeResult says how the proxy has handled a simulated request for the user's URL.
 	if r := e.probeResult.Router; r != nil {
 		decoded += " " + r.Path // a rewrite takes its capture groups from this normalised path
 	}
-	return redact.Hider(func(value string) string {
+	// A Hider returns the text to show in place of a possibly secret value. Its method URL applies it to each such value in a URL.
+	hideUnknownValue := redact.Hider(func(value string) string {
 		if strings.Contains(userURL, value) || strings.Contains(decoded, unescapeIfValid(value)) {
 			return value
 		}
-		return redact.Mark
-	}).URL(text)
+		return redact.Mark // "[redacted]"
+	})
+	return hideUnknownValue.URL(text)
 }
 
 // unescapeIfValid percent-decodes text, and returns it unchanged if the encoding is invalid.
@@ -37,6 +40,7 @@ func (e *explainer) redactConditions(conditions string) string {
 	if !strings.Contains(conditions, "~") {
 		return conditions
 	}
+	// Format the conditions again from the daemon's copy of the route, with their secrets hidden. Without that copy, hide the whole text.
 	if route := e.modelRoute(); route != nil {
 		return redact.Hider(redact.Blank).Conditions(route.Match.When).String()
 	}

@@ -23,6 +23,9 @@ const (
 )
 
 // syncRoutes sends the UPDATE messages that turn the routes already announced in this session into the desired routes.
+//
+// A session is one connection to a router, the peer. The speaker manages all peers of this host. Its snapshot has the addresses to
+// announce, and the "plan": the BGP configuration that says which peer gets which prefixes, and with which attributes.
 func (s *session) syncRoutes() error {
 	p := s.peer
 	desired, _ := p.speaker.snapshot()
@@ -66,11 +69,12 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 		hasSeparatePeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(other bgpconfig.Peer) bool {
 			return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
 		})
+		// peerPath.source is the local address of the session.
 		switch {
 		case len(routes) == before: // nothing was dropped
 		case !slices.Contains(s.offeredFamilies(), family): // the family is turned off for this peer
 		case hasSeparatePeer && bgpconfig.FamilyOf(s.peerPath.source) != family: // the family has its own session
-		case slices.Contains(s.families, family): // negotiated, so the next hop is what is missing
+		case slices.Contains(s.families, family): // the router accepts the family, so only a next hop can be missing
 			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
 				family, s.peerPath.source, family)
 		default:
@@ -121,6 +125,7 @@ func (s *session) announcements(routes, alreadySent map[netip.Prefix]bgpconfig.A
 				prefixList = nil
 			}
 			slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
+			// An UPDATE has three parts: withdrawn prefixes, path attributes, and announced prefixes.
 			messages = append(messages, packet.NewBGPUpdateMessage(nil, attributes, prefixList))
 		}
 	}
@@ -178,7 +183,7 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 	var large []*packet.LargeCommunity
 	for _, c := range a.Communities[:min(len(a.Communities), maxCommunities)] {
 		switch n := c.Numbers(); len(n) {
-		case 2: // a standard community, such as 65000:100
+		case 2: // a standard community, such as 65000:100, packs two 16-bit numbers into 32 bits
 			standard = append(standard, n[0]<<16|n[1])
 		case 3: // a large community, such as 65000:1:100
 			large = append(large, packet.NewLargeCommunity(n[0], n[1], n[2]))

@@ -10,7 +10,7 @@ import (
 )
 
 // readLegacy reads the base chains of the iptables-legacy table "filter" from the output of iptables-legacy-save. It first checks that
-// the table exists, because running that command would create it.
+// the table exists, because running that command would create it. family is "ip" or "ip6".
 func readLegacy(ctx context.Context, family string) (Chains, error) {
 	// Ignore the error: the file is missing unless the kernel module is loaded.
 	names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
@@ -35,8 +35,9 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 		case words[0] == "-A": // a rule, such as "-A INPUT -p tcp --dport 80 -j DROP"
 			chains.recordRule(t, words[1], parseLegacyRule(words[2:]))
 		case strings.HasPrefix(words[0], ":"): // a chain and its policy, such as ":INPUT DROP [0:0]"
-			t.detectProgram(words[0][1:])
-			chains.recordRule(t, words[0][1:], rule{drops: words[1] == "DROP"}) // a policy acts like a rule without conditions
+			chainName, policy := strings.TrimPrefix(words[0], ":"), words[1]
+			t.detectProgram(chainName)                                     // chain names reveal which firewall tool manages the table
+			chains.recordRule(t, chainName, rule{drops: policy == "DROP"}) // a policy acts like a rule without conditions
 		}
 	}
 	return chains, nil
@@ -44,13 +45,14 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 
 // parseLegacyRule summarizes a rule from its arguments after the chain name. A rule that starts with -j has no conditions.
 func parseLegacyRule(words []string) rule {
+	paddedRule := " " + strings.Join(words, " ") + " "
 	// hasAny reports whether the rule contains one of the phrases as whole words.
-	hasAny := func(parts ...string) bool {
-		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(" "+strings.Join(words, " ")+" ", " "+part+" ") })
+	hasAny := func(phrases ...string) bool {
+		return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(paddedRule, " "+phrase+" ") })
 	}
 	return rule{
 		drops: hasAny("-j DROP", "-j REJECT"), accepts: hasAny("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
 		matchesPorts: hasAny("--dport", "--dports"), matchesAddresses: hasAny("-s", "-d", "--match-set"),
-		matchesServices: hasAny(iptablesMarkMatch()),
+		matchesServices: hasAny(iptablesMarkMatch()), // the rule tests the connection mark of headgate's TCP and UDP services
 	}
 }

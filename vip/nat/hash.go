@@ -9,11 +9,15 @@ import (
 	"headgate/vip/dsr"
 )
 
+// This file builds the fragments ("parts") of nftables rules that hash a client. A part is a list of expressions, and leaves its value in
+// the register regFirst for the next part. A family holds the differences between IPv4 and IPv6, such as the length of an address.
+
 // clientFields holds the nftables expressions that load a client's address and port from a packet. If port is nil, only the address is
 // hashed.
 type clientFields struct{ address, port part }
 
-// sender returns the fields for a packet that the client has sent.
+// sender returns the fields for a packet that the client has sent. The port is loaded directly after the address, so that one hash
+// covers both.
 func (f family) sender() clientFields {
 	return clientFields{f.loadIP(source, regFirst), loadPort(source, f.regAfterAddress())}
 }
@@ -23,6 +27,7 @@ func setMeta(key expr.MetaKey, value part) part {
 	return slices.Concat(value, part{&expr.Meta{Key: key, Register: regFirst, SourceRegister: true}})
 }
 
+// constant loads fixed bytes into regFirst.
 func constant(value ...byte) part { return part{&expr.Immediate{Register: regFirst, Data: value}} }
 
 // hash returns the expressions that compute a hash of the client in the range [offset, offset+modulus), and store it in the packet's
@@ -39,11 +44,15 @@ func (f family) hash(c clientFields, modulus, offset uint32) part {
 }
 
 // flowHash identifies a flow by a 31-bit hash of the client's address and port. dsr.ClientBit is 1<<31.
-func (f family) flowHash(c clientFields) part { return f.hash(c, dsr.ClientBit, 0) }
+func (f family) flowHash(c clientFields) part {
+	const modulus, offset = dsr.ClientBit, 0
+	return f.hash(c, modulus, offset)
+}
 
 // clientHash identifies a client for session affinity by its address. Its top bit is set, so it never equals a flowHash.
 func (f family) clientHash(c clientFields) part {
-	return f.hash(clientFields{address: c.address}, dsr.ClientBit, dsr.ClientBit)
+	const modulus, offset = dsr.ClientBit, dsr.ClientBit
+	return f.hash(clientFields{address: c.address}, modulus, offset)
 }
 
 // slotHash selects one of a service's slots, the hash buckets that map to its backends. With session affinity it ignores the port, so

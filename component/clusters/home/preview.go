@@ -28,10 +28,10 @@ const (
 
 // preview describes what would happen if another Kubernetes cluster became the home, the cluster that defines the gateway's routes.
 type preview struct {
-	report   diffreport.Report
-	result   *compose.Result
-	losses   []Loss    // what would stop working
-	handover *handover // the IP addresses and cookie keys that the new home's objects would inherit
+	report   diffreport.Report // the differences from the current configuration
+	result   *compose.Result   // the proxy configuration that was built from the new home's objects
+	losses   []Loss            // what would stop working
+	handover *handover         // the IP addresses and cookie keys that the new home's objects would inherit
 }
 
 // preview reads a cluster with a temporary watch, and builds the proxy's configuration as if that cluster were the home. Some Secrets
@@ -59,7 +59,7 @@ func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error
 			return nil, err
 		}
 		countBefore := len(secrets) + len(configMaps)
-		_, settingsConfigMaps := configmap.Inputs(*c, objects)
+		_, settingsConfigMaps := configmap.Inputs(*c, objects) // the ConfigMaps with ingress-nginx settings
 		secrets = union(secrets, p.result.PeerSecrets, p.result.CertificateSecrets)
 		configMaps = union(configMaps, p.result.ConfigMaps, settingsConfigMaps)
 		if len(secrets)+len(configMaps) == countBefore {
@@ -109,17 +109,20 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	}
 	p := &preview{}
 	loop := k.host.LoopStatus()
-	current := gatewayState{loop.Objects, loop.Result}
+	current := gatewayState{objects: loop.Objects, result: loop.Result}
 	if current.result == nil || current.objects == nil {
 		// The present home has never been read. The file of last good state at least has the assigned addresses, so compare with those. The
 		// error is ignored, because the daemon reports damage elsewhere.
 		kept, _ := lastgood.Read(k.host.Paths.LastGood)
-		current = gatewayState{&snapshot.Snapshot{}, &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
+		current = gatewayState{objects: &snapshot.Snapshot{}, result: &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
 		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
 			"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
 	}
 	webhook, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
-	p.handover = k.layer.current.Load().next(current, objects, webhook)
+	// k.layer applies the handover from the last change of the home. Derive the new handover from it, because the current home still
+	// needs its entries until the change has succeeded.
+	activeHandover := k.layer.current.Load()
+	p.handover = activeHandover.next(current, objects, webhook)
 	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)
@@ -144,6 +147,7 @@ func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
 	if table == nil || oldHome == newHome {
 		return table
 	}
+	// A qualifier is the cluster's name in front of a node's name, or "" for the home.
 	requalify := func(qualifier string) string {
 		switch qualifier {
 		case "":
@@ -161,7 +165,7 @@ func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
 	out.Nodes = renameKeys(table.Nodes, rename)
 	out.PodNetworks = renameKeys(table.PodNetworks, requalify)
 	out.Spares = nil
-	for _, node := range table.Spares {
+	for _, node := range table.Spares { // the nodes whose NodePorts serve as a fallback
 		out.Spares = append(out.Spares, rename(node))
 	}
 	return &out

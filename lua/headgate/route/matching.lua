@@ -8,6 +8,7 @@
 --   root           the position of the first rule for the prefix "/"
 --   same_path      maps the position of such a first rule to the positions of the other rules for that path
 --   regex          a list of { pattern, position }
+--   paths.exact    maps a path that a filter serves itself to the position of its route
 --
 -- A rule's `holds` function, if any, tests its other conditions, such as headers. A host is "broken" if it exists but could not be
 -- loaded. `stamp` identifies the version of the configuration. A path may be a span of nginx's memory instead of a Lua string,
@@ -107,6 +108,7 @@ local function next_wider_host(self, host)
 end
 
 --- Among the rules with the same path as the rule at `position`, return the position of the first whose conditions hold.
+-- Return nil if there is no such rule, or if `position` is nil.
 local function first_matching(self, host, position)
     local holds = position and host[position].holds
     if not holds or holds(self) then
@@ -214,7 +216,8 @@ local function find_filter_path_rule(host, path)
     return position and { type = "exact", path = path, route = host[position] }
 end
 
---- Return the position of the winning rule within one host, or nil.
+--- Return the position of the winning rule within one host, or nil. An exact match wins at once. Otherwise the longest prefix wins,
+-- unless a matching regex has a lower position.
 local function best_position(self, host, path)
     local position = host.exact and first_matching(self, host, look_up(host.exact, path))
     if not position then
@@ -245,9 +248,12 @@ end
 
 --- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as "/pay".
 -- rule.delegated_paths lists these paths. The other namespaces' rules for them go first, even on a less specific hostname.
+-- For example, the namespace shop has "/" on a.example.com, and the namespace payments has "/pay" on *.example.com. If "/pay" is
+-- delegated, a request for a.example.com/pay goes to payments.
 -- @treturn table|nil the rule that overrides `rule`
 local function delegated_rule(self, host, path, rule)
     local wider_host, broken = next_wider_host(self, host)
+    -- Look for a delegated path only if a less specific host exists, even a broken one.
     local prefix = (wider_host or broken) and find_matching_prefix(rule.delegated_paths, path)
     while prefix and wider_host do
         local position = best_position(self, wider_host, path)
@@ -317,7 +323,9 @@ end
 
 --- Find the route for the current request.
 -- @tparam table host a result of host()
--- @return the route, or nil; nil, because there are no captures; and an error message if matching has failed
+-- @treturn table|nil the route
+-- @treturn nil the regex captures, which Gateway API routes never have
+-- @treturn string|nil an error message if matching has failed
 function _M:match(host, path)
     -- Fast path: host.single_route is set if every request of the host goes to that one route.
     if host.single_route then

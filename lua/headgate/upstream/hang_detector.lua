@@ -18,7 +18,7 @@ local PAUSED = require("headgate.upstream.ejections").PAUSED
 local base = require "headgate.upstream.runtime"
 local probe = require "headgate.upstream.probe"
 
-local key_of = base.key_of
+local key_of = base.key_of -- key_of(runtime, peer) identifies a peer in the shared dict
 
 local _M = {}
 local mt = { __index = _M }
@@ -39,6 +39,8 @@ local KEEP_SESSIONS_SECONDS = 30
 local VERDICT_SECONDS = 5
 -- Checks that run at the same time in one worker. Each takes a timer and a few connections.
 local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
+-- A timer starts no further check once it has run for this long.
+local TIMER_BUDGET_SECONDS = 1
 
 --- Create the hang detector of a worker.
 -- @tparam table deps
@@ -60,6 +62,7 @@ end
 --   targets  for each of them, the protocol and Host of its probe (probe.target)
 --   hung     the same for the peers that were found to hang, which are checked again and again
 --   running  the number of timers that are checking this upstream
+-- start_checks() adds started_at, the time at which the last of these timers was started.
 local function work_of(self, runtime)
     local work = self.upstreams[runtime]
     if not work then
@@ -162,6 +165,7 @@ local function probe_suspect(self, runtime, peer, target)
     local result
     self.ngx.thread.spawn(function()
         result = send_within_limits(self, runtime, peer, target)
+        -- A timeout is not signalled, so that the check goes through all stages, as if the probe were still waiting.
         if result ~= "timeout" then
             probe_done:post(1)
         end
@@ -245,9 +249,9 @@ local function check_suspect(self, runtime, work, peer, target)
 end
 
 --- A timer that checks suspects of one upstream. It ends after a check that took long, so that an
--- upstream with many hung peers cannot keep the timers from the other upstreams.
+-- upstream with many hung peers cannot keep the timers from the other upstreams. The unused first argument is nginx's `premature`.
 local function run_checks(_, self, runtime, work)
-    local deadline = self.peers.now() + 1
+    local deadline = self.peers.now() + TIMER_BUDGET_SECONDS
     while #work.queue > 0 and self.peers.now() < deadline and not self.ngx.worker.exiting() do
         local peer = table.remove(work.queue, 1)
         local ok, err = pcall(check_suspect, self, runtime, work, peer, work.targets[peer])

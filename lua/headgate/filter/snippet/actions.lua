@@ -15,7 +15,7 @@
 --   stop               a rewrite's flag: "last" or "break"
 --   name, escape       the variable that a `set` assigns, and whether the value is percent-encoded first
 --
--- r:answer(status, reason) ends the request with the default page for a status, and r:respond() ends it with a given body. Both return
+-- r:answer(status, reason) ends the request with the route's error page, and r:respond() ends it with a given body. Both return
 -- true. r:note(text) adds a line to the output of `headgate explain`.
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"

@@ -22,7 +22,8 @@ function _M.begin(r, program, has_trusted_proxies)
 
     local function add(header, value, is_credential)
         local name = header_variable(header) -- "x-api-key" becomes "http_x_api_key"
-        -- The client certificate filter sets the ssl-client-* headers itself, so ignore the client's values.
+        -- The client certificate filter sets the ssl-client-* headers itself, so ignore the client's values. route.steps holds the
+        -- route's filters by name.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
         if not program.kept[name] or replaced then
             return
@@ -31,14 +32,18 @@ function _M.begin(r, program, has_trusted_proxies)
         claimed.secret = claimed.secret or is_credential
         -- A value may be forged if only the gateway may set the header (it has an identity_setter), or if only trusted proxies may.
         local only_for_proxies = has_trusted_proxies and not is_credential
-        claimed.doubted = claimed.doubted or credentials.identity_setter(r.route, header) ~= nil or only_for_proxies
+        if not claimed.doubted then
+            local only_for_gateway = credentials.identity_setter(r.route, header) ~= nil
+            claimed.doubted = only_for_gateway or only_for_proxies
+        end
     end
 
     for header, value in pairs(r.removed or EMPTY) do
-        add(header, value, false)
+        add(header, value, false) -- not a credential
     end
     for header in pairs(r.withheld or EMPTY) do
-        add(header, credentials.withheld(r, header), true)
+        local value = credentials.withheld(r, header)
+        add(header, value, true) -- a credential
     end
     if next(claimed.values) then
         -- Copy the ordinary variables too, so that the second set is complete.
