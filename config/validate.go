@@ -109,7 +109,8 @@ func validate(c *Config) []*FieldError {
 	return v.errs
 }
 
-// validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum".
+// validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum". It uses reflection: the field's value
+// and the limits low and high are reflect.Values, and the limits are the zero Value if the field has no range.
 func (checker *checker) validateRangesAndEnums(c *Config) {
 	for _, k := range declaredKeys() {
 		value := k.fieldIn(c)
@@ -292,7 +293,7 @@ func addDNSPort(servers []netip.AddrPort) {
 
 func (checker *checker) validateLossGuard(g *LossGuard) {
 	const year = 8760 * time.Hour
-	if g.MaxAge != 0 {
+	if g.MaxAge != 0 { // 0 means no limit.
 		requireInRange(checker, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
 	}
 }

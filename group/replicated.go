@@ -106,8 +106,9 @@ func (r *Replicated[T]) HasSynced() bool { return r.synced.Load() }
 // SyncProtocol describes the messages with which hosts compare a replicated value. Each value has its own messages, which must stay
 // compatible with older releases.
 type SyncProtocol[T, Response any] struct {
+	// Channel lists the other live hosts, and carries the messages to them.
 	Channel Channel
-	// Announce tells another host which version this host has.
+	// Announce is a function that tells one other host which version this host has, and returns that host's response.
 	Announce Call[Response]
 	// AnnounceTimeout limits the time for listing the hosts and for Announce. It does not apply to Fetch.
 	AnnounceTimeout time.Duration
@@ -117,7 +118,8 @@ type SyncProtocol[T, Response any] struct {
 }
 
 // Sync compares a replicated value with all other live hosts, and adopts the newest copy. It adopts each copy on arrival, without waiting
-// for hosts that do not respond. The results and the error are as for CallAll.
+// for hosts that do not respond. It calls the hosts in parallel, and returns one Result with the response or error of each.
+// Sync itself only fails if the hosts cannot be listed.
 func Sync[T, Response any](ctx context.Context, value *Replicated[T], protocol SyncProtocol[T, Response]) ([]Result[Response], error) {
 	announceCtx, cancel := context.WithTimeout(ctx, protocol.AnnounceTimeout)
 	defer cancel()

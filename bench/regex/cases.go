@@ -17,13 +17,18 @@ type regexCase struct {
 
 func (c regexCase) host() string { return strings.ReplaceAll(c.key, "_", "-") + ".test" }
 
+// cases returns two realistic ("harmless") cases for comparison, followed by patterns that backtrack heavily. The request paths look
+// like "/aaa…a-0b". The patterns can split the run of "a" in many ways, and each attempt fails at the "-" before the digit.
 func cases() []regexCase {
 	// The paths end in a digit and "b", because PCRE fails immediately if a character that the pattern requires is absent.
-	long, short := "/"+strings.Repeat("a", 8000)+"-0b", "/"+strings.Repeat("a", 250)+"-0b"
+	long := "/" + strings.Repeat("a", 8000) + "-0b"
+	short := "/" + strings.Repeat("a", 250) + "-0b"
 	var manyPatterns, words []string
 	for i := range 200 {
-		manyPatterns = append(manyPatterns, fmt.Sprintf("/a*?a*?[a-z]*[0-9]b{%d}", i+1))
-		words = append(words, fmt.Sprintf("%cbot%d", 'a'+i%26, i), fmt.Sprintf("%cspider%d", 'a'+i%26, i))
+		manyPatterns = append(manyPatterns, fmt.Sprintf("/a*?a*?[a-z]*[0-9]b{%d}", i+1)) // The count makes each pattern unique.
+		// The words imitate a deny-list of crawlers: abot0, aspider0, bbot1, and so on.
+		letter := 'a' + i%26
+		words = append(words, fmt.Sprintf("%cbot%d", letter, i), fmt.Sprintf("%cspider%d", letter, i))
 	}
 	return []regexCase{
 		{key: "harmless_path", requestPath: long, pathRegexes: []string{"/(.*)/(.*)[.]png"}},
@@ -42,7 +47,9 @@ func cases() []regexCase {
 // manifests returns one Ingress for each case, with their IngressClass and Service.
 func manifests() string {
 	var b strings.Builder
-	b.WriteString(product.Class("headgate") + product.Service{Name: "web"}.At(fmt.Sprint(cluster.EndpointIP(0), ":", cluster.BackendPort)))
+	b.WriteString(product.Class("headgate"))
+	endpoint := fmt.Sprint(cluster.EndpointIP(0), ":", cluster.BackendPort)
+	b.WriteString(product.Service{Name: "web"}.At(endpoint)) // the YAML of a Service with this one endpoint
 	for _, c := range cases() {
 		annotation := `use-regex: "true"`
 		if c.condition != "" {

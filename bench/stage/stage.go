@@ -87,7 +87,7 @@ func (s *Stage) StartWithPriority(
 	}
 	defer func() { _ = log.Close() }()
 	// Canceling ctx must not kill the process, because Close stops the processes in a defined order.
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), argv[0], argv[1:]...) // argv is the benchmark's own
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	// Setsid keeps Ctrl-C away from the child. It also makes comparisons fair: the kernel divides CPU time by session (autogroup), and
 	// headgate's nginx has its own session. A proxy in the benchmark's session would get less time and work in larger batches.
@@ -95,7 +95,7 @@ func (s *Stage) StartWithPriority(
 	// Pdeathsig is SIGTERM, because an nginx master cannot stop its workers after SIGKILL. The signal is tied to the calling thread,
 	// which Go normally keeps until the program exits.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
-	// Keep standard input open, because testcluster exits when it is closed.
+	// Keep standard input open, because the program testcluster, which some benchmarks start, exits when it is closed.
 	if _, err := cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
@@ -198,7 +198,8 @@ func (p *Process) stop() error {
 	case <-time.After(exitTimeout):
 		err = fmt.Errorf("%s did not end within %s and was killed", p.name, exitTimeout)
 	}
-	for _, pid := range append(detached, -p.PID()) {
+	processGroup := -p.PID() // For kill(2), a negative PID means the whole process group.
+	for _, pid := range append(detached, processGroup) {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // Usually, they have all exited by now.
 	}
 	<-p.done

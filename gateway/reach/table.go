@@ -20,6 +20,9 @@ const (
 func (s State) rank() int { return slices.Index([]State{Down, Pending, Up}, s) }
 
 // Table says which pods and NodePorts this host can reach. It is immutable. With the zero value, all endpoints count as reachable.
+//
+// The gateway host is outside the cluster, so it finds out by probing. For example, if the pods in 10.244.1.0/24 are Down, but the
+// NodePorts of their node are Up, requests for these pods can go through a NodePort instead.
 type Table struct {
 	// Nodes has the state of each node by name. An unchanged state keeps its pointer from one Table to the next.
 	Nodes map[string]*NodeState `json:"nodes,omitempty"`
@@ -29,7 +32,8 @@ type Table struct {
 	AllProbesFail bool `json:"blocked,omitempty"`
 	// Routed lists the destinations of the host's existing routes, except for the pod CIDRs of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
-	// PodNetworks has the pod network of each cluster by name, where "" is the home cluster. It is empty if there is only one cluster.
+	// PodNetworks has the pod network of each cluster by name, where "" is the home cluster, which provides the routes.
+	// It is empty if there is only one cluster.
 	PodNetworks map[string]PodNetwork `json:"podNetworks,omitempty"`
 }
 
@@ -40,13 +44,14 @@ type NodeState struct {
 	AvoidNodePort bool `json:"avoid,omitempty"`
 	// Rejects is set if the node rejects connections to its pods, as some CNIs do for a NetworkPolicy.
 	Rejects bool `json:"rejects,omitempty"`
-	// JoinedLater is set if the node's cluster was added after another cluster. Its pod IPs are used only inside its known pod CIDRs.
+	// JoinedLater is set if the node's cluster was added after another cluster. The two may have the same pod IPs, so a pod of this
+	// node is used only if its IP is in one of the node's known pod CIDRs.
 	JoinedLater bool `json:"later,omitempty"`
 	// Unproven is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
 	Unproven bool `json:"unproven,omitempty"`
 	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
 	Pods []PrefixState `json:"pods,omitempty"`
-	// Addresses and NodePorts are by family, IPv4 first.
+	// Addresses are the node's IP addresses, and NodePorts says whether its NodePorts are reachable there. Index 0 is IPv4, and 1 is IPv6.
 	Addresses [families]netip.Addr `json:"addresses"`
 	NodePorts [families]State      `json:"nodePorts"`
 }
@@ -103,7 +108,8 @@ func (t *Table) equalExceptNodes(o *Table) bool {
 		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
 
-// Affects returns a function that reports whether the changes from old to t may change the load-balancing targets of a backend.
+// Affects returns a function that reports whether the changes from old to t may change the load-balancing targets of a backend,
+// which is one port of a Service with its endpoints.
 func (t *Table) Affects(old *Table) func(*Backend) bool {
 	if !maps.EqualFunc(t.PodNetworks, old.PodNetworks, PodNetwork.equal) {
 		return func(*Backend) bool { return true }

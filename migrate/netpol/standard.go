@@ -26,7 +26,7 @@ const (
 
 func (t tristate) and(other tristate) tristate { return min(t, other) }
 func (t tristate) or(other tristate) tristate  { return max(t, other) }
-func (t tristate) not() tristate               { return yes - t }
+func (t tristate) not() tristate               { return yes - t } // swaps yes and no, and keeps unknown
 
 func tristateOf(value bool) tristate { //nolint:revive // flag-parameter: this converts the value
 	if value {

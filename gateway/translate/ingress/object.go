@@ -29,6 +29,8 @@ func (object) Plural() string { return "Ingresses" }
 
 func (object) RulesField() string { return "spec.rules" }
 
+// PathFields returns the field paths for one path of the Ingress. at has the indexes of the rule and of the path in it. A "fallback"
+// position stands for spec.defaultBackend, which has no field "path".
 func (object) PathFields(at claim.Position) claim.PathFields {
 	whole := pathField(at)
 	backend := backendField(at)
@@ -44,6 +46,7 @@ func (object) TLSFields(index int) claim.TLSFields {
 	return claim.TLSFields{Whole: whole, Secret: whole + ".secretName"}
 }
 
+// Setting describes an annotation for error messages. name has no prefix, for example "rewrite-target".
 func (o object) Setting(name string) claim.Setting {
 	return claim.Setting{Name: name, Title: "annotation " + o.prefix + name, Field: annotations.Field(o.prefix + name)}
 }

@@ -1,5 +1,6 @@
 --- Expands templates such as "https://${host}${request_uri}" with the values of a request `r` (model.Template in Go).
 -- The variables have the same names and meanings as in ingress-nginx.
+-- r.get(name) reads an nginx variable, and r.phase.ngx is the usual `ngx` API.
 local withheld = require("headgate.pdk.credentials").withheld
 
 local concat, gmatch, huge = table.concat, string.gmatch, math.huge
@@ -31,7 +32,8 @@ local COMPUTED = {
     end,
 }
 
---- A policy may have removed the Authorization header to hide the password. The user name is not secret, so read it from the saved header.
+--- A policy may have removed the Authorization header to hide the password. The user name is not secret, so read it from the copy
+-- of the removed header, which withheld() returns.
 function COMPUTED.remote_user(r)
     local authorization = withheld(r, "authorization") or ""
     local encoded = authorization:match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
@@ -40,7 +42,7 @@ function COMPUTED.remote_user(r)
     return user or r.get("remote_user")
 end
 
--- route.made_by is {kind, namespace, name, service, port}.
+-- route.made_by names the route's Kubernetes object and backend, as the list {kind, namespace, name, service, port}.
 for name, index in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
     COMPUTED[name] = function(r) return r.route.made_by[index] end
 end
@@ -61,6 +63,7 @@ end
 --- Iterate over a template as pairs of a literal text and the name of the variable that follows it. For example, "a${host}b" yields
 -- ("a", "host") and ("b", "").
 local function parts_of(text)
+    -- The appended empty variable lets the same pattern match the text after the last real variable.
     return gmatch(text .. "${}", "([^$]*)%${([%w_]*)}")
 end
 
@@ -78,8 +81,9 @@ local function variable_writer(name, escape)
     return function(out, r) r.append(out, name, huge) end
 end
 
---- Like compile, but the text goes into a string.buffer, and nginx's variables do not become Lua
--- strings. Use it where values may be long: see upstream/call_head.lua.
+--- Compile a template into a function that appends the expanded text to a string.buffer. Unlike with compile(), nginx's variables do
+-- not become Lua strings. Use it for long values such as cookies: similar long strings collide in LuaJIT's string table.
+-- @tparam function|nil escape function(value, name), applied to the value of each variable
 -- @tparam table|nil verbatim the set of variables that escape is not applied to
 -- @treturn function function(buffer, r)
 function _M.writer(text, escape, verbatim)
@@ -89,8 +93,11 @@ function _M.writer(text, escape, verbatim)
             writers[#writers + 1] = function(out) out:put(literal) end
         end
         if name ~= "" then
-            local escaped = not (verbatim and verbatim[name])
-            writers[#writers + 1] = variable_writer(name, escaped and escape)
+            local escape_value = escape
+            if verbatim and verbatim[name] then
+                escape_value = nil
+            end
+            writers[#writers + 1] = variable_writer(name, escape_value)
         end
     end
     if #writers == 1 then

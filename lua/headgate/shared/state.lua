@@ -26,14 +26,14 @@ local UINT32_RANGE = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
 local HASH_DIGITS = 13
 local SWEPT_PER_YIELD = 250
--- peek() keeps objects with more entries than this.
+-- peek() keeps an object in the cache if its value has more list entries than this, such as a host with many routes.
 local LARGE_OBJECT = 16
 
 --- Create the cache of a worker.
 -- @tparam table deps
 --   dict      the shared dict with the pointers and bodies
 --   meta      the shared dict with the revision and the number of deletes
---   counters  see shared/counters.lua
+--   counters  the lock-free shared memory; stamp() and set_stamp() access the low 32 bits of the stamp
 --   decode    function(json) returns a value, or nil and an error
 --   report    tells the daemon this worker's revision and which objects are unusable (control/report.lua).
 --             report:failed(pointer, err) records the error of an object, and report:fine(pointer) clears it.
@@ -49,7 +49,7 @@ function _M.new(deps)
     }, mt)
 end
 
---- Open one kind of objects.
+--- Create the collection that caches one kind of objects.
 -- @tparam string kind "host", "upstream", …
 -- @tparam function build build(decoded, name, previous) gives the value that the worker keeps, or
 --   nil, err; previous is the value that it replaces, or nil
@@ -91,6 +91,7 @@ function _M:committed()
     return self.cached_revision
 end
 
+-- Return the stamp and the revision from the shared dict.
 local function read_stamp(meta)
     local revision = meta:get("revision") or 0
     return revision + (meta:get("deletes") or 0), revision
@@ -126,16 +127,16 @@ local WHITESPACE = { [0] = " ", "\t", "\n", "\r" }
 -- A buffer that has grown beyond this many bytes is freed after use.
 local MAX_RETAINED_BYTES = 65536
 
---- Read a body as a Lua string. When LuaJIT interns a long string, it hashes only some of the bytes, so the bodies of similar
--- hosts would collide (see span.lua). The last eight bytes are always hashed, and JSON may end in whitespace. This function
+--- Read a body as a Lua string. LuaJIT keeps all strings in a hash table, and hashes only some bytes of a long string. The bodies of
+-- similar hosts would collide and slow that table down. The last eight bytes are always hashed, and JSON may end in whitespace. This code
 -- therefore appends a counter, written in base 4 as eight whitespace characters.
 local function body_of(dict, hash)
     body_buffer:reset()
-    local found = dict_bytes.append(dict, "body/" .. hash, body_buffer)
+    local found = dict_bytes.append(dict, "body/" .. hash, body_buffer) -- copies the dict's value into the buffer
     if not found then
         return nil
     end
-    bodies_read = (bodies_read + 1) % 4 ^ 8
+    bodies_read = (bodies_read + 1) % 4 ^ 8 -- the counter must fit into eight base-4 digits
     for shift = 0, 14, 2 do
         local digit = bit.band(bit.rshift(bodies_read, shift), 3) -- the next two bits
         body_buffer:put(WHITESPACE[digit])
@@ -180,7 +181,7 @@ local function decode(self, body, name, previous)
 end
 
 --- Shorten a hash to a number, because 30,000 strings take 2 MiB in a worker. 52 bits are enough to
--- tell the versions of one object apart.
+-- tell the versions of one object apart. A hash that is not hexadecimal stays a string.
 local function shorten_hash(hash)
     return tonumber(sub(hash, 1, HASH_DIGITS), 16) or hash
 end
@@ -192,7 +193,7 @@ local function cache_value(self, name, value)
     if value then
         return value
     end
-    return nil, true
+    return nil, true -- the object exists, but is unusable
 end
 
 -- Drop a deleted object from the cache, but keep its last value for collection:last().
@@ -271,9 +272,9 @@ function collection:held(name, stamp)
     return self.stamp == stamp and self.fresh[name] or nil
 end
 
---- Get an object for background work, which must not fill a worker with objects that it does not
--- serve. Only large objects are kept: the sweep of the metrics asks for a host once for each of its
--- routes, and would decode a host of 1,000 routes 1,000 times.
+--- Like get(), but leave the object out of the cache unless it was cached already. This is for background work, which must not fill
+-- the worker's memory with objects that no request needs. Large objects are cached anyway: the cleanup of the metrics asks for a host
+-- once for each of its routes, and would otherwise decode a host with 1,000 routes 1,000 times.
 -- @tparam string name of an object whose value is a table
 -- @tparam number stamp as for get
 -- @treturn table|nil
@@ -300,7 +301,7 @@ function collection:last(name)
     return self.deleted[name]
 end
 
---- Read an object again, without keeping it.
+--- Decode an object straight from the shared dict, bypassing the cache and the build function.
 -- @tparam string name
 -- @treturn[1] table as it was pushed
 -- @treturn[2] nil when there is none that can be decoded
@@ -314,9 +315,9 @@ function collection:read(name)
     return type(decoded) == "table" and decoded or nil
 end
 
---- Drop objects that are no longer pushed. Changed ones stay until their next use, to pass on their
--- balancing state. Runs in a timer, and only after a delete: a scan of 50,000 objects makes 5 MiB
--- of garbage.
+--- Drop the objects that the daemon has deleted. A changed object stays until its next use, because its new version may inherit
+-- state from it, such as an upstream's load-balancing state. A timer calls this function. It scans the cache only after a delete,
+-- because a scan of 50,000 objects produces 5 MiB of garbage.
 -- @treturn boolean whether the cache was scanned
 function _M:sweep()
     self:refresh()
