@@ -39,7 +39,7 @@ type Request struct {
 }
 
 // Call sends a request for "/api/v1" + r.Path over the admin socket, and decodes the JSON body into response. If the daemon is too old
-// for that API, it tries r.Alias. The error of a failed request wraps ErrUnreachable or ErrRefused.
+// for that API, it tries the legacy path. The error of a failed request wraps ErrUnreachable or ErrRefused.
 func Call(ctx context.Context, runtimeDir string, r Request, response any) error {
 	path := r.Path
 	r.Path = api.Prefix + path
@@ -145,6 +145,7 @@ const errTooOld refusal = "the daemon cannot answer: it is of a version without 
 // explainUnreachable returns the likely reason why a connection to the socket at path failed, with advice.
 func explainUnreachable(err error, path string) string {
 	if errors.Is(err, fs.ErrNotExist) {
+		// A running daemon holds a lock file. If that is still held, only the socket file is gone.
 		if pid := socket.Holder(lockPath(path)); pid != "" {
 			return "PID " + pid + " runs, but somebody removed its admin socket: restart the daemon; traffic goes on meanwhile"
 		}

@@ -24,15 +24,16 @@ func (c hostCosts) total() cost { return c[len(c)-1] }
 // measurements holds the costs of both hosts: first with only an Ingress, and then with an additional TCP LoadBalancer Service.
 type measurements struct{ ingressOnly, withService []hostCosts }
 
+// measure starts headgate on two simulated hosts that share virtual IPs, and measures how much CPU they use without any traffic.
 func measure(ctx context.Context, _ *stage.Stage, opts options) (results measurements, err error) {
 	err = stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		lab := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
-		lab.NewPods(t, podNumber)
+		lab.NewPods(t, podNumber) // a single pod; podNumber is the last octet of its address
 		hosts := []*host{startHost(t, opts.headgate, lab.Hosts[0], idleWorkers), startHost(t, opts.headgate, lab.Hosts[1], idleWorkers)}
-		results.ingressOnly = opts.measureHosts(t, hosts, 1)
+		results.ingressOnly = opts.measureHosts(t, hosts, 1) // The hosts start with one virtual IP.
 		service := product.Service{Name: "database", Port: 5432, Spec: "type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer"}
 		for _, h := range hosts {
-			h.writeManifest(t, "database.yaml", service.At(podAddress()))
+			h.writeManifest(t, "database.yaml", service.At(podAddress())) // the Service, and an EndpointSlice with the pod
 		}
 		results.withService = opts.measureHosts(t, hosts, 2) // The Service gets a second virtual IP.
 	})
@@ -46,20 +47,22 @@ func (o options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostC
 		h.awaitVIPs(t, vipCount)
 	}
 	product.Must(t, stage.Wait(t.Context(), o.settle)) // This also lets old nginx workers exit.
-	all, pids := make([]hostCosts, len(hosts)), make([][][]int, len(hosts))
+	all := make([]hostCosts, len(hosts))
+	pids := make([][][]int, len(hosts)) // pids[host][unit] lists the processes of one systemd unit
 	for i, h := range hosts {
 		pids[i] = h.pidsByUnit(t)
-		all[i] = make(hostCosts, len(pids[i])+1)
+		all[i] = make(hostCosts, len(pids[i])+1) // the extra entry is for the sum
 	}
 	for range o.windows {
 		begin, before := time.Now(), readUsage(t, pids)
 		product.Must(t, stage.Wait(t.Context(), o.window))
 		seconds := time.Since(begin).Seconds()
-		for i, after := range readUsage(t, pids) {
-			for j, u := range after {
-				c := &all[i][j]
-				c.percent = append(c.percent, 100*(u.cpu-before[i][j].cpu).Seconds()/seconds)
-				c.wakeUps = append(c.wakeUps, float64(u.wakeUps-before[i][j].wakeUps)/seconds)
+		for hostIndex, usageByUnit := range readUsage(t, pids) {
+			for unitIndex, atEnd := range usageByUnit {
+				atStart := before[hostIndex][unitIndex]
+				c := &all[hostIndex][unitIndex]
+				c.percent = append(c.percent, 100*(atEnd.cpu-atStart.cpu).Seconds()/seconds)
+				c.wakeUps = append(c.wakeUps, float64(atEnd.wakeUps-atStart.wakeUps)/seconds)
 			}
 		}
 	}
@@ -81,15 +84,18 @@ func readUsage(t testing.TB, pidsByHost [][][]int) [][]usage {
 	all := make([][]usage, len(pidsByHost))
 	for i, units := range pidsByHost {
 		all[i] = make([]usage, len(units)+1)
+		hostTotal := &all[i][len(units)]
 		for j, pids := range units {
+			unitTotal := &all[i][j]
 			for _, pid := range pids {
 				cpu, err := stage.ProcessCPU(pid)
 				product.Must(t, err)
 				wakeUps, err := stage.WakeUps(pid)
 				product.Must(t, err)
-				for _, u := range []*usage{&all[i][j], &all[i][len(units)]} {
-					u.cpu, u.wakeUps = u.cpu+cpu, u.wakeUps+wakeUps
-				}
+				unitTotal.cpu += cpu
+				unitTotal.wakeUps += wakeUps
+				hostTotal.cpu += cpu
+				hostTotal.wakeUps += wakeUps
 			}
 		}
 	}

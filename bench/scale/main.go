@@ -25,7 +25,7 @@ const (
 // options holds the settings of a benchmark run.
 type options struct {
 	headgate, testcluster string // paths of the binaries
-	changes               int    // number of Ingress changes to measure at each size
+	changes               int    // number of Ingress changes to measure at each size; 30 times as many endpoint changes are measured
 	memoryOnly            bool
 	part                  string // "" for both
 	onlySize              int    // if not 0, measure only with this number of Ingresses
@@ -64,6 +64,7 @@ func main() {
 	if stage.Quick() {
 		opts.changes = 10
 	}
+	// stage.Program is the harness of all benchmarks. It parses the flags, including the paths of the Binaries, and then calls Run.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-scale", CorePolicy: stage.ShareAllCores,
 		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},

@@ -4,6 +4,9 @@ import "net/netip"
 
 // This file defines the data that this package exchanges with the packages that do network I/O. The "VIP process" is headgate's
 // privileged process, which manages virtual IP addresses (VIPs) and the kernel's routes.
+//
+// This package plans how a gateway host outside the cluster reaches the pods. Its inputs are the Host's network, the Observed state of
+// the kernel, and the Probe results. Its output is the Desired state, with routes such as "10.244.1.0/24 via the node 192.0.2.11".
 
 // Desired is the desired state of this host's kernel. The daemon sends it to the VIP process, which stores it on disk.
 type Desired struct {
@@ -62,7 +65,7 @@ type RouteState struct {
 // Installed reports whether the kernel has exactly this route.
 func (o Observed) Installed(r Route) bool {
 	state, known := o.Routes[r.To]
-	return known && state == RouteState{Route: r}
+	return known && state == RouteState{Route: r, Error: ""}
 }
 
 // Neighbour says whether a node answers ARP or neighbor solicitations.
@@ -115,8 +118,9 @@ type ForeignRoute struct {
 	Discards bool `json:"discards,omitempty"`
 }
 
-// ProbeKey identifies a probe: one method for one node in one family. The prober only compares keys. A new key has no result and
-// is probed at once, so Path should change whenever older results become meaningless.
+// ProbeKey identifies a probe: the recurring TCP test of one way to reach one node, in one IP family. Path describes that way, as in
+// "nodeport 192.0.2.11". The prober does not parse it, and only compares keys. A new key has no result and is probed at once, so Path
+// should change whenever older results become meaningless.
 type ProbeKey struct {
 	Node string
 	IPv6 bool

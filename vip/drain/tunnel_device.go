@@ -17,7 +17,7 @@ import (
 )
 
 // TunnelName is the name of the VXLAN interface through which gateway hosts pass each other the packets that a router has sent to the
-// wrong host.
+// wrong host. The hosts form a ring, and pass such a packet along until it reaches the host that has its connection.
 const TunnelName = "headgate0"
 
 const (
@@ -31,7 +31,7 @@ const (
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
 	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits
-	// it. It reuses the bit Exempt, which makes this package's rules for moved addresses leave a packet alone.
+	// it. The mark is the bit Exempt, which also tells this package's other nftables rules that the packet needs no local socket.
 	verifiedMark = Exempt
 )
 
@@ -46,19 +46,22 @@ type hostID [4]byte
 
 func hostIDOf(name string) hostID {
 	sum := sha256.Sum256([]byte(name))
-	return hostID(sum[:])
+	return hostID(sum[:]) // the first four bytes
 }
 
 // macAddress returns the MAC address of the host's tunnel interface: a locally administered prefix of two bytes, followed by the ID.
 func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
 // nextHop returns a placeholder address by which nftables rules and routes refer to the host. It never appears in a packet, and lies
-// in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64.
+// in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64. For example, the ID 01 02 03 04 gives 241.2.3.4 and 100::102:304.
 func (id hostID) nextHop(fam family) netip.Addr {
 	if fam.isIPv4() {
-		return netip.AddrFrom4([4]byte{0xf0 | id[0]&7, id[1], id[2], id[3]})
+		firstOctet := 240 + id[0]%8 // 240 to 247, so the result is never the broadcast address
+		return netip.AddrFrom4([4]byte{firstOctet, id[1], id[2], id[3]})
 	}
-	return netip.AddrFrom16([16]byte{0: 1, 12: id[0], id[1], id[2], id[3]})
+	address := [16]byte{0x01, 0x00} // 100::
+	copy(address[len(address)-len(id):], id[:])
+	return netip.AddrFrom16(address)
 }
 
 // ensureDevice configures the VXLAN interface and returns its index. It creates the interface unless one with matching settings exists.

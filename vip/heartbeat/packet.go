@@ -55,7 +55,7 @@ type channel byte
 const (
 	overSession channel = 'S'
 	overUDP     channel = 'U'
-	overLink    channel = 'L'
+	overLink    channel = 'L' // Ethernet broadcasts
 )
 
 type packet struct {
@@ -136,12 +136,12 @@ func newKeyring(secrets [][]byte) (keyring, error) {
 
 // open decodes and verifies a packet. With errUnknownKey, errForged and errWrongChannel it still returns the decoded packet, which is
 // untrusted and may only be used to report the sender.
-func (keyring keyring) open(b []byte, receivedOn channel) (packet, error) {
+func (ring keyring) open(b []byte, receivedOn channel) (packet, error) {
 	p, id, signedLen, err := parsePacket(b)
 	if err != nil {
 		return packet{}, err
 	}
-	for _, k := range keyring {
+	for _, k := range ring {
 		if k.id != id {
 			continue
 		}

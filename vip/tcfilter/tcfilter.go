@@ -14,18 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DropAll returns a program that passes nothing.
+// DropAll returns a program that passes nothing. Its only instruction returns TC_ACT_SHOT, tc's verdict for "drop".
 func DropAll() []unix.SockFilter {
 	return []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_SHOT)}}
 }
 
 // DropUnmarked returns a program that passes only the packets whose mark has one of these bits.
 func DropUnmarked(bits uint32) []unix.SockFilter {
+	// Loading from this special offset reads the packet's mark instead of its data.
 	const packetMark = 0xfffff000 + 20 // SKF_AD_OFF + SKF_AD_MARK
 	return append([]unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: packetMark},
-		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: bits, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_OK)},
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: packetMark},    // Load the mark.
+		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: bits, Jf: 1}, // If it has none of the bits, skip one instruction, to DropAll.
+		{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_OK)},   // Pass the packet.
 	}, DropAll()...)
 }
 
@@ -34,7 +35,11 @@ func DropUnmarked(bits uint32) []unix.SockFilter {
 //
 //	tc qdisc add dev DEVICE ingress; tc filter add dev DEVICE ingress bpf da bytecode PROGRAM
 func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
-	const ingressHandle, priority = 0xffff0000, 1
+	const (
+		ingressHandle = 0xffff0000 // the handle of the ingress qdisc, which tc shows as "ffff:"
+		// The filter always has the same handle and priority, so the kernel rejects a second one with EEXIST.
+		filterHandle, priority = 1, 1
+	)
 	code, err := binary.Append(nil, binary.NativeEndian, program)
 	if err != nil {
 		return err
@@ -44,8 +49,9 @@ func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
 	options.AddRtAttr(nl.TCA_BPF_OPS, code)
 	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT)) // the program's result is the verdict
 	qdisc := nl.TcMsg{Ifindex: int32(index), Handle: ingressHandle, Parent: netlink.HANDLE_INGRESS}
-	// Info packs the filter's priority and its protocol, in network byte order.
-	filter := nl.TcMsg{Ifindex: int32(index), Handle: 1, Parent: ingressHandle, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
+	// Info has the filter's priority in its upper 16 bits, and the protocol ("all", in network byte order) in its lower 16 bits.
+	info := netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))
+	filter := nl.TcMsg{Ifindex: int32(index), Handle: filterHandle, Parent: ingressHandle, Info: info}
 	err = createIfMissing(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kindAttribute("ingress"))
 	if err == nil {
 		err = createIfMissing(conn, unix.RTM_NEWTFILTER, filter.Serialize(), kindAttribute("bpf"), options.Serialize())

@@ -22,8 +22,8 @@ type probe struct {
 
 	due        time.Time
 	heapIndex  int     // position in the queue that holds it, or -1
-	tenant     *tenant // while a check runs, the namespace whose concurrency limit it counts against
-	waitingIn  *tenant // while a check is delayed by a namespace's concurrency limit, that namespace
+	tenant     *tenant // the namespace whose concurrency limit the running check counts against; nil if no check runs
+	waitingIn  *tenant // the namespace whose concurrency limit delays the check; nil if the check is not delayed
 	checkCount int     // number of conclusive checks so far
 
 	state  state
@@ -49,7 +49,8 @@ func (p *probe) recordResult(failure error) bool {
 	if failing {
 		p.reason = failure
 	}
-	if failing == (p.state == down) { // the result confirms the current state
+	wasDown := p.state == down
+	if failing == wasDown { // the result confirms the current state
 		p.streak = 0
 		if !failing {
 			p.state = up // the state may have been unknown

@@ -15,6 +15,10 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
+// This file lets the gateway host reach pods through flannel's VXLAN network. A route such as "10.244.1.0/24 on the node 10.0.0.21" needs
+// a VXLAN device and two table entries (see tunnelEntries). A reconcilePass is one run that makes the kernel match the desired routes:
+// it calls prepareTunnel for each such route, which fills p.tunnels, and then removeUnusedTunnels.
+
 // maxTunnels limits the number of VXLAN devices, because their parameters come from Node objects. A cluster needs one per address family.
 const maxTunnels = 4
 
@@ -42,7 +46,7 @@ type tunnelEntries struct {
 }
 
 func newEntries() tunnelEntries {
-	return tunnelEntries{map[netip.Addr]string{}, map[string]netip.Addr{}}
+	return tunnelEntries{macByGateway: map[netip.Addr]string{}, nodeByMAC: map[string]netip.Addr{}}
 }
 
 // device is the current state of one of our VXLAN devices. Its alias holds the name of the underlying interface.
@@ -88,7 +92,7 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	if err != nil {
 		return 0, netip.Addr{}, err
 	}
-	id := tunnelID{r.Tunnel.VNI, r.Tunnel.Port, r.Via.Is6()}
+	id := tunnelID{vni: r.Tunnel.VNI, port: r.Tunnel.Port, ipv6: r.Via.Is6()}
 	t := p.tunnels[id]
 	if t == nil {
 		if len(p.tunnels) == maxTunnels {
@@ -105,8 +109,10 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	// because the kernel rejects a global gateway that another route covers.
 	gateway := r.To.Addr()
 	if id.ipv6 {
-		// fe80::, ending in the MAC address
-		gateway = netip.AddrFrom16([16]byte{0xfe, 0x80, 10: mac[0], mac[1], mac[2], mac[3], mac[4], mac[5]})
+		// For example, the MAC address a6:5e:01:02:03:04 gives fe80::a65e:102:304.
+		linkLocal := [16]byte{0xfe, 0x80}
+		copy(linkLocal[len(linkLocal)-len(mac):], mac)
+		gateway = netip.AddrFrom16(linkLocal)
 	}
 	return t.device.Index, gateway, p.addEntries(t, gateway, mac.String(), r.Via)
 }

@@ -11,8 +11,11 @@ import (
 	"headgate/gateway/edgepolicy"
 )
 
-// identityHeadersOfPath returns the headers in which the path's authentication tells the backend who the user is. It includes policies
-// that are currently invalid, because the backend still trusts their headers.
+// An "identity header", such as X-User, is a request header in which the gateway's authentication tells the backend who the user is. A
+// Service that gets such a header from one route is assumed to trust it. This file finds those pairs of Service and header.
+
+// identityHeadersOfPath returns the identity headers of a path's own filters and of its EdgePolicies. It reads both the last valid and
+// the newest version of each policy, because the backend still trusts the headers while a policy is invalid.
 func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 	all := routing.IdentityHeadersOf(p.Filters.List)
 	for _, key := range p.Filters.AttachedPolicies().Policies {
@@ -20,7 +23,7 @@ func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 		if resolved := st.policies.byKey[key]; resolved != nil {
 			versions = append(versions, resolved.newest)
 		}
-		for _, policy := range slices.Compact(versions) {
+		for _, policy := range slices.Compact(versions) { // Compact leaves one entry if both versions are the same.
 			if policy == nil {
 				continue
 			}
@@ -32,7 +35,7 @@ func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 	return all
 }
 
-// TrustedHeaders returns the identity headers that an object sends to each of its backends.
+// TrustedHeaders returns the identity headers that an Ingress or Gateway API route sends to each of its backends.
 func (st *Stage) TrustedHeaders(e *core.Entry) (all map[core.TrustedHeader]struct{}) {
 	if len(e.Protected) == 0 { // None of the object's paths has access control.
 		return nil
@@ -41,12 +44,13 @@ func (st *Stage) TrustedHeaders(e *core.Entry) (all map[core.TrustedHeader]struc
 	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
 		// Add the headers of the configuration's globalAuth for Gateway API routes. An Ingress already has globalAuth among its filters.
 		var global []core.IdentityHeader
-		if v.HasRules() {
+		if isGatewayAPIRoute := v.HasRules(); isGatewayAPIRoute {
 			global = routing.IdentityHeadersOf(st.Restrictions.Checks)
 		}
 		v.EachBackendPath(func(p *claim.Path) {
 			for _, header := range append(st.identityHeadersOfPath(p), global...) {
-				collection.Store(&all, core.TrustedHeader{Service: v.ServiceOf(p.Backend), IdentityHeader: header}, struct{}{})
+				trusted := core.TrustedHeader{Service: v.ServiceOf(p.Backend), IdentityHeader: header}
+				collection.Store(&all, trusted, struct{}{}) // allocates the set on first use
 			}
 		})
 	}

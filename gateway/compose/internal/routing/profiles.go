@@ -12,12 +12,14 @@ import (
 
 // profileCounts counts the hosts that use each profile. A profile is a combination of proxy settings with its own location in
 // nginx.conf, so adding one needs a reload. Counting avoids a scan of all routes, which takes milliseconds with 50,000.
+// For example, all routes that send gRPC with otherwise default settings share one profile.
 type profileCounts struct {
 	users map[model.Profile]*profileUsers
 	list  []model.Profile // the cached result of sorted, or nil if it is stale
-	// These profiles count as used even if no route has them: preloaded while there is a Gateway, and forTLSCalls while filters call
-	// servers over TLS.
-	preloaded, forTLSCalls []model.Profile
+
+	// The profiles in these two lists count as used even if no route has them.
+	preloaded   []model.Profile // set while there is a Gateway; see preloadedProfiles
+	forTLSCalls []model.Profile // set while filters send their own requests over TLS, for example to an authentication server
 }
 
 type profileUsers struct {
@@ -61,11 +63,10 @@ const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
-	// Turn on the Lua phases that run filters, and the nginx directives that Gateway API filters and header edits need.
-	p.Steps = true
-	p.Filters = true
-	p.Tuning.Headers = true
-	if p.Streams() { // The request body is not buffered.
+	p.Steps = true          // the Lua phases that run filters
+	p.Filters = true        // the nginx directives that Gateway API filters need
+	p.Tuning.Headers = true // the nginx directives that header edits need
+	if p.Streams() {        // The request body is not buffered.
 		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
 	return p
@@ -77,15 +78,16 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	// Derive two variants of the default profile of HTTPRoutes: one for cleartext HTTP/2 backends, which nginx reaches with its gRPC
 	// module, and one that buffers the request body.
 	h2c := st.httpRouteProfile()
-	buffered := st.httpRouteProfile()
 	h2c.Protocol = model.ProtocolGRPC
 	h2c.RequestUnbuffered = false
+	buffered := st.httpRouteProfile()
 	buffered.RequestUnbuffered = false
-	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes
-	// These are for redirects, and for rules that need the whole request body.
+	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes // client_body_timeout, which is only raised for streamed bodies
+	// Redirects use the default profile, and rules that need the whole request body use the buffered one. The "supervised" variants of a
+	// profile are for rules with deadlines or retries.
 	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
 	all = append(all, supervisedProfiles(ForFilters(buffered))...)
-	// Each protocol needs its plain profile, the variant for filters, and the "supervised" variants for deadlines and retries.
+	// Each protocol needs its plain profile, the variant for filters, and the supervised variants.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
 		all = append(all, supervisedProfiles(ForFilters(p))...)
 		all = append(all, ForFilters(p))
@@ -108,7 +110,8 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		counts.release(counts.preloaded)
 		counts.preloaded = nil
 	}
-	// Policies can call servers over TLS even if there is no Gateway. Their TLS settings then appear among the shared values.
+	// Policies can call servers over TLS even if there is no Gateway. Their TLS settings then appear among the shared values,
+	// which are the objects that are sent to the proxy once for all routes.
 	hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0
 	if hasTLSCalls && st.profiles.forTLSCalls == nil {
 		st.profiles.forTLSCalls = []model.Profile{call.VerifiedProfile()}

@@ -31,6 +31,7 @@ local function run_jobs(self)
         if job.waiting > 0 then
             job.ok, job.result = pcall(job.check)
             -- Wake up the waiting requests. job.done is a semaphore, and job.waiting counts the requests that wait on it.
+            -- The extra permit is harmless, because the semaphore is discarded with the job.
             job.done:post(job.waiting + 1)
         end
         -- Remove the job. If its namespace has more jobs, move it to the end of the line.
@@ -92,7 +93,7 @@ function _M:run(new_job)
     job.waiting = job.waiting + 1
     job.done:wait(WAIT_SECONDS)
     job.waiting = job.waiting - 1
-    if not job.ok then
+    if not job.ok then -- false if the check has raised an error; nil, like job.result, if the wait has timed out
         return nil, job.result
     end
     return job.result

@@ -16,8 +16,9 @@ function _M.new(pdk)
     local get = pdk.get -- reads an nginx variable
     local hooks = {}
 
+    -- Prepare a route's settings, `conf`. This hook runs once, and not for each request.
     function hooks.build(conf)
-        conf.target = conf.to and url.compile(conf.to)
+        conf.target = conf.to and url.compile(conf.to) -- a function that fills in the template for a request
         conf.args = conf.url and conf.url.query and conf.url.query:sub(2) -- the new query without its "?"
     end
 
@@ -33,7 +34,7 @@ function _M.new(pdk)
     local function client_port(r)
         -- `headgate explain` simulates a connection, and passes its port in the PROXY protocol.
         local simulated_port = r.explaining and get("proxy_protocol_server_port")
-        local port = simulated_port or get("headgate_sent_x_forwarded_port")
+        local port = simulated_port or get("headgate_sent_x_forwarded_port") -- the X-Forwarded-Port that a backend would get
         return match(port or "", "^%d+")
     end
 
@@ -59,7 +60,7 @@ function _M.new(pdk)
         return r:redirect(location, conf.status)
     end
 
-    -- Handle the forms `to` and `host`. This hook runs before access control.
+    -- Handle the forms `to` and `host`. This hook runs before access control. It ends the request, so these forms never reach choose().
     function hooks.first(conf, r)
         if conf.url then
             return
