@@ -65,8 +65,8 @@ func (b *bench) measureQueue(t testing.TB) queueRow {
 		clients.Go(func() {
 			session := b.client().NewSession()
 			defer session.Close()
-			for sent.Add(1) <= int64(b.opts.queuedRequests) {
-				if session.Get(t.Context(), queuedApp) == nil {
+			for sent.Add(1) <= int64(b.opts.queuedRequests) { // all clients together send this many requests
+				if err := session.Get(t.Context(), queuedApp); err == nil {
 					served[i]++
 				}
 			}

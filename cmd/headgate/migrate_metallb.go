@@ -42,6 +42,7 @@ Exit codes:
 			if err != nil {
 				return failed(err)
 			}
+			// Print the result as JSON if --output asks for it. The callback prints the default form, the sections for headgate.yaml.
 			err = printAs(cmd.OutOrStdout(), output, result, func(w io.Writer) error {
 				_, err := fmt.Fprint(w, result)
 				return err

@@ -21,9 +21,10 @@ const (
 	Selects
 )
 
-// Protects reports whether a path has an access check. The Claim is the routing that one object, such as an Ingress, requests. Any
-// reference to a policy counts, because its content can change.
-// A path, its policies and its object each have a fingerprint of their access checks, which is empty if there are none.
+// Protects reports whether the path p has an access check. c is the translated form of the path's object, such as an Ingress.
+// Any reference to an EdgePolicy counts as a check, because a check may be added to that policy at any time.
+//
+// The path, its policies and its object each have a string that is a fingerprint of their access checks. It is empty if there are none.
 func (c *Claim) Protects(p *Path) bool {
 	policiesHaveChecks := p.Filters.AttachedPolicies().Guards != ""
 	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
@@ -32,6 +33,7 @@ func (c *Claim) Protects(p *Path) bool {
 // ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
 	ruleHasChecks := p.AccessFingerprint != ""
+	// Each of these texts says why some access control cannot be enforced: that of the path, or that of the whole object.
 	failsClosed := p.Filters.UnenforceableReason != "" || c.Withheld != ""
 	restrictsClientIPs := c.Clients != nil
 	if ruleHasChecks || failsClosed || restrictsClientIPs {
@@ -64,7 +66,7 @@ func (c *Claim) ProtectsAny() bool {
 		if len(h.Policies) > 0 {
 			return true
 		}
-		if h.Fallback != nil && c.Protects(h.Fallback) {
+		if h.Fallback != nil && c.Protects(h.Fallback) { // the fallback serves the requests that match no path
 			return true
 		}
 		return slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
@@ -86,7 +88,7 @@ func (c *Claim) KeyOf(p *Path) MatchKey {
 		key.regex = isGatewayAPIRoute || !p.HasOnlyPlainCharacters()
 	}
 	if !key.exact && !key.regex {
-		key.value = strings.TrimRight(p.Value, "/")
+		key.value = strings.TrimRight(p.Value, "/") // the prefixes /a and /a/ are the same match
 	}
 	return key
 }

@@ -69,7 +69,8 @@ func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
 	return snapshot.Key{Namespace: defaultNamespace, Name: name}
 }
 
-// resolveKongPlugin prefers a KongPlugin in the namespace to a KongClusterPlugin of the same name, as Kong does.
+// resolveKongPlugin prefers a KongPlugin in the namespace to a KongClusterPlugin of the same name, as Kong does. A plugin also
+// counts if it is only "mapped", which means that headgate.yaml lists it as replaced.
 func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
 	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
 	if !m.existsOrIsMapped(local) && m.existsOrIsMapped(clusterPlugin) {
@@ -89,7 +90,9 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 		return []claim.Key{{Kind: kind, Key: snapshot.Key{Name: reference}}}
 	}
 	name = normalizeForTraefik(name)
-	objects := appendUnique(nil, m.Objects.byTraefikName[[2]string{kind, name}]...)
+	existing := m.Objects.byTraefikName[[2]string{kind, name}]
+	objects := appendUnique(nil, existing...) // a copy without duplicates
+	// m.Entries are the policies in headgate.yaml. An object that an entry replaces may have been deleted since.
 	for _, entry := range m.Entries {
 		for _, r := range entry.Replaces {
 			if r.Object.Kind == kind && r.Object.Namespace != "" && traefikName(r.Object.Key) == name {
@@ -100,7 +103,8 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	if len(objects) > 0 {
 		return objects
 	}
-	// No object has that name. Guess where the namespace ends, so that the error message can name an object.
+	// No object has that name. Guess where the namespace ends, so that the error message can name an object. Prefer the namespace of
+	// the referring object, and otherwise split at the first hyphen.
 	guess := parseQualifiedName(namespace, name, "-")
 	if rest, found := strings.CutPrefix(name, namespace+"-"); found {
 		guess = snapshot.Key{Namespace: namespace, Name: rest}

@@ -11,6 +11,14 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file reads the JSON of a Gateway API host back, in order to show it to the user. In this shortened example, one rule splits
+// its traffic between the first and the second route:
+//
+//	{"routes": [{...}, {...}], "rules": [{"path": "/api", "to": [1, 2], "weights": [90, 10]}]}
+//
+// The type fields is a JSON object with undecoded values. read decodes one of them, and elementAt indexes a list. Both return the
+// zero value if there is no such value. A "pointer" is the key under which nginx stores an object.
+
 // decodedRule is a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends has one
 // decodedRule per backend (variant).
 type decodedRule struct {
@@ -47,6 +55,7 @@ func readRules(host fields, load func(pointer string) fields) []decodedRule {
 }
 
 func readMatch(rule fields) model.Match {
+	// values decodes the conditions on headers or query parameters. Each is a list such as ["x-version", "=", "2"].
 	values := func(field string) (all []model.ValueMatch) {
 		for _, v := range read[[][]string](rule, field) {
 			all = append(all, model.ValueMatch{Name: elementAt(v, 0), Type: model.ValueType(elementAt(v, 1)), Value: elementAt(v, 2)})
@@ -66,6 +75,7 @@ func readMatch(rule fields) model.Match {
 
 // describeRuleHost turns a Gateway API host into human-readable settings, with one part per rule and backend.
 func describeRuleHost(host fields, refs References) []Part {
+	// load fetches the JSON of a page through refs, and decodes it with its secrets removed.
 	load := func(pointer string) (f fields) {
 		if refs.Clients != nil {
 			_ = json.Unmarshal(RedactedBody(pointer, refs.Clients(pointer)), &f) // an unreadable page is skipped

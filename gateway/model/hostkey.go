@@ -20,10 +20,10 @@ const classMark = "@"
 // Key identifies the host.
 func (h *Host) Key() HostKey { return HostKey{h.Name, h.Listener, h.Class} }
 
-// On gives the key of the host of that name on a listener.
+// On returns the key of the virtual host with the name h on a Gateway listener.
 func (h HostName) On(listener ListenerID) HostKey { return HostKey{Name: h, Listener: listener} }
 
-// In gives the key of the host of that name among the Ingresses of a class.
+// In returns the key of the virtual host with the name h in an Ingress class.
 func (h HostName) In(class ClassName) HostKey { return HostKey{Name: h, Class: class} }
 
 // BeforeListeners returns a key that sorts before the keys of this name on all listeners. Use it to start a range scan.

@@ -98,7 +98,8 @@ func union[E Element](old, added *node[E]) *node[E] {
 		return added
 	case added == nil:
 		return old
-	case old.isAbove(added): // added cannot contain this key, because its priority would make it added's root
+	case old.isAbove(added):
+		// The root of old outranks every node of added. Equal keys have equal priorities, so added cannot contain the root's key.
 		before, _, after := added.split(old.key())
 		return old.withChildren(union(old.left, before), union(old.right, after))
 	}
@@ -118,6 +119,8 @@ func (n *node[E]) walk(yield func(E) bool) bool {
 // added element, and (old, next) for a changed element. It returns false as soon as yield does.
 func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
 	var none E
+	// If one root outranks the other, its key cannot be in the other tree, because it would be the root there too.
+	// Split the other tree at that key, and compare the two sides separately.
 	switch {
 	case old == next: // a shared subtree has no differences
 		return true

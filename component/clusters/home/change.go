@@ -18,7 +18,8 @@ import (
 
 // This file implements `headgate clusters home`. The home is the Kubernetes cluster whose objects define the gateway's routes. Before
 // another cluster becomes the home, the command checks that nothing would be lost. It then sends all gateway hosts a handover: the IP
-// addresses and cookie keys that the new home's objects inherit.
+// addresses and cookie keys that the new home's objects inherit. Each host has a Coordinator, which stores its newest handover in
+// k.layer.current. A Loss is something that would stop working, such as a route that the new home lacks.
 
 const (
 	// ChangeTimeout limits a whole change. It is long because the new home is read twice: once for the comparison, and once to serve it.
@@ -93,7 +94,7 @@ func (k *Coordinator) checkRequest(r Request) error {
 	switch {
 	case len(names) == 0:
 		return api.Errorf(http.StatusConflict, "the configuration lists no clusters: add the key clusters, and run `headgate reload`")
-	case k.daemon.Watch == nil:
+	case k.daemon.Watch == nil: // the daemon watches no cluster for its routes
 		return api.Errorf(http.StatusConflict, "the routes come from manifests on this host, and only a home that is a cluster can be changed: "+
 			"to read the routes from a cluster, edit the configuration and restart headgate")
 	case clusterNamed(c, r.Cluster) == nil:
@@ -105,7 +106,8 @@ func (k *Coordinator) checkRequest(r Request) error {
 // compareAndCommit previews the change. Unless it is a dry run or would lose something, it then distributes the handover and switches
 // the home. The order matters, because a host without the handover would assign new addresses.
 func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *Change) error {
-	_ = k.syncHandover(ctx) // unreadyHosts reports any host that does not respond
+	// First fetch a newer handover if another host has one. Ignore errors, because unreadyHosts reports the hosts that do not respond.
+	_ = k.syncHandover(ctx)
 	previewed, err := k.preview(ctx, r.Cluster)
 	if err != nil {
 		return err
@@ -140,7 +142,7 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 
 // unreadyHosts reports the other hosts that could not switch to the cluster. They would go on serving the routes of the old home.
 func (k *Coordinator) unreadyHosts(ctx context.Context, cluster string) (losses []Loss) {
-	results, err := k.callAll(ctx, hostRequest{Candidate: cluster})
+	results, err := k.callAll(ctx, hostRequest{Candidate: cluster}) // each of the other hosts runs checkCandidate
 	if err != nil {
 		return []Loss{{Kind: "host", Message: err.Error()}}
 	}
@@ -152,7 +154,8 @@ func (k *Coordinator) unreadyHosts(ctx context.Context, cluster string) (losses 
 	return losses
 }
 
-// checkCandidate returns an error if this host could not use the cluster as its home.
+// checkCandidate returns an error if this host could not use the cluster as its home. The error is shown on the host that asked,
+// so its text refers to this host as "it" and "there".
 func (k *Coordinator) checkCandidate(ctx context.Context, name string) error {
 	c := k.host.CurrentConfig()
 	if clusterNamed(c, name) == nil {

@@ -1,9 +1,12 @@
 --- The final safeguard of access control. Before the filters of a route send anything to another server, they call permits().
 -- It verifies that the request has passed, or is exempt from, the checks that the destination requires.
 --
--- These fields describe the request's checks:
+-- A "check" is a filter that can reject a request, such as a login. A policy may exempt requests from its checks with an `except`
+-- list. For example, a request for /public skips the login. If a filter then changes the path to /admin, permits() stops it.
+--
+-- These fields of the request object `r` describe its checks:
 --   r.step                  the step of the checks that the request has reached: nil before them, and access.PASSED after all
---   r.step.owner            where that step was configured; the numbers grow from the host's configuration to access.ROUTE
+--   r.step.owner            where that step was configured, as a number; the lowest is headgate.yaml, and the route is access.ROUTE
 --   r.exemptions            for each policy that the request is exempt from, the matching entry of its `except` list
 --   r.exempt_path           the backend path for which an exemption by path was granted
 --   r.route.plan.excepting  for each policy, its whole `except` list
@@ -19,7 +22,8 @@ local _M = {}
 
 local NONE = {}
 
--- The outer checks are configured above the route: in the host's configuration, on the Gateway or on the ListenerSet.
+-- The outer checks are configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. They run first, so a
+-- request that has reached the route's own checks has passed them.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
@@ -84,8 +88,8 @@ function RULES.copy(r, destination)
         return true
     end
     for policy in pairs(r.exemptions or NONE) do
-        local entry = r.route.plan.excepting[policy]
-        if exceptions.is_checked_target(entry, r, destination.id, path) then
+        local policy_exceptions = r.route.plan.excepting[policy]
+        if exceptions.is_checked_target(policy_exceptions, r, destination.id, path) then
             return false
         end
     end
@@ -127,7 +131,7 @@ end
 --   id                the ID of the upstream
 --   target            the encoded path and query
 --   protected         for error pages: true if some route protects this Service with checks
---   of_administrator  for error pages: true if the Service is the errorBackend of the host's configuration
+--   of_administrator  for error pages: true if the Service is the errorBackend that the administrator has set in headgate.yaml
 -- @treturn boolean
 function _M.permits(r, purpose, destination)
     return RULES[purpose](r, destination) and true or false

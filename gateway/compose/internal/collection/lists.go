@@ -27,9 +27,10 @@ func Merge[K ordered[K], T any](list []*T, changes map[K]*T, key func(*T) K) []*
 	if len(changes) == 0 {
 		return list
 	}
-	return MergeSorted(list, slices.SortedFunc(maps.Keys(changes), K.Compare),
-		func(v *T, k K) int { return key(v).Compare(k) },
-		func(k K) (*T, bool) { return changes[k], changes[k] != nil })
+	changedKeys := slices.SortedFunc(maps.Keys(changes), K.Compare)
+	compareToKey := func(v *T, k K) int { return key(v).Compare(k) }
+	newValue := func(k K) (*T, bool) { return changes[k], changes[k] != nil }
+	return MergeSorted(list, changedKeys, compareToKey, newValue)
 }
 
 // MergeSorted returns an updated copy of a sorted list. For each of the sorted keys, next returns the value to insert or replace, or
@@ -37,6 +38,7 @@ func Merge[K ordered[K], T any](list []*T, changes map[K]*T, key func(*T) K) []*
 func MergeSorted[K, V any](list []V, keys []K, compare func(V, K) int, next func(K) (V, bool)) []V {
 	out := make([]V, 0, len(list)+len(keys))
 	for _, k := range keys {
+		// Copy the unchanged elements before k, skip the old value of k, and then add its new value.
 		at, found := slices.BinarySearchFunc(list, k, compare)
 		out = append(out, list[:at]...)
 		list = list[at:]
@@ -71,5 +73,6 @@ func Union[K ordered[K]](a, b []K) []K {
 	if len(a) == 0 {
 		return b
 	}
+	// Insert the elements of a into b. Each is its own key, so an element of both lists appears once.
 	return MergeSorted(b, a, K.Compare, func(k K) (K, bool) { return k, true })
 }

@@ -1,6 +1,10 @@
 --- Applies a route's backend policy (timeouts, retries, session persistence and TLS) to each try of a request.
 -- nginx cannot wait between its own retries. So for a retry with back-off, the failed try ends in an error_page location,
 -- which calls retry() to wait, and then proxies the request again. A "peer" is an endpoint of the upstream.
+--
+-- A request calls begin() or secure() once, balance() before each try, retry() after a try that ended in error_page, and finish() at
+-- its end. Its "mark" is the value of $headgate_peer, such as "10.0.0.1:80". The mark records in which counters of active requests
+-- the current try is included, so that they can be decremented when it ends.
 local balancer = require "headgate.upstream.balancer"
 local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
@@ -21,7 +25,8 @@ local NOT_IDEMPOTENT = { POST = true, PATCH = true, LOCK = true }
 -- A back-off is randomly extended by up to this fraction.
 local JITTER = 0.25
 
---- Report whether an upstream has sticky sessions. With several clusters, upstream.affinity is always set, and so does not tell.
+--- Report whether an upstream has sticky sessions. An upstream that spans several Kubernetes clusters always has upstream.affinity,
+-- even without sessions, so it needs another test.
 local function is_sticky(upstream)
     if upstream.clusters then
         return upstream.clusters.has_sessions
@@ -108,6 +113,7 @@ function _M.new(deps)
     end
 
     -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
+    -- `ctx` is the balancer's state for this choice; ctx.tried is the set of addresses to avoid.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
         local bound_peer = policy.bound_name and deps.sessions.peer(policy.session, upstream.runtime, policy.bound_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
@@ -115,7 +121,7 @@ function _M.new(deps)
         if bound_peer and resumable(bound_peer, ctx.tried) then
             peer = bound_peer
         end
-        -- With several clusters, a test request that selects another cluster must not resume the session.
+        -- With several clusters, a tester may ask for a specific cluster. A session in another cluster is then not resumed.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end
@@ -131,7 +137,8 @@ function _M.new(deps)
         return peer
     end
 
-    -- balance() gives the balancer a view of the upstream in which this picker replaces the affinity.
+    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() hands it a "view": a table
+    -- that inherits all fields of the upstream, but has this picker as its affinity. view.upstream is the real upstream.
     local picker = {}
     function picker.pick(_, view, ctx, pick_by_algorithm)
         local policy = policies[request_key()]
@@ -194,6 +201,7 @@ function _M.new(deps)
     end
 
     --- Prepare a try. The balancer calls this before it picks a peer.
+    -- @tparam string|nil failure how the last try failed, as ngx.balancer reports it; nil if this is nginx's first try
     -- @tparam boolean|nil dropped whether the last try failed on a keepalive connection that the peer had closed
     -- @treturn table the upstream to pick from
     -- @treturn boolean|nil true if the balancer must give up, because only retry() may repeat the failed try
@@ -242,7 +250,8 @@ function _M.new(deps)
     -- @treturn string the new value for $headgate_peer, which no longer names the peer (upstream/runtime/requests.lua)
     local function record_failure(policy, status)
         local mark = get("headgate_peer") or ""
-        local address = mark:sub(-1) ~= REFUSED and policy.address or nil
+        local already_counted = mark:sub(-1) == REFUSED
+        local address = not already_counted and policy.address or nil
         return policy.runtime:failed(address, status, get("upstream_header_time"), mark)
     end
 
