@@ -55,41 +55,41 @@ func (d Dashboard) Host() string {
 
 // validateDashboard validates the section and normalizes d.URL. The listener must be on a loopback address, because it receives
 // credentials and has no TLS. Each mistake is recorded under its configuration key, and the validation continues.
-func (checker *checker) validateDashboard(d *Dashboard) {
+func (v *checker) validateDashboard(d *Dashboard) {
 	switch a, err := netip.ParseAddrPort(d.Listen); {
 	case d.Listen == "":
 		if d.URL != "" {
-			checker.fail("dashboard.url", "dashboard.listen is empty, so there is nothing to publish: remove one of the two")
+			v.fail("dashboard.url", "dashboard.listen is empty, so there is nothing to publish: remove one of the two")
 		}
 	case err != nil:
-		checker.fail("dashboard.listen", "%q is not address:port: write 127.0.0.1:9792, or \"\" to turn the dashboard off", d.Listen)
+		v.fail("dashboard.listen", "%q is not address:port: write 127.0.0.1:9792, or \"\" to turn the dashboard off", d.Listen)
 	case !a.Addr().IsLoopback():
-		checker.fail("dashboard.listen",
+		v.fail("dashboard.listen",
 			"%s is not a loopback address: write 127.0.0.1:%d; from elsewhere use ssh -L, or publish it with dashboard.url", d.Listen, a.Port())
 	}
 	if d.URL != "" {
 		// Use the form that browsers send in the Origin header: lower case, without a trailing slash or the default port.
 		d.URL = strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(d.URL), "/"), ":443")
 		if !httpsOrigin.MatchString(d.URL) {
-			checker.fail("dashboard.url", "%q is not an https URL without a path: write one such as https://edge1.example.com", redact.URL(d.URL))
+			v.fail("dashboard.url", "%q is not an https URL without a path: write one such as https://edge1.example.com", redact.URL(d.URL))
 		}
 	}
 	if d.Service != "" {
-		checker.requireMatch("dashboard.service", d.Service, objectKey, "namespace/name: write one such as headgate-system/dashboard")
+		v.requireMatch("dashboard.service", d.Service, objectKey, "namespace/name: write one such as headgate-system/dashboard")
 		if d.URL == "" {
-			checker.fail("dashboard.service", "dashboard.url is empty: write there the URL of the Ingress that leads to this Service")
+			v.fail("dashboard.service", "dashboard.url is empty: write there the URL of the Ingress that leads to this Service")
 		}
 	}
 	for i, t := range d.Tokens {
 		key := fmt.Sprintf("dashboard.tokens[%d]", i)
-		checker.requireMatch(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
-		requireOneOf(checker, key+".role", t.Role, "metrics", "viewer", "admin")
+		v.requireMatch(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
+		requireOneOf(v, key+".role", t.Role, "metrics", "viewer", "admin")
 		// The message does not quote the value, because the user may have pasted the token instead of its hash.
 		if !sha256Hex.MatchString(t.SHA256) {
-			checker.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")
+			v.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")
 		}
 		if slices.ContainsFunc(d.Tokens[:i], func(o Token) bool { return o.Name == t.Name || o.SHA256 == t.SHA256 }) {
-			checker.fail(key, "an earlier token has the same name or hash: keep one")
+			v.fail(key, "an earlier token has the same name or hash: keep one")
 		}
 	}
 }

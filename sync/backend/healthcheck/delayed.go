@@ -21,16 +21,16 @@ const (
 func (c *Checker) Delayed() []string { return *c.delayed.Load() }
 
 // publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
-func (scheduler *scheduler) publishDelayed(now time.Time) {
+func (sched *scheduler) publishDelayed(now time.Time) {
 	// A tenant is a namespace. Its waiting checks are in a heap, so the first one is the most overdue.
-	for name, t := range scheduler.tenants {
+	for name, t := range sched.tenants {
 		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayReportThreshold {
-			scheduler.delayedAt[name] = now
+			sched.delayedAt[name] = now
 		}
 	}
-	maps.DeleteFunc(scheduler.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayReportDuration })
-	if names := slices.Sorted(maps.Keys(scheduler.delayedAt)); !slices.Equal(names, scheduler.Delayed()) {
-		scheduler.delayed.Store(&names)
-		wakeup.Send(scheduler.changed)
+	maps.DeleteFunc(sched.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayReportDuration })
+	if names := slices.Sorted(maps.Keys(sched.delayedAt)); !slices.Equal(names, sched.Delayed()) {
+		sched.delayed.Store(&names)
+		wakeup.Send(sched.changed)
 	}
 }

@@ -23,11 +23,11 @@ func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 
 // tenantOf returns the namespace that a probe, the recurring check of one endpoint, counts against. If upstreams of several namespaces
 // share the probe, it picks the least busy namespace. So a namespace cannot delay another's check by configuring the same check.
-func (scheduler *scheduler) tenantOf(p *probe) *tenant {
+func (sched *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.users { // the upstreams that share the probe
 		name := namespaceOf(id)
-		t := scheduler.tenants[name]
+		t := sched.tenants[name]
 		if t == nil {
 			t = &tenant{name: name}
 		}
@@ -35,7 +35,7 @@ func (scheduler *scheduler) tenantOf(p *probe) *tenant {
 			leastBusy = t
 		}
 	}
-	scheduler.tenants[leastBusy.name] = leastBusy
+	sched.tenants[leastBusy.name] = leastBusy
 	return leastBusy
 }
 
@@ -55,28 +55,28 @@ func namespaceOf(id model.UpstreamID) string {
 
 // acquireSlot gives a due probe a slot. If its namespace has used up its share, it puts the probe on the namespace's waiting list and
 // returns false.
-func (scheduler *scheduler) acquireSlot(p *probe) bool {
-	t := scheduler.tenantOf(p)
-	freeSlots := scheduler.totalSlots() - scheduler.running
+func (sched *scheduler) acquireSlot(p *probe) bool {
+	t := sched.tenantOf(p)
+	freeSlots := sched.totalSlots() - sched.running
 	if t.running >= freeSlots {
 		t.waiting.add(p)
 		p.waitingIn = t
 		return false
 	}
 	t.running++
-	scheduler.running++
+	sched.running++
 	p.tenant = t
 	return true
 }
 
 // releaseSlot frees the slot of a finished check. It moves waiting probes of the namespace back to the main queue, as far as its share
 // allows.
-func (scheduler *scheduler) releaseSlot(p *probe, now time.Time) {
+func (sched *scheduler) releaseSlot(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
-	scheduler.running--
+	sched.running--
 	p.tenant = nil
-	freeSlots := scheduler.totalSlots() - scheduler.running
+	freeSlots := sched.totalSlots() - sched.running
 	unusedShare := freeSlots - t.running
 	// If that was the namespace's last running check, move all of its waiting probes, because no later call would do it.
 	moveAll := t.running == 0
@@ -86,25 +86,25 @@ func (scheduler *scheduler) releaseSlot(p *probe, now time.Time) {
 			break
 		}
 		next.waitingIn = nil
-		scheduler.queue.add(next)
+		sched.queue.add(next)
 	}
 	if t.running == 0 && len(t.waiting) == 0 {
-		delete(scheduler.tenants, t.name)
+		delete(sched.tenants, t.name)
 	}
 }
 
 // dequeue removes a probe from the main queue or from its namespace's waiting list.
-func (scheduler *scheduler) dequeue(p *probe) {
+func (sched *scheduler) dequeue(p *probe) {
 	if p.waitingIn != nil {
 		p.waitingIn.waiting.remove(p)
 		p.waitingIn = nil
 		return
 	}
-	scheduler.queue.remove(p)
+	sched.queue.remove(p)
 }
 
 // earliestDue returns the earliest due time of all checks that are not running, or the zero time if there is none.
-func (scheduler *scheduler) earliestDue() time.Time {
+func (sched *scheduler) earliestDue() time.Time {
 	var due time.Time
 	consider := func(q queue) {
 		if len(q) == 0 {
@@ -115,8 +115,8 @@ func (scheduler *scheduler) earliestDue() time.Time {
 			due = first.due
 		}
 	}
-	consider(scheduler.queue)
-	for _, t := range scheduler.tenants {
+	consider(sched.queue)
+	for _, t := range sched.tenants {
 		consider(t.waiting)
 	}
 	return due

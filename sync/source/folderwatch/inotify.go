@@ -67,114 +67,114 @@ func newInotify(changed func(path string)) (*inotify, error) {
 }
 
 // add watches a folder for the given events, in addition to any that were requested earlier.
-func (inotify *inotify) add(folder string, events uint32) error {
-	inotify.mu.Lock()
-	defer inotify.mu.Unlock()
+func (n *inotify) add(folder string, events uint32) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	var watch int
 	var addErr error
-	err := inotify.conn.Control(func(fd uintptr) {
+	err := n.conn.Control(func(fd uintptr) {
 		watch, addErr = unix.InotifyAddWatch(int(fd), folder, events|unix.IN_MASK_ADD|unix.IN_EXCL_UNLINK)
 	})
 	err = errors.Join(err, addErr)
 	if err != nil {
 		return err
 	}
-	if _, known := inotify.folders[folder]; !known {
-		inotify.folders[folder] = int32(watch)
-		inotify.paths[int32(watch)] = append(inotify.paths[int32(watch)], folder)
+	if _, known := n.folders[folder]; !known {
+		n.folders[folder] = int32(watch)
+		n.paths[int32(watch)] = append(n.paths[int32(watch)], folder)
 	}
 	return nil
 }
 
-func (inotify *inotify) remove(folder string) {
-	inotify.mu.Lock()
-	defer inotify.mu.Unlock()
-	watch, known := inotify.folders[folder]
+func (n *inotify) remove(folder string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	watch, known := n.folders[folder]
 	if !known {
 		return
 	}
-	delete(inotify.folders, folder)
-	inotify.paths[watch] = slices.DeleteFunc(inotify.paths[watch], func(path string) bool { return path == folder })
-	if len(inotify.paths[watch]) == 0 {
+	delete(n.folders, folder)
+	n.paths[watch] = slices.DeleteFunc(n.paths[watch], func(path string) bool { return path == folder })
+	if len(n.paths[watch]) == 0 {
 		// The kernel may have removed it already.
-		_ = inotify.conn.Control(func(fd uintptr) { _, _ = unix.InotifyRmWatch(int(fd), uint32(watch)) })
-		inotify.forget(watch)
+		_ = n.conn.Control(func(fd uintptr) { _, _ = unix.InotifyRmWatch(int(fd), uint32(watch)) })
+		n.forget(watch)
 	}
 }
 
-func (inotify *inotify) forget(watch int32) {
-	for _, folder := range inotify.paths[watch] {
-		delete(inotify.folders, folder)
+func (n *inotify) forget(watch int32) {
+	for _, folder := range n.paths[watch] {
+		delete(n.folders, folder)
 	}
-	delete(inotify.paths, watch)
-	maps.DeleteFunc(inotify.files, func(e fileKey, _ activity) bool { return e.watch == watch })
+	delete(n.paths, watch)
+	maps.DeleteFunc(n.files, func(e fileKey, _ activity) bool { return e.watch == watch })
 }
 
 // watched returns the watched folders, sorted.
-func (inotify *inotify) watched() []string {
-	inotify.mu.Lock()
-	defer inotify.mu.Unlock()
-	return slices.Sorted(maps.Keys(inotify.folders))
+func (n *inotify) watched() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Sorted(maps.Keys(n.folders))
 }
 
 // listen handles events until the file is closed.
-func (inotify *inotify) listen() {
-	_ = inotify.conn.Read(func(fd uintptr) bool { // Returning false waits for more data. Read fails only when the file is closed.
-		inotify.drain(fd)
+func (n *inotify) listen() {
+	_ = n.conn.Read(func(fd uintptr) bool { // Returning false waits for more data. Read fails only when the file is closed.
+		n.drain(fd)
 		return false
 	})
 }
 
 // activityOf returns the activity of a file, after handling all events that the kernel has queued.
-func (inotify *inotify) activityOf(path string) activity {
-	_ = inotify.conn.Control(inotify.drain) // This fails only if the instance is closed, and then there are no events.
-	inotify.mu.Lock()
-	defer inotify.mu.Unlock()
-	watch := inotify.folders[filepath.Dir(path)]
-	return inotify.files[fileKey{watch: watch, name: filepath.Base(path)}]
+func (n *inotify) activityOf(path string) activity {
+	_ = n.conn.Control(n.drain) // This fails only if the instance is closed, and then there are no events.
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	watch := n.folders[filepath.Dir(path)]
+	return n.files[fileKey{watch: watch, name: filepath.Base(path)}]
 }
 
 // drain handles all queued events. Each consists of a fixed header and a name that is padded with zero bytes.
-func (inotify *inotify) drain(fd uintptr) {
-	inotify.mu.Lock()
-	defer inotify.mu.Unlock()
+func (n *inotify) drain(fd uintptr) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	for {
-		size, err := unix.Read(int(fd), inotify.buffer[:])
+		size, err := unix.Read(int(fd), n.buffer[:])
 		if err != nil || size == 0 {
 			return // the queue is empty
 		}
-		for rest := inotify.buffer[:size]; len(rest) >= unix.SizeofInotifyEvent; {
+		for rest := n.buffer[:size]; len(rest) >= unix.SizeofInotifyEvent; {
 			var event unix.InotifyEvent
 			headerSize, _ := binary.Decode(rest, binary.NativeEndian, &event) // The loop condition guarantees enough bytes.
 			end := headerSize + int(event.Len)
-			inotify.handle(event, unix.ByteSliceToString(rest[headerSize:end]))
+			n.handle(event, unix.ByteSliceToString(rest[headerSize:end]))
 			rest = rest[end:]
 		}
 	}
 }
 
-func (inotify *inotify) handle(event unix.InotifyEvent, name string) {
+func (n *inotify) handle(event unix.InotifyEvent, name string) {
 	if event.Mask&unix.IN_Q_OVERFLOW != 0 {
-		clear(inotify.files) // If a close event was lost, its file would count as being written forever.
-		inotify.changed("")
+		clear(n.files) // If a close event was lost, its file would count as being written forever.
+		n.changed("")
 		return
 	}
 	// Track only files in folders that are still watched. An event without a name is about the folder itself.
-	if event.Mask&unix.IN_ISDIR == 0 && name != "" && inotify.paths[event.Wd] != nil {
-		inotify.updateActivity(event, fileKey{event.Wd, name})
+	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.paths[event.Wd] != nil {
+		n.updateActivity(event, fileKey{event.Wd, name})
 	}
 	if event.Mask&accessEvents == 0 { // Opening or reading a file is no change.
-		for _, folder := range inotify.paths[event.Wd] {
-			inotify.changed(filepath.Join(folder, name))
+		for _, folder := range n.paths[event.Wd] {
+			n.changed(filepath.Join(folder, name))
 		}
 	}
 	if event.Mask&unix.IN_IGNORED != 0 { // The kernel has removed the watch.
-		inotify.forget(event.Wd)
+		n.forget(event.Wd)
 	}
 }
 
-func (inotify *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
-	state := inotify.files[file]
+func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
+	state := n.files[file]
 	switch event.Mask {
 	case unix.IN_CREATE:
 		state = activity{created: true}
@@ -186,19 +186,19 @@ func (inotify *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
 	case unix.IN_MODIFY:
 		state.written = true
 	case unix.IN_MOVED_FROM:
-		inotify.moved = state
-		inotify.cookie = event.Cookie
+		n.moved = state
+		n.cookie = event.Cookie
 		state = activity{}
 	case unix.IN_MOVED_TO:
-		state = inotify.moved
-		if event.Cookie != inotify.cookie { // The file comes from a folder that is not watched.
+		state = n.moved
+		if event.Cookie != n.cookie { // The file comes from a folder that is not watched.
 			state = activity{}
 		}
 	case unix.IN_CLOSE_WRITE, unix.IN_DELETE:
 		state = activity{}
 	}
-	inotify.files[file] = state
+	n.files[file] = state
 	if state == (activity{}) {
-		delete(inotify.files, file)
+		delete(n.files, file)
 	}
 }
