@@ -139,8 +139,8 @@ func pointee(t reflect.Type) reflect.Type {
 	return t
 }
 
-// releasedPackageName returns the name that a renamed Go package has in the names of schemas. Users generate clients from the OpenAPI
-// document, so these names must not change.
+// releasedPackageName maps a Go package's current name to the name that it had when its schemas were released. Users generate clients
+// from the OpenAPI document, so schema names must not change when a package is renamed: auth.Grant is still AccessGrant.
 func releasedPackageName(name string) string {
 	released := map[string]string{
 		"auth": "access", "backends": "peers", "bgpconfig": "peering", "conntracksync": "flowsync", "diff": "difference",
@@ -154,6 +154,7 @@ func releasedPackageName(name string) string {
 func schemaName(t reflect.Type) string {
 	// Collect the parts of the name with dots between them, such as "admin.Problem.Page", and then capitalize and join them.
 	words := path.Base(t.PkgPath()) + "." + t.Name()
+	// The name of a generic type contains the import path of its argument, as in "Page[headgate/api/admin.Problem]".
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {
 		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
 	}

@@ -29,13 +29,15 @@ func startHeadgate(t testing.TB, backend *pod) *proxy {
 	product.Must(t, err)
 	gateway := product.NewGateway(t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"], http3: %t}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Features.HTTP3))
+	// RouteGateway is a Gateway for *.route.test that uses the Secret edge/tls. Issue with a nil issuer makes a self-signed certificate.
+	// Each Route leads from NAMESPACE.route.test to the Service "web" of its namespace, and both Services lead to the backend.
 	gateway.Write("site.yaml", product.RouteGateway(),
 		product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
 	gateway.Start()
-	headload.ScrapeDuring(t, &headload.Scraper{Address: gateway.Metrics})
-	master := gateway.Settle(t).Proxy.MasterPID
+	headload.ScrapeDuring(t, &headload.Scraper{Address: gateway.Metrics}) // scrapes the metrics until the benchmark ends
+	master := gateway.Settle(t).Proxy.MasterPID                           // Settle waits until the manifests are served
 	product.Until(t, "only one worker runs", func() bool { return len(product.Children(t, master)) == 1 })
 	p := &proxy{name: "headgate", workerPID: product.Children(t, master)[0], protocols: []string{overHTTP1, overHTTP2}}
 	product.Must(t, stage.SetPriority(p.workerPID, stage.HighPriority))
@@ -45,6 +47,7 @@ proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Feature
 	return p
 }
 
+// startHAProxy starts HAProxy with one thread. Its backends are named after the hostnames, so the Host header selects one.
 func startHAProxy(t testing.TB, backend *pod) *proxy {
 	dir := product.PublicDir(t)
 	pem := filepath.Join(dir, "edge.pem")

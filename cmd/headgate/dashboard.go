@@ -19,6 +19,10 @@ import (
 	"headgate/cmd/headgate/text"
 )
 
+// The commands in this file call the daemon's API. printCall sends a request and prints the response in the format that --output selects.
+// Its last argument renders the text format. withCallFlags adds the flags that all such commands share, and exitCodesOfCalls is the
+// paragraph about their exit codes.
+
 // grantFlags holds the flags --role and --valid-for of a new API token or dashboard session.
 type grantFlags struct {
 	kind     auth.Kind
@@ -35,6 +39,7 @@ func (g *grantFlags) addTo(cmd *cobra.Command, lifetimeUsage string) {
 	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetimeUsage)
 }
 
+// grant validates the flags, and returns the role and the lifetime in the form that the API expects.
 func (g *grantFlags) grant() (auth.Grant, error) {
 	const maxLifetime = 87600 * time.Hour // ten years
 	if !slices.Contains(g.kind.Roles(), g.role) {
@@ -69,7 +74,7 @@ with dashboard.url.` + exitCodesOfCalls,
 			host, _ := os.Hostname() // used only in the advice that is printed with the link
 			printLink := func(w io.Writer, link dashboard.Link) error {
 				// Only the URL goes to standard output, so that scripts can use it.
-				urlErr := linePrinter("%s", link.URL)(w)
+				_, urlErr := fmt.Fprintln(w, link.URL)
 				adviceErr := text.LinkAdvice(cmd.ErrOrStderr(), link, host)
 				return errors.Join(urlErr, adviceErr)
 			}
@@ -109,7 +114,10 @@ func newTokenCreate() *cobra.Command {
 				return err
 			}
 			r := admin.Request{Method: http.MethodPost, Path: "/tokens", Body: auth.TokenRequest{Name: args[0], Grant: grant}}
-			return printCall(cmd, output, r, func(w io.Writer, t auth.Issued) error { return linePrinter("%s", t.Secret)(w) })
+			return printCall(cmd, output, r, func(w io.Writer, t auth.Issued) error {
+				_, err := fmt.Fprintf(w, "%s\n", t.Secret)
+				return err
+			})
 		},
 	}
 	flags.addTo(cmd, "`time` until the token expires (default: never)")
@@ -138,7 +146,10 @@ func newTokenRevoke() *cobra.Command {
 		Args:    requireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := admin.Request{Method: http.MethodDelete, Path: "/tokens/" + url.PathEscape(args[0])}
-			return printCall(cmd, output, r, func(w io.Writer, c auth.Credential) error { return linePrinter("%s is revoked", c.Name)(w) })
+			return printCall(cmd, output, r, func(w io.Writer, c auth.Credential) error {
+				_, err := fmt.Fprintf(w, "%s is revoked\n", c.Name)
+				return err
+			})
 		},
 	}, &output)
 }

@@ -37,7 +37,7 @@ After an upgrade of headgate, the process switches to the new binary once the ne
 connections. So does a restart by systemd. Stopping the process closes them.`,
 		Example: `  ExecStart=/usr/bin/headgate stream run`,
 		Args:    cobra.NoArgs,
-		RunE:    serveAs(proxyUnit(), runStream),
+		RunE:    serveAs(proxyUnit(), runStream), // runs as the same system user as the proxy
 	}
 	addConfigFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
 	run.Flags().Bool(waitForDaemonFlag, false, "serve nothing until the daemon sends the ports")
@@ -52,7 +52,9 @@ connections. So does a restart by systemd. Stopping the process closes them.`,
 	return cmd
 }
 
+// runStream runs the relay, headgate's user-space TCP and UDP proxy, until the command's context ends.
 func runStream(cmd *cobra.Command, _ []string) error {
+	// If the configuration file is invalid, fileErr says why, and c is the last accepted configuration or the defaults.
 	c, fileErr, err := configLoader(cmd).ForStartOrDefaults()
 	if err != nil {
 		return err
@@ -69,14 +71,15 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	acceptedconfig.LogRefused(log, fileErr) // warns if the file is invalid, so that a fallback configuration is in use
+	acceptedconfig.LogRefused(log, fileErr) // logs nothing if fileErr is nil
 	const maxEventLoops = 16
 	paths := assemble.PathsOf(c)
 	relayConfig := relay.Config{
 		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxEventLoops), MaxConnections: relay.Capacity(),
 		Log:     log.With("component", "relay"),
-		TLSArgs: []string{"stream", "tls"}, Version: version,
-		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
+		TLSArgs: []string{"stream", "tls"}, // the relay starts `headgate stream tls` to handle TLS
+		Version: version,
+		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
 		relayConfig.TableFile = paths.Streams // start with the ports that the daemon stored last
@@ -93,5 +96,5 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	relayConfig.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
 	// Allow one thread for each event loop, and one for all other goroutines.
 	runtime.GOMAXPROCS(relayConfig.Loops + 1)
-	return failed(relay.Run(cmd.Context(), relayConfig))
+	return failed(relay.Run(cmd.Context(), relayConfig)) // failed adds the exit code 1 to an error, and returns nil for nil
 }

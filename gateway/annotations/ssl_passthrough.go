@@ -11,8 +11,8 @@ func sslPassthrough() Annotation {
 		Values:           BooleanValues,
 		Default:          "false",
 		Example:          "true",
-		Risk:             Low,
-		Scope:            Host,
+		Risk:             Low,  // its level in ingress-nginx's annotations-risk-level
+		Scope:            Host, // it affects the whole hostname, not single paths
 		DefaultIfInvalid: true,
 		Parse:            Boolean(func(v *Values, on bool) { v.Passthrough = on }),
 	}

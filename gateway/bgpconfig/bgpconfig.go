@@ -26,6 +26,7 @@ const (
 )
 
 // Plan is the complete BGP configuration. It is immutable, and is the same on all gateway hosts that share addresses.
+// Peers are the routers. Each Advertisement selects addresses (Ranges), and says which hosts announce them (From, a Mode).
 type Plan struct {
 	Peers          []Peer          `json:"peers,omitempty"`
 	Advertisements []Advertisement `json:"advertisements,omitempty"`
@@ -44,7 +45,6 @@ func (p Plan) Equal(o Plan) bool { return reflect.DeepEqual(p, o) }
 func (p Plan) Mode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
-		// An advertisement applies its mode (From) to the addresses in its Ranges.
 		ad := &p.Advertisements[i]
 		if ad.From == ARPOwner || !ad.Ranges.Contain(a) {
 			continue
@@ -69,7 +69,7 @@ func (p Plan) ReplacesARP() bool {
 }
 
 // Merge combines two plans, giving priority to the peers of p. A peer of the other plan is dropped if p has a peer with the same name
-// or address, or if it is unnumbered and p has a peer on the same interface.
+// or address, or if it is unnumbered (known only by its interface) and p has a peer on the same interface.
 func (p Plan) Merge(other Plan) Plan {
 	added := slices.DeleteFunc(slices.Clone(other.Peers), p.hasPeerLike)
 	return Plan{Peers: slices.Concat(p.Peers, added), Advertisements: slices.Concat(p.Advertisements, other.Advertisements)}
@@ -83,7 +83,7 @@ func (p Plan) hasPeerLike(candidate Peer) bool {
 }
 
 // WithGracefulRestart returns a plan that asks all routers to keep this host's routes after its BGP process exits.
-// keep must be between 1 and 4095 s. Use it only for a single host: with several hosts, it would keep sending traffic to a dead host.
+// The time must be between 1 and 4095 s. Use it only for a single host: with several, routers would keep sending traffic to a dead one.
 func (p Plan) WithGracefulRestart(keep time.Duration) Plan {
 	p.Peers = slices.Clone(p.Peers)
 	for i := range p.Peers {

@@ -11,6 +11,7 @@ import (
 
 // Format is an administrator's text with variables: a line of the access log, or the value of a header. Each variable is written
 // as "${name}" with the name that it has in headgate's nginx.conf, and no other "$" occurs. ParseFormat is the only way to make one.
+// For example, it turns "$remote_addr $req_id" into "${remote_addr} ${headgate_request_id}".
 type Format string
 
 // RouteVariable is the prefix of the nginx variables that describe the matched route. The proxy sets them only if a Format uses one.
@@ -68,6 +69,7 @@ func ParseFormat(text string) (Format, error) {
 	var err error
 	native := strings.Fields(nativeVariables)
 	renamed := renamedVariables()
+	// Visit each $name and ${name}. A "$" without a name matches too, and is rejected.
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
 		if ours, found := renamed[name]; found {

@@ -24,6 +24,9 @@ type settings struct {
 // readSettings reads Contour's global configuration from contour.yaml (in a ConfigMap or in Helm values), from its custom resources,
 // and from its command line. Field.Differs adds a warning to the migration report. CloseAll makes all routes fail closed, and is used
 // if a global access restriction may be missing.
+//
+// A Field is one value of the input. Get follows a dotted path, and Key takes one literal key. Reading a Field, for example with Text or
+// Bool, marks it as converted, and so does Use. Peek returns the value without marking it, and Unread lists the unmarked fields.
 func (c *converter) readSettings() {
 	// Collect all versions of contour.yaml, from ConfigMaps and from the values of Helm releases.
 	var files []framework.Field
@@ -40,7 +43,7 @@ func (c *converter) readSettings() {
 		}
 		files = append(files, values.Get("configInline"))
 		c.ChartExposure(values, values.Get("envoy.service")) // closes all routes if Envoy's Service is private
-		if len(c.Workloads()) == 0 {
+		if len(c.Workloads()) == 0 {                         // the input has no Deployment or DaemonSet of Contour
 			c.addRelease(values)
 		}
 	}
@@ -105,7 +108,7 @@ func (c *converter) addInstallation(from framework.Field, flags framework.Settin
 		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
-	c.ListUnknown(from, flags, harmlessFlag)
+	c.ListUnknown(from, flags, harmlessFlag) // Take has removed the two flags above from flags
 }
 
 // addRelease records an installation that is known only from its Helm values.
@@ -122,6 +125,7 @@ func isConfigFlag(arg string) bool {
 	return name == "-c" || name == "--config-path" || name == "--contour-config-name"
 }
 
+// readFlags converts --root-namespaces and --use-proxy-protocol in a container's arguments.
 func (c *converter) readFlags(field framework.Field) {
 	args := field.Texts()
 	for i, arg := range args {
@@ -155,7 +159,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		if !first.Exists() {
 			c.globalAuth = auth
 		} else {
-			auth.Use() // Marks the field as converted, whereas Peek only returns its value.
+			auth.Use()
 			if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 				c.CloseAll(auth,
 					"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
@@ -186,9 +190,10 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	} {
 		field := get("timeouts."+keys.inFile, "envoy.timeouts."+keys.inResource)
 		if d, set := parseTimeout(field); set {
-			c.Set(field, keys.inHeadgate, finiteTimeout(d))
+			c.Set(field, keys.inHeadgate, finiteTimeout(d)) // "infinity" becomes 24 hours
 		}
 	}
+	// These keys, and those for the access log, affect no response. They only get a note in the report.
 	controllerOnlyKeys := []string{
 		"incluster", "kubeconfig", "kubernetesClientQPS", "kubernetesClientBurst", "server", "xdsServer", "gateway", "leaderelection",
 		"debug", "health", "metrics",

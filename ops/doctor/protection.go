@@ -28,6 +28,9 @@ const listTimeout = 30 * time.Second
 
 // checkProtection builds the routes that this version would serve. It lists the paths that would fail closed, which means that they
 // would return errors because their access control cannot be enforced. It is skipped if the cluster cannot be read.
+//
+// r.lines holds the results of the earlier checks of `headgate doctor`. r.ok and r.warn add a line, and the first argument of r.warn is
+// the suggested fix.
 func (r *checker) checkProtection(ctx context.Context) {
 	isClusterFailure := func(l Line) bool {
 		return l.Verdict == Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area)
@@ -41,8 +44,8 @@ func (r *checker) checkProtection(ctx context.Context) {
 		return
 	}
 	r.built = result
-	r.checkPolicyTargets()
-	r.checkMigratedCopies()
+	r.checkPolicyTargets()  // warns if a policy of headgate.yaml names an object that does not exist
+	r.checkMigratedCopies() // warns if migrated routes would miss a change to the access rules of their originals
 	closed := protectionProblems(result)
 	for _, p := range closed {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
@@ -117,7 +120,7 @@ func (r *checker) buildFrom(
 		}
 		applied, openErr := manifeststore.Open(c.StateDir) // the manifests of `headgate apply`
 		if err == nil && openErr == nil {
-			objects = applied.Over(objects)
+			objects = applied.Over(objects) // adds them on top of the other objects
 		}
 		return err
 	}, c.StateDir)
@@ -125,6 +128,7 @@ func (r *checker) buildFrom(
 		return nil, defaults, err
 	}
 	r.objects = objects
+	// Merge the settings of ingress-nginx's ConfigMap into the configuration. nil leaves out the optional verification of the values.
 	c = configmap.Apply(c, objects, lastGoodSettings, nil).Config
 	builder := compose.New(assemble.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
@@ -178,7 +182,7 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 			return nil, defaults, err
 		}
 		known := len(secrets) + len(configMaps)
-		// Secrets for backends, and certificates
+		// Add the objects that this build references. PeerSecrets includes the Secrets for TLS to backends. Stop when nothing is new.
 		secrets = appendNew(secrets, slices.Concat(result.PeerSecrets, result.CertificateSecrets))
 		configMaps = appendNew(configMaps, result.ConfigMaps)
 		if len(secrets)+len(configMaps) == known {

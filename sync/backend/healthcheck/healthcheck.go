@@ -3,7 +3,7 @@
 // It does not steer traffic itself: the next build of the routing model sets Peer.Down, and the proxy avoids such peers unless all
 // peers of an upstream are down.
 //
-// The daemon sets the wanted checks after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
+// The daemon calls Want after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
 // the Kubernetes control plane (sync/backend/controlplane).
 package healthcheck
 

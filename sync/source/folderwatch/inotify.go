@@ -17,8 +17,8 @@ const (
 	// changeEvents are requested for every watched folder.
 	changeEvents = unix.IN_CREATE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_ATTRIB | unix.IN_MOVE | unix.IN_DELETE |
 		unix.IN_MOVE_SELF | unix.IN_DELETE_SELF
-	// accessEvents are used to count how often a file is open. They are requested only for folders that hold followed files, because a
-	// parent folder such as /etc produces very many of them.
+	// accessEvents are used to count a file's open descriptors. They are requested only for the folders that hold the files of interest.
+	// They are left out for the parents of those, because a folder such as /etc produces very many of them.
 	accessEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
 )
 
@@ -47,7 +47,7 @@ type fileKey struct {
 
 // activity records the events on a file since a writer last closed it.
 type activity struct {
-	opens            int // how often the file is open now
+	opens            int // the number of opens that have not been closed yet
 	created, written bool
 }
 
@@ -182,7 +182,8 @@ func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
 		state.opens++
 	case unix.IN_CLOSE_NOWRITE:
 		state.opens = max(0, state.opens-1)
-		state.created = state.created && state.opens > 0 // A new link has no writer, so no IN_CLOSE_WRITE will reset the flag.
+		// A link causes IN_CREATE too, but has no writer whose IN_CLOSE_WRITE would reset the flag. So reset it when the last reader closes.
+		state.created = state.created && state.opens > 0
 	case unix.IN_MODIFY:
 		state.written = true
 	case unix.IN_MOVED_FROM:

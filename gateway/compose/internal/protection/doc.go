@@ -2,7 +2,9 @@
 //
 // For example, an open Ingress and a younger one with a password both claim /admin. The older one wins, so the password would
 // never be asked for. Such a case is called a gap. FindGaps finds the gaps of one host, and says which requests must fail closed.
-// The package also compares the access checks of routes, and enforces path delegation (the "delegate" field of an EdgePolicy).
+// The package also compares the access checks of routes, and enforces path delegation (the "delegate" field of an EdgePolicy),
+// which limits the paths of a host that a namespace may use.
 //
-// It keeps no state. The stages attach and conflict call it. docs/design/protection.md explains the rule.
+// The package keeps no state. Its callers are the packages attach and conflict, two stages of the build of the routing model.
+// docs/design/protection.md explains the design.
 package protection

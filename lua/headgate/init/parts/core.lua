@@ -3,7 +3,7 @@
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local base = require "resty.core.base"
-require "resty.core.request" -- for header_list.lua and query.lua
+require "resty.core.request" -- declares the C functions that header_list.lua and query.lua call
 
 local cleanups = require "headgate.shared.cleanups"
 local clients = require "headgate.http.address_list"
@@ -27,6 +27,7 @@ local ngx = ngx
 local dict = ngx.shared.headgate_state -- the pushed configuration
 local meta = ngx.shared.headgate_meta -- its metadata, such as the revision, and the workers' reports
 
+-- pcall ignores the error in case another module has declared this symbol already.
 pcall(ffi.cdef, "extern volatile uintptr_t ngx_current_msec;")
 
 --- Return nginx's monotonic timer clock in seconds. It is the same in all workers.
@@ -45,7 +46,7 @@ local worker_report = report.new({
     meta = meta, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- `home` is a dict that never loses entries. It records where in shared memory the counters are.
+-- The counters that all workers share. Their position in shared memory is recorded in `home`, a dict that must never lose entries.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, home = meta, now = monotonic_now, random = math.random,
 }))
@@ -61,7 +62,8 @@ local function has_host(name)
     return dict:get("host/" .. name) ~= nil
 end
 
---- Report whether this worker is exiting, or has been replaced by a reload.
+--- Report whether this worker is exiting, or has been replaced by a reload. Each load of nginx.conf gets a higher number, and
+-- config.load is the number of the load that has started this worker.
 local function retired()
     return ngx.worker.exiting() or load_number.is_superseded(meta, config.load)
 end
@@ -82,8 +84,9 @@ local function response_status()
     return status
 end
 
+-- The files that hold the counters of request quotas, so that the counts survive a restart.
 local quotas = config.quota_folder and quota_files.new(config.quota_folder)
--- Replicates state to the other edge hosts. It is nil if there is nothing to replicate.
+-- `group` replicates state, such as quota counts, to the other edge hosts. It is nil if there is nothing to replicate.
 local group = ngx.shared.headgate_group and group_sender.new({
     dict = ngx.shared.headgate_group, later = worker_timers.later, now = ngx.now,
     quotas = quotas and group_quotas.new(quotas, ngx.md5_bin),
