@@ -12,7 +12,9 @@ import (
 // ACME is the acme section of headgate.yaml. It configures how TLS certificates are ordered and renewed from a certificate authority
 // (CA) such as Let's Encrypt. An empty Email turns the feature off.
 //
-// The comments and tags of the fields are published as the configuration reference. The type Key explains the tags.
+// The comments and tags of the fields are published as the configuration reference. The tag "change" says whether a new
+// value needs a restart. show:"plain" allows displaying a string, which is otherwise hidden as a possible secret. The tag "path" marks
+// a file for `headgate backup`. The type Key lists all tags.
 type ACME struct {
 	// Turns on [certificates from ACME](../howto/certificates.md), and accepts the CA's terms of service. The CA gets this address.
 	Email string `mapstructure:"email" values:"email address" example:"ops@example.com" change:"restart"`
@@ -91,12 +93,16 @@ const (
 )
 
 // UsesLetsEncrypt reports whether the CA is Let's Encrypt's production environment, by its short name or its URL.
-func (a ACME) UsesLetsEncrypt() bool { return a.Directory() == ACME{CA: "letsencrypt"}.Directory() }
+func (a ACME) UsesLetsEncrypt() bool {
+	letsEncrypt := ACME{CA: "letsencrypt"}
+	return a.Directory() == letsEncrypt.Directory()
+}
 
 // DomainLimit returns how many new certificates the CA issues for one registered domain in a week, or 0 if it has no such limit.
 func (a ACME) DomainLimit() int {
 	if a.CertificatesPerDomain == 0 && a.UsesLetsEncrypt() {
-		return 50
+		const letsEncryptWeeklyLimit = 50
+		return letsEncryptWeeklyLimit
 	}
 	return a.CertificatesPerDomain
 }

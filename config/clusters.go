@@ -19,7 +19,7 @@ const (
 // cluster only serves as a fallback. See docs/reference/clusters.md.
 type Cluster struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
-	// Kubeconfig is empty only for a home that is a folder of manifests, or standalone.
+	// Kubeconfig is empty only if the home is no real cluster, because the routes come from manifest files or from `headgate apply`.
 	Kubeconfig string `mapstructure:"kubeconfig" yaml:"kubeconfig,omitempty" values:"path of a file" json:"Kubeconfig" path:"input"`
 	Home       bool   `mapstructure:"home" yaml:"home,omitempty" json:"Home"`
 	// Weight is nil if the file has none; see Share.
@@ -91,9 +91,11 @@ func (checker *checker) completeHomeCluster(key string, c *Config, home *Cluster
 		home.Namespaces = []string{snapshot.AllNamespaces}
 	}
 	switch {
-	case !c.HasSource(): // no top-level key names a source
+	case !c.HasSource(): // no top-level key, such as kubeconfig or manifests, names a source of objects
 		c.Kubeconfig = home.Kubeconfig
-	case home.Kubeconfig == "" || c.Kubeconfig == "": // a flag such as --manifests replaces the home's kubeconfig
+	case home.Kubeconfig == "" || c.Kubeconfig == "":
+		// Either the entry has no kubeconfig and inherits the top-level one, or another source, such as --manifests, replaces the cluster.
+		// In the second case, this clears the entry's kubeconfig.
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
 		checker.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",

@@ -31,14 +31,15 @@ import (
 // syncer connects the reconcile loop to its inputs and outputs. That loop builds routes from the Kubernetes objects, and applies them
 // to nginx and the kernel. Other parts of the daemon get the latest build from the syncer.
 type syncer struct {
-	env        *environment
-	inputs     *buildInputs
-	plane      *dataPlane
-	translator *configTranslator
-	components *components
+	env        *environment      // the configuration, and facts about this host
+	inputs     *buildInputs      // the source of Kubernetes objects, and this host's checks of the backends
+	plane      *dataPlane        // access to nginx, the TCP relay and the kernel's forwarding
+	translator *configTranslator // combines headgate.yaml, the ingress-nginx ConfigMap and custom nginx directives
+	components *components       // optional features, such as ACME
 
 	loop *reconcile.Loop
 	// objects is the loop's input: the source's objects, filtered by the loss guard, plus the objects that components add.
+	// The loss guard holds back an update in which suspiciously many objects have disappeared.
 	objects    *layers.Stack
 	problems   *kubestatus.ProblemLog
 	buildTimer symptoms.BuildTimer
@@ -90,7 +91,9 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		Control: timedControl{sy.plane.control, metrics.ObservePush}, AppliedFile: sy.env.paths.Applied,
 		Recorder: sy.history, Log: sy.env.log.With("component", "reconcile"),
 	}
-	if !sy.env.private { // The temporary gateway of a command must not contact backends or change the host's network.
+	// A "private" gateway is the temporary gateway of a command such as `headgate explain`. It must not contact backends or change the
+	// host's network.
+	if !sy.env.private {
 		c.Checker = sy.inputs.checker
 		c.Forward = sy.plane.applyForwarding
 		c.Forwarded = sy.plane.kernel.Changed() // signals changes that concern the kernel's forwarding
@@ -119,7 +122,8 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 	builder.options = active.options
 	c.Adapt = sy.followConfigMap(active, builder) // applies the ingress-nginx ConfigMap before each build
 	if active.configMap.lost {
-		// The ConfigMap's access restrictions are unknown, so nginx must not start listening with the routes from disk.
+		// The saved copy of the ConfigMap is damaged. Its access restrictions are unknown, so nginx must not start listening with the
+		// routes from disk.
 		c.Listeners = nil
 	}
 	// Once nginx has run with the custom directives, save them as the last valid versions.

@@ -88,6 +88,7 @@ func toNetworks(value string, _ map[string]string) ([]string, error) {
 	}
 	for i, entry := range entries {
 		prefix, err := netip.ParsePrefix(entry)
+		// If the entry is a plain address, replace the result and the error above with a prefix of full length.
 		if addr, addrErr := netip.ParseAddr(entry); addrErr == nil {
 			prefix, err = addr.Prefix(addr.BitLen())
 		}
@@ -271,6 +272,7 @@ func readHeaderConfigMap(s *snapshot.Snapshot, name string) (string, error) {
 var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|#.*)`)
 
 // toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.
+// The result says whether ModSecurity blocks requests. It is nil if the snippet has no such directive.
 func toModSecurityBlock(value string, _ map[string]string) (blocks []string, _ error) {
 	for _, match := range engineOrComment.FindAllStringSubmatch(value, -1) {
 		if mode := match[1]; mode != "" {

@@ -25,6 +25,7 @@ import (
 // This file assigns each shared address to a network interface and to a failover group. The addresses of Services fail over in groups,
 // each of which counts as one virtual IP (VIP) in the election of an owner. For example, 192.0.2.17 and 192.0.2.25 are both in the
 // group ipv4-1, because their last bytes are equal modulo 8.
+
 // groupsPerFamily and groupName must never change, because hosts of all releases must form the same groups.
 const groupsPerFamily = 8
 
@@ -88,13 +89,13 @@ func (h hostNetwork) uplink(plan bgpconfig.Plan) string {
 // placement assigns the shared addresses to network interfaces and failover groups. It is immutable once it has been built.
 // It validates the addresses again, because the daemon derives them from untrusted objects, and the network may differ after a reboot.
 type placement struct {
-	network          *nat.Network          // the input for the kernel's NAT rules
-	plan             bgpconfig.Plan        // the BGP settings
-	groups           []speaker.VIP         // the failover groups of the service addresses
-	electedGroups    int                   // number of groups that do not just follow a configured VIP
-	offLink          []netip.Addr          // addresses outside the host's subnets, and not known to be routed to it
-	vipOf            map[netip.Addr]string // the name of the VIP or group of each shared address
-	interfaces       map[netip.Addr]string
+	network          *nat.Network                // the input for the kernel's NAT rules
+	plan             bgpconfig.Plan              // the BGP settings
+	groups           []speaker.VIP               // the failover groups of the service addresses
+	electedGroups    int                         // number of groups that do not just follow a configured VIP
+	offLink          []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
+	vipOf            map[netip.Addr]string       // the name of the VIP or group of each shared address
+	interfaces       map[netip.Addr]string       // the network interface of each shared address
 	modes            map[netip.Addr]speaker.Mode // ARP or BGP
 	refused          map[netip.Addr]error        // the service addresses that cannot be served, with the reason
 	reserved         map[netip.Addr]string       // addresses that no service may use, with the reason
@@ -111,7 +112,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
 		gatewayAddresses: map[netip.Addr]bool{},
 	}
-	host.Networks = slices.Clone(host.Networks)
+	host.Networks = slices.Clone(host.Networks) // the loop below appends to the list, which must not affect the caller
 	configured := c.VIP.All()
 	for _, v := range configuredVIPs(c) {
 		for _, a := range v.Addresses {
@@ -229,7 +230,8 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	case slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == name }):
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", name)
 	case len(configured)+p.electedGroups >= speaker.MaxVIPs:
-		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", speaker.MaxVIPs-2*groupsPerFamily)
+		const maxConfiguredVIPs = speaker.MaxVIPs - 2*groupsPerFamily // leaves room for the service groups of IPv4 and IPv6
+		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", maxConfiguredVIPs)
 	default: // Create a group with its own election.
 		at = len(p.groups)
 		p.electedGroups++
@@ -251,9 +253,9 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 // By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
 func (h hostNetwork) returnPaths(snatMode string) (list []nat.Return) {
 	switch snatMode {
-	case config.SNATVIP:
+	case config.SNATVIP: // The shared address is the NAT source everywhere.
 		return []nat.Return{{}} // The zero value matches all interfaces.
-	case config.SNATHost:
+	case config.SNATHost: // The host's own address is always the NAT source.
 		return nil
 	}
 	for _, n := range h.Networks {

@@ -32,7 +32,8 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			continue
 		}
-		// Collect the backend's own header filters in a temporary rule.
+		// Collect the backend's own header filters in a temporary rule. variablesOf expands Contour's variables in the header values, such
+		// as the Service's name.
 		var scratch framework.Rule
 		scratch.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 		editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"),
@@ -86,7 +87,7 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 			names = slices.Insert(names, 0, first)
 		}
 		c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
-		// That has added a BackendTLSPolicy, which turns TLS on. So only HTTP/2 remains to be set.
+		// VerifyBackend has added a BackendTLSPolicy, which turns TLS on. So the appProtocol only needs to select the HTTP version.
 		if protocol == "h2" {
 			protocol = "h2c"
 		} else {
@@ -177,7 +178,7 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 	}
 	switch policy := section.Get("loadBalancerPolicy"); policy.Get("strategy").Text() {
 	case "WeightedLeastRequest":
-		annotate(policy, "load-balance", "p2c")
+		annotate(policy, "load-balance", "p2c") // "power of two choices": the less busy of two random endpoints
 	case "Random":
 		annotate(policy, "load-balance", "random")
 	case "Cookie":

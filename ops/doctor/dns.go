@@ -14,6 +14,7 @@ const dnsTimeout = 2 * time.Second
 
 // checkNameServers queries each DNS server in parallel. Only ExternalName Services and an API server with a DNS name need them, so a
 // silent server is just a warning, unless all servers in dns.servers are silent.
+// The first argument of r.warn and r.fail is the suggested fix, and the remaining arguments form the message.
 func (r *checker) checkNameServers(ctx context.Context) {
 	servers := r.Config.DNS.Servers
 	explicitlyConfigured := true

@@ -11,9 +11,11 @@ import (
 // checkPlugins parses the Lua plugins in pluginDir. It reports each invalid file or, if all are valid, lists the plugins. Without
 // plugins, it adds nothing to the report.
 func (r *checker) checkPlugins(ctx context.Context) {
+	// Read adds the plugins and their faults to a snapshot of objects, so pass an empty one.
 	found := pluginfolder.Read(ctx, r.Config.PluginDir, r.Config.StateDir, &snapshot.Snapshot{})
 	for _, f := range found.Faults {
-		r.fail("edit "+f.Origin, "%s: %s", f.Origin, f.Message)
+		fix := "edit " + f.Origin
+		r.fail(fix, "%s: %s", f.Origin, f.Message)
 	}
 	var names []string
 	for _, p := range found.Plugins {

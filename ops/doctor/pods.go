@@ -28,6 +28,7 @@ type pod struct {
 
 // checkPods checks that this host can reach the cluster's pods. It uses the running daemon's results if there are any. Otherwise, it
 // opens TCP connections to a sample of ready endpoints, on as many different nodes as possible.
+// r.ok, r.warn and r.fail add a line to the report. The first argument of warn and fail is the suggested fix.
 func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 	r.area = "pods"
 	reportedByDaemon := r.checkDaemonReachability(ctx)
@@ -52,6 +53,7 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 		}
 	}
 	if len(all) > 0 {
+		// Leave out the pods for which the daemon will add a route or use a NodePort. A failed connection to them would be a false alarm.
 		all = r.podsToTestDirectly(ctx, client, all)
 		if len(all) == 0 {
 			return

@@ -15,6 +15,10 @@ import (
 
 // These chains handle virtual IP addresses (VIPs) that are announced over BGP, called "routed". If all hosts announce such an address
 // at once it is "spread", and routers may send its packets to any host.
+//
+// An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where
+// the next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination
+// from conntrack. t.routed and t.spread list the two kinds of addresses as ranges.
 const sortChain, spreadChain = "sort", "spread"
 
 // addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, because they
@@ -23,7 +27,9 @@ type addrRange struct{ first, last netip.Addr }
 
 // matches returns the expressions that test whether a loaded address is in the range.
 func (r addrRange) matches(address part) part {
-	return append(compare(address, expr.CmpOpGte, r.first.AsSlice()...), compare(address, expr.CmpOpLte, r.last.AsSlice()...)...)
+	atLeastFirst := compare(address, expr.CmpOpGte, r.first.AsSlice()...)
+	atMostLast := compare(address, expr.CmpOpLte, r.last.AsSlice()...)
+	return append(atLeastFirst, atMostLast...)
 }
 
 // coveringRanges returns the fewest ranges that contain the selected VIPs of this family, and no other VIP.
@@ -45,7 +51,8 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	return list
 }
 
-// returnRanges returns the VIPs of this family to which, according to r, backends can send replies.
+// returnRanges returns the VIPs of this family to which, according to r, backends can send replies. r selects either all routed VIPs,
+// or the addresses of one network.
 func (t *table) returnRanges(r Return) []addrRange {
 	switch {
 	case r.Routed:
@@ -91,13 +98,14 @@ func (t *table) writeMovable() {
 // writeSpread writes the source NAT for spread addresses, with this host's share of the ports.
 func (t *table) writeSpread() {
 	addRule := t.resetChain(&nftables.Chain{Name: spreadChain})
-	if t.ports[0] == 0 {
+	lowest, highest := t.ports[0], t.ports[1]
+	if lowest == 0 {
 		// There is no share yet. Masquerade, and count the connection as one that a failover would break.
 		addRule(count(unprotectedCounter), part{&expr.Masq{}})
 		return
 	}
-	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(t.ports[0], t.ports[1]))
-	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(t.ports[0], t.ports[1]))
+	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowest, highest))
+	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(lowest, highest))
 }
 
 // snatToVIP translates the source to the connection's original destination address, with a port from the given range.
@@ -111,7 +119,9 @@ func (t *table) snatToVIP(lowest, highest uint16) part {
 
 // hasDrainMark matches packets that have one of the packet marks of vip/drain, such as drain.Unclassified.
 func hasDrainMark(kind uint32) part {
-	return compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(markBits), nativeEndian(0)), expr.CmpOpEq, nativeEndian(kind)...)
+	mark := meta(expr.MetaKeyMARK, regFirst)
+	mask, xor := nativeEndian(markBits), nativeEndian(0) // keep only the bits that vip/drain uses, and flip none
+	return compare(masked(mark, mask, xor), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
 // writeSort writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting mark,
@@ -133,6 +143,7 @@ func (t *table) writeSort() {
 	addRule(protocol(t.icmp), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
 	// An unknown packet to a service port. Services on the wildcard address do not apply to addresses from a pool (pooledSet).
+	// serviceSet lists the services by address and port, and the set kernelSet+anyAddress lists the forwarded wildcard services by port.
 	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet),
 		inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
 	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {

@@ -15,6 +15,7 @@ import (
 
 // Certificates prints a table of TLS certificates, followed by their problems and notes. A row shows at most two host names.
 func Certificates(w io.Writer, list []certificates.Certificate) error {
+	const maxShownNames = 2
 	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	formatTime := func(t time.Time) string {
 		if t.IsZero() {
@@ -25,11 +26,12 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 	fmt.Fprintln(table, "NAMES\tFROM\tISSUER\tEXPIRES (UTC)\tNEXT ORDER")
 	var notes []string
 	for _, c := range list {
-		names := cmp.Or(strings.Join(c.Names[:min(len(c.Names), 2)], ", "), "-")
+		shownNames := c.Names[:min(len(c.Names), maxShownNames)]
+		names := cmp.Or(strings.Join(shownNames, ", "), "-")
 		origin := "Secret " + c.ID
 		nextOrder := "-"
-		if c.NameCount > 2 {
-			names += fmt.Sprintf(" and %d more", c.NameCount-2)
+		if c.NameCount > maxShownNames {
+			names += fmt.Sprintf(" and %d more", c.NameCount-maxShownNames)
 		}
 		if c.ID == certificates.Generated {
 			origin = "generated"
@@ -57,7 +59,13 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 	}
 	for _, note := range notes {
 		// Replace control characters with spaces, so that a note cannot break the layout or send escape sequences to the terminal.
-		fmt.Fprintf(table, "\n%s\n", strings.Map(func(r rune) rune { return max(r, ' ') }, note))
+		printable := strings.Map(func(r rune) rune {
+			if r < ' ' {
+				return ' '
+			}
+			return r
+		}, note)
+		fmt.Fprintf(table, "\n%s\n", printable)
 	}
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the certificates: %w", err)
