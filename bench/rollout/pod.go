@@ -22,7 +22,7 @@ func runPod() int {
 	defer stop()
 	image := os.Getenv("POD_IMAGE")
 	server := &http.Server{
-		Addr:              net.JoinHostPort(os.Getenv(podIPVariable), os.Getenv("POD_PORTS")),
+		Addr:              net.JoinHostPort(os.Getenv(podIPVariable), os.Getenv("POD_PORTS")), // these pods have only one port
 		ReadHeaderTimeout: time.Minute,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte(image)) // This only fails if the client has disconnected.

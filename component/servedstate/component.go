@@ -31,7 +31,7 @@ const savePause = 5 * time.Second
 
 // Daemon is what the component needs beyond the component.Host.
 type Daemon struct {
-	// Watch reads the home, which is the source of the routes. It is nil if that source is not a cluster.
+	// Watch reads the "home" cluster, from which the routes come. It is nil if the routes come from manifest files instead.
 	Watch *kubewatch.Source
 	// Failing reports whether the home cannot be read. Holding reports whether a suspicious mass deletion is being held back.
 	Failing, Holding func() bool
@@ -46,9 +46,9 @@ type Monitor struct {
 	clusters *clusters.Manager
 	log      *slog.Logger
 
-	lastRun atomic.Pointer[component.Sync]
-	synced  chan struct{} // signals that lastRun has changed
-	unsaved chan struct{} // signals that the tracker's state must be saved
+	lastRun atomic.Pointer[component.Sync] // the result of the reconcile loop's last pass
+	synced  chan struct{}                  // signals that lastRun has changed
+	unsaved chan struct{}                  // signals that the tracker's state must be saved
 
 	mu       sync.Mutex // guards the fields below
 	tracker  *served.Tracker
@@ -57,7 +57,9 @@ type Monitor struct {
 	observed bool     // the tracker has seen a configuration that this process has built
 }
 
-// Component always runs, because a reload can add the host to a group. The Monitor is nil in the temporary gateway of a command.
+// Component returns the tasks and hooks that the daemon runs for this package, and their Monitor. They run even on a host without
+// partners, because a reload can add the host to a group. The exception is a temporary gateway that a CLI command starts for its own
+// use (h.Private): it gets no tasks, and a nil Monitor.
 func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Monitor) {
 	c := component.Component{Name: "served-state"}
 	if h.Private {
@@ -68,10 +70,14 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 	}
 	monitor.clusters = manager
 	monitor.tracker = served.NewTracker(time.Now(), served.Memory{})
-	c.Tasks = []component.Task{{Start: monitor.load, Run: monitor.observe}, {Run: monitor.exchange}, {Run: monitor.saveLoop}}
+	c.Tasks = []component.Task{
+		{Start: monitor.load, Run: monitor.observe}, // tells the tracker what the proxy serves
+		{Run: monitor.exchange},                     // sends this host's reports to the partners
+		{Run: monitor.saveLoop},
+	}
 	c.AfterSync = monitor.afterSync
 	c.Conditions = monitor.conditions
-	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)}
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)} // receives the partners' reports
 	return c, monitor
 }
 
@@ -93,6 +99,7 @@ func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) 
 	}
 }
 
+// load recreates the tracker from the state that the previous process has saved.
 func (monitor *Monitor) load(context.Context) error {
 	memory, err := statefile.Load(monitor.host.Paths.Served, statefile.JSON[served.Memory])
 	if err != nil {
@@ -105,7 +112,7 @@ func (monitor *Monitor) load(context.Context) error {
 	defer monitor.mu.Unlock()
 	monitor.tracker = served.NewTracker(time.Now(), memory)
 	monitor.expected = monitor.host.Config.Gossip.OtherMembers(monitor.host.Name)
-	monitor.tracker.SetMembers(nil, monitor.expected)
+	monitor.tracker.SetMembers(nil, monitor.expected) // no partner is known by name yet
 	return nil
 }
 
@@ -158,7 +165,8 @@ func (monitor *Monitor) Summary() (s served.Summary, found served.Finding) {
 	return s, found
 }
 
-// Accept carries out `headgate accept`. It returns a sentence about what has changed, or "".
+// Accept carries out `headgate accept`, with which the operator confirms that this host's other cluster or missing routes are intended.
+// It returns a sentence about what has changed, or "".
 func (monitor *Monitor) Accept() (accepted string, err error) {
 	var fault served.Fault
 	monitor.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })

@@ -1,7 +1,7 @@
 package nginxconf
 
-// retrySocket is the name of the Unix socket for a self-test. With it, a worker finds out whether this nginx retries a request after the backend has closed
-// a keepalive connection (spare_try.lua).
+// retrySocket is the name of the Unix socket for a self-test. With it, a worker finds out whether this nginx retries a request
+// after the backend has closed a keepalive connection (spare_try.lua).
 const retrySocket = "retry.sock"
 
 // writeRetryTestServer writes the server for that test. /ask proxies to /answer, which drops any reused connection.

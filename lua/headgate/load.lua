@@ -64,7 +64,7 @@ return function(settings)
         group_sender.prepare(ngx.shared.headgate_group)
     end
     -- Give this start or reload a new number, by which old workers notice that they have been replaced.
-    config.load = load_number.number(ngx.shared.headgate_meta)
+    config.load = load_number.allocate(ngx.shared.headgate_meta)
     compiler.configure() -- sets LuaJIT's options
     -- A global is faster than calling require in each phase: LuaJIT can compile the read of a global, but not require,
     -- which took 2% of a request's time.

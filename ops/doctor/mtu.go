@@ -51,6 +51,7 @@ func (r *checker) checkPathMTU(ctx context.Context) {
 	}
 }
 
+// reportMTU adds the result for one host to the report. The first argument of warn and fail is the suggested fix.
 func (r *checker) reportMTU(p peer, measured int, err error) {
 	wanted := r.Config.Gossip.MTU
 	switch {
@@ -84,11 +85,12 @@ func measurePathMTU(ctx context.Context, to netip.Addr, wanted int) (int, error)
 	}
 	low := min(minIPv4Size, wanted)
 	if to.Is6() {
-		low = min(minGossipMTU, wanted)
+		low = min(minGossipMTU, wanted) // 1280 is also the minimum MTU of IPv6
 	}
 	if answered, err := p.ping(ctx, low); !answered || err != nil {
 		return 0, err
 	}
+	// Pings of size low get a reply, and pings of size high do not.
 	for high := wanted; high-low > 1; {
 		middle := (low + high) / 2
 		answered, err := p.ping(ctx, middle)
@@ -185,7 +187,7 @@ func (p *pinger) awaitReply(ctx context.Context) (bool, error) {
 	if err := p.conn.SetReadDeadline(deadline); err != nil {
 		return false, fmt.Errorf("set a deadline: %w", err)
 	}
-	buffer := make([]byte, 1<<16)
+	buffer := make([]byte, 64<<10) // room for the largest IP packet
 	for {
 		n, _, err := p.conn.ReadFrom(buffer) // unlike Read, ReadFrom strips the IPv4 header
 		switch {
@@ -203,7 +205,8 @@ func (p *pinger) awaitReply(ctx context.Context) (bool, error) {
 
 // isReply reports whether the packet is the reply to the last ping (RFC 792, RFC 4443 section 4.2).
 func (p *pinger) isReply(packet []byte) bool {
-	kind := byte(0) // echo reply
+	// The header has the type (1 byte), the code (1), the checksum (2), the ID (2) and the sequence number (2).
+	kind := byte(ipv4.ICMPTypeEchoReply)
 	if p.to.Is6() {
 		kind = byte(ipv6.ICMPTypeEchoReply)
 	}

@@ -35,7 +35,8 @@ func (c *caseRunner) buildManifest() []byte {
 	spec := object{"plugins": []any{pluginEntry}}
 	secrets := maps.Clone(c.Secrets)
 	if c.Claims != nil {
-		c.jwtKey = rand.Text() + rand.Text()
+		c.jwtKey = rand.Text() + rand.Text() // one text has 26 characters, and an HMAC key needs at least 32 bytes
+		// Add the Secret with the signing key to the case's own Secrets.
 		secrets = map[string]map[string]string{issuer: {"key.hmac": c.jwtKey}}
 		maps.Copy(secrets, c.Secrets)
 		spec["authenticate"] = []any{
@@ -81,7 +82,9 @@ func routingObjects(namespace string, backend netip.AddrPort) []object {
 func (c *caseRunner) signToken() string {
 	claims := object{"sub": "test"}
 	maps.Copy(claims, c.Claims)
-	claims["iss"], claims["aud"], claims["exp"] = issuer, issuer, time.Now().Add(time.Hour).Unix()
+	claims["iss"] = issuer
+	claims["aud"] = issuer
+	claims["exp"] = time.Now().Add(time.Hour).Unix()
 	payload, _ := json.Marshal(claims) // cannot fail, because the claims were decoded from YAML
 	encode := base64.RawURLEncoding.EncodeToString
 	signed := encode([]byte(`{"alg":"HS256"}`)) + "." + encode(payload)

@@ -10,6 +10,8 @@ import (
 )
 
 // fetchWait tracks the loop's wait for Secrets or ConfigMaps that the source fetches only once an object references them.
+// The source is the component that watches the cluster. For example, a new Ingress names a Secret with passwords. Applying it at once
+// would treat that Secret as missing, so the reconcile loop first waits briefly for the source to fetch it.
 type fetchWait struct {
 	since    time.Time      // when the current wait began; zero if the loop is not waiting
 	finished []snapshot.Key // sorted keys that were looked up or have timed out, and so cause no further wait
@@ -24,6 +26,8 @@ type wantedSecrets struct {
 	present                      []*snapshot.Secret
 }
 
+// same reports whether the inputs are unchanged. The list of present Secrets is replaced on every change, so comparing its address is
+// enough (SameSlice).
 func (w wantedSecrets) same(other wantedSecrets) bool {
 	return sorted.EqualSlices(w.forBackends, other.forBackends) && sorted.EqualSlices(w.forCertificates, other.forCertificates) &&
 		sorted.SameSlice(w.present, other.present)
@@ -33,7 +37,7 @@ func (w wantedSecrets) same(other wantedSecrets) bool {
 // postponed, because a newly referenced object has not been looked up yet.
 func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snapshot) bool {
 	waitForSecrets := false
-	wanted := wantedSecrets{result.PeerSecrets, result.CertificateSecrets, objects.Secrets}
+	wanted := wantedSecrets{forBackends: result.PeerSecrets, forCertificates: result.CertificateSecrets, present: objects.Secrets}
 	// Skip the request if the last one was complete and its inputs are unchanged, which is the usual case.
 	if !l.fetches.secrets.complete || !wanted.same(l.wantedSecrets) {
 		l.wantedSecrets = wanted
@@ -65,8 +69,9 @@ func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []sn
 		if fetch.complete {
 			fetch.finished = wanted
 		}
+		// If a wait has just ended, the current build may come from a snapshot that predates the fetch. Skip it, and build again at once.
 		if waited {
-			l.retry.scheduleAfter(time.Now(), 0) // build again at once, because the current snapshot may predate the fetch
+			l.retry.scheduleAfter(time.Now(), 0)
 		}
 		return waited
 	}
@@ -75,7 +80,7 @@ func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []sn
 		fetch.since = now
 	}
 	remaining := secretTimeout - now.Sub(fetch.since)
-	if remaining <= 0 {
+	if remaining <= 0 { // Give up, and do not wait for these objects again.
 		*fetch = fetchWait{finished: wanted}
 		return false
 	}

@@ -50,6 +50,9 @@ func (l *Loop) noteReload(r Reload) {
 
 // recordPush must be called before a push, while the old versions of the objects are still available.
 // It returns a function to call once nginx has committed the push.
+//
+// The proxy stores each object's JSON under its hash, and a "pointer" maps the object's name, such as "host/example.com", to that hash.
+// state is the new state, l.applied is the state that the proxy has now, and delta lists the pointers to set and to delete.
 func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func()) {
 	if l.cfg.Recorder == nil {
 		return func() {}
@@ -72,7 +75,7 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 	for _, referring := range []bool{true, false} {
 		for _, pointer := range delta.DeletePointers {
 			if luastate.HasReferences(pointer) == referring {
-				addEdit(pointer, "")
+				addEdit(pointer, "") // a deleted object has no new hash
 			}
 		}
 		for _, set := range delta.SetPointers {

@@ -23,6 +23,7 @@ import (
 
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
 // servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
+// "Authorities" means that bundle of CA certificates. knownServers, which also remembers the cluster's API servers, saves it to disk.
 
 // maxConfigMapBytes is twice Kubernetes' size limit for a ConfigMap, which leaves room for the JSON encoding.
 const maxConfigMapBytes = 2 << 20
@@ -47,6 +48,7 @@ type learnedAuthorities struct {
 // OwnNamespace returns the namespace of the kubeconfig's ServiceAccount. It returns "" if a rotation cannot be followed, because
 // the kubeconfig has no CA or names a proxy.
 func OwnNamespace(config *rest.Config) string {
+	// Failover between API servers has the same requirement: a direct connection that the cluster's own CA verifies.
 	if !canFailOver(config) {
 		return ""
 	}
@@ -109,6 +111,8 @@ func addsAuthority(bundle, trusted []byte) bool {
 	return slices.ContainsFunc(offered, func(c *x509.Certificate) bool { return !slices.ContainsFunc(known, c.Equal) })
 }
 
+// anchor hashes the server URL and the CA in the kubeconfig file. Unlike the field identity, which hashes the whole kubeconfig,
+// it stays the same when only the credentials change.
 func (l loadedKubeconfig) anchor() string {
 	serverAndCA := slices.Concat([]byte(l.config.Host+"\n"), l.fileCA)
 	return fmt.Sprintf("%x", sha256.Sum256(serverAndCA))
@@ -139,7 +143,7 @@ func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 			next.RotatedUnder = fmt.Sprintf("%x", file.identity)
 		}
 	}
-	// k.known is the state that is saved to disk. k.unsaved is set if the last attempt to save it failed.
+	// Save the bundle if it has changed, or if the last attempt to save failed.
 	if next != before || k.unsaved {
 		k.known.Authorities = next
 		k.save()
@@ -177,7 +181,7 @@ func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 		authoritiesChanged := addsAuthority(trusted, trustedAtStart) || addsAuthority(trustedAtStart, trusted)
 		if authoritiesChanged && !renewing {
 			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")
-			sess.requestRenewal(relist)
+			sess.requestRenewal(relist) // relist says that the cause is not a fault of the connection
 			renewing = true
 		}
 		select {

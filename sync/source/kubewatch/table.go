@@ -11,6 +11,9 @@ import (
 
 // tables stores the objects that one session (a Kubernetes client with its informers) has read, and builds immutable snapshots from
 // them. Changes are collected, and applied when the next snapshot is requested.
+//
+// An "optional" kind is one without which headgate can run, such as a CRD that is not installed or that RBAC forbids. Its objects are
+// "known" once headgate can be sure that it is not simply missing them. Routes are kept out of snapshots until their policies are known.
 type tables struct {
 	kinds []snapshot.Kind
 
@@ -55,6 +58,7 @@ func (t *tables) put(cached *cachedObject) {
 	}
 }
 
+// remove deletes an object with its status and fault, by storing an entry that has none of them.
 func (t *tables) remove(id objectID) { t.put(&cachedObject{id: id}) }
 
 // set replaces an object and drops its fault; nil removes it. t.mu is held.
@@ -73,7 +77,7 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 		// TLS Secrets are listed, and other Secrets are watched by name. If both watches have a Secret, it was recreated with another type
 		// and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
-		o = cmp.Or(t.objects[id], t.objects[objectID{namedKind, id.key}])
+		o = cmp.Or(t.objects[id], t.objects[objectID{kind: namedKind, key: id.key}])
 	}
 	if t.changes[id.kind] == nil {
 		t.changes[id.kind] = map[snapshot.Key]snapshot.Object{}
@@ -81,7 +85,8 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 	t.changes[id.kind][id.key] = o
 }
 
-// setLeaseRecords stores the records that the hosts share on their Lease, and reports whether they changed.
+// setLeaseRecords stores the records that the hosts share on their Lease, and reports whether they changed. They list the served
+// Ingresses without a class, and the previous owners of released load balancer addresses.
 func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,9 +129,11 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	t.latest = nil
 	if u.Cause == snapshot.NotInstalled {
 		t.known[u.Kind] = true
-		t.prune(u.Kind, func(snapshot.Key) bool { return false })
+		noneExists := func(snapshot.Key) bool { return false }
+		t.prune(u.Kind, noneExists)
 	} else if kind, _ := snapshot.KindNamed(u.Kind); kind.Foreign() && u.Cause == snapshot.Forbidden {
-		// Routes no longer wait for these policies of another product, even if a later attempt fails in another way.
+		// This is a policy kind of another gateway product, and headgate may not read it. Count it as known, so that routes stop waiting
+		// for it, even if a later attempt fails in another way.
 		t.known[u.Kind] = true
 	}
 	return true
@@ -140,7 +147,7 @@ func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	if u != notListedYet(kind) {
 		return false
 	}
-	u.Message += ": check its health"
+	u.Message += ": check its health" // the entry now differs from notListedYet, so it counts as a fault
 	t.unread[kind.Name] = u
 	t.latest = nil
 	return true
@@ -156,6 +163,7 @@ func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
 	t.prune(kind, exists)
 }
 
+// prune removes the objects of a kind for which exists returns false, with their faults and statuses. The caller holds t.mu.
 func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
 	gone := func(id objectID) bool { return id.kind == kind && !exists(id.key) }
 	maps.DeleteFunc(t.faults, func(id objectID, _ snapshot.Fault) bool { return gone(id) })
@@ -181,7 +189,8 @@ func (t *tables) inherit(previous knownState) {
 			t.latest = nil
 		}
 		for o := range kind.All(previous.lists) {
-			if id := (objectID{kind.Name, o.Metadata().Key}); t.objects[id] == nil {
+			id := objectID{kind: kind.Name, key: o.Metadata().Key}
+			if t.objects[id] == nil {
 				t.set(id, o)
 			}
 		}
@@ -192,8 +201,9 @@ func (t *tables) inherit(previous knownState) {
 func (t *tables) exportState() knownState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	k := knownState{t.snapshotLocked(), map[string]bool{}}
+	k := knownState{lists: t.snapshotLocked(), known: map[string]bool{}}
 	for _, kind := range t.kinds {
+		// The snapshot lacks the pending objects of a withheld kind (see snapshotLocked), so that kind does not count as known.
 		k.known[kind.Name] = t.known[kind.Name] && !t.isWithheld(kind)
 	}
 	return k

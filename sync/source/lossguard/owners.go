@@ -17,8 +17,8 @@ type Owner struct {
 	Pod     string
 }
 
-// Owners maps the endpoints of a listing, ready or not, to their pods. A pod appears once for each Service that selects it. The port
-// is part of the key, because all pods in a node's host network share its IP address.
+// Owners maps the endpoints that the cluster lists now, ready or not, to their pods. A pod appears once for each Service that selects it.
+// The port is part of the key, because all pods in a node's host network share its IP address.
 type Owners map[netip.AddrPort][]Owner
 
 // OwnersIn indexes the EndpointSlices of a snapshot.
@@ -27,7 +27,7 @@ func OwnersIn(listing *snapshot.Snapshot) Owners {
 	for slice := range listing.EndpointSlices.All() {
 		for _, endpoint := range slice.Endpoints {
 			for address := range addressesOf(slice, endpoint) {
-				owners[address] = append(owners[address], Owner{slice.Service, endpoint.Pod})
+				owners[address] = append(owners[address], Owner{Service: slice.Service, Pod: endpoint.Pod})
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func (hs heldSet) dropReassigned(listing *snapshot.Snapshot) {
 	for key, h := range hs.objects {
 		slice, isSlice := h.object.(*snapshot.EndpointSlice)
 		if !isSlice {
-			return // All objects in the set have the same kind.
+			return // A heldSet has objects of only one kind, so this set has no EndpointSlices.
 		}
 		if owners == nil {
 			owners = OwnersIn(listing)
@@ -74,7 +74,7 @@ func (hs heldSet) dropReassigned(listing *snapshot.Snapshot) {
 		if slices.ContainsFunc(slice.Endpoints, reassigned) {
 			smaller := *slice
 			smaller.Endpoints = slices.DeleteFunc(slices.Clone(slice.Endpoints), reassigned)
-			hs.objects[key] = heldObject{&smaller, h.since}
+			hs.objects[key] = heldObject{object: &smaller, since: h.since}
 		}
 	}
 }

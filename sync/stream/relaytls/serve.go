@@ -104,7 +104,8 @@ type parsedSettings struct {
 
 type settingsCache map[ID]parsedSettings
 
-// newTunnel builds the tunnel for one job, and closes the files. It returns nil if the job is incomplete or its sockets cannot be used,
+// newTunnel builds the tunnel for one job, which will relay between the encrypted and the plaintext socket. It closes the files.
+// It returns nil if the job is incomplete or its sockets cannot be used,
 // which happens when the process runs out of file descriptors.
 func (all settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 	defer func() {
@@ -140,7 +141,7 @@ func (all settingsCache) get(id ID, file *os.File) parsedSettings {
 	fromStart := io.NewSectionReader(file, 0, math.MaxInt64) // ignores the file offset, which is shared with the sender
 	parsed.err = json.NewDecoder(fromStart).Decode(&s)
 	if parsed.err == nil {
-		parsed.isClient = s.Peer != nil
+		parsed.isClient = s.Peer != nil // Peer holds the settings for connecting to a backend
 		parsed.tls, parsed.err = s.tlsConfig()
 	}
 	for other := range all {

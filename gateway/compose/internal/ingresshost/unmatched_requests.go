@@ -13,13 +13,17 @@ import (
 // routeForUnmatched builds the route for requests that match no path (model.Host.Rest), or returns nil if none is needed.
 //
 // ingress-nginx applies all annotations of the host's oldest Ingress to such requests. headgate applies only its redirects and snippet
-// rules. The route never reaches a backend unless the request is matched again, so the only access check that it needs is the client
-// certificate, which is verified before any response.
+// rules. For example, an Ingress with only the path /app and a permanent-redirect also redirects a request for /other.
+//
+// The route has no backend. If a snippet rewrites the path, the request is matched again and passes the checks of its new route. So the
+// only access check that this route needs is the client certificate, which is verified before any response.
+//
+// ib builds one host from its Ingresses (ib.entries, oldest first), and candidates are the paths that those Ingresses ask for.
 func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
 	oldest := ib.entries[0]
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
-	// Served.Rest holds the filters that the Ingress has for unmatched requests. The route is not needed for the catch-all host, without
-	// such filters, or if a Prefix "/" leaves no request unmatched.
+	// Served is the version of the Ingress that is in effect, and Served.Rest holds its filters for unmatched requests.
+	// The route is not needed for the catch-all host, without such filters, or if a Prefix "/" leaves no request unmatched.
 	if ib.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil
 	}
@@ -27,12 +31,12 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 	placeholder := &claim.Path{Filters: oldest.Served.Rest}
 	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: placeholder}}
 	route := &model.Route{
-		Inline:   ib.redirectAndRewrite(c),
+		Inline:   ib.redirectAndRewrite(c), // the router performs these itself, without a filter
 		Timeouts: ib.Options.Defaults.Timeouts, Retry: ib.Options.Defaults.Retry, MaxBodyBytes: ib.Options.DefaultMaxBodyBytes,
 		Profile: ib.DefaultProfile, Source: oldest.Served.Source(),
 	}
 	if oldest.Closed == "" { // The Ingress is served normally, instead of failing closed.
-		route.Filters = core.RespondingFilters(oldest.Served.Rest.List)
+		route.Filters = core.RespondingFilters(oldest.Served.Rest.List) // keeps only the redirects and snippet rules
 	}
 	if route.Filters != nil {
 		// Add the check of the client certificate. If that fails, or if the host would become too large, drop the filters.

@@ -87,7 +87,7 @@ local function tick()
         end
     end
     -- config.load grows with each reload. Publish it, so that older workers can tell that they have been replaced.
-    load_number.claim(meta, config.load)
+    load_number.make_current(meta, config.load)
     -- Drop deleted objects from this worker's caches. Only after a deletion must the balancer look for deleted upstreams.
     local saw_deletion = state:sweep()
     peer_registry:sweep(saw_deletion and upstream_exists or nil, state.yield)
@@ -121,7 +121,7 @@ function _M.start()
     trace_ids.seed(random.bytes(24))
     -- Publish the number of this reload, and take a slot in the counters that all workers share.
     -- siblings.new returns a function that tells which workers are alive, so that the slots of dead workers are freed.
-    load_number.claim(meta, config.load)
+    load_number.make_current(meta, config.load)
     counters:set_load(config.load)
     local has_slot = counters:claim(worker_report.pid, siblings.new(io.open))
     if not has_slot then
