@@ -50,10 +50,11 @@ func (t *throttle) yield() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now, used := t.clock()
-	ran := used - t.cpuAtResume
+	runTime := used - t.cpuAtResume
+	idleTime := now - t.resumedAt - runTime
 	switch {
-	case now-t.resumedAt-ran >= pauseLength: // the process was idle for long enough, which counts as a pause
-	case ran >= maxRunTime:
+	case idleTime >= pauseLength: // This counts as a pause, so only start a new period below.
+	case runTime >= maxRunTime:
 		t.sleep(pauseLength)
 		now, used = t.clock()
 	default:

@@ -112,6 +112,7 @@ type Observed struct {
 }
 
 // ForGateways reports whether the kind is needed once a GatewayClass names headgate's controller.
+// These are the kinds of Gateway API, Namespaces (for their labels), and the policies that other gateway products attach to routes.
 func (k Kind) ForGateways() bool {
 	return k.Group == GatewayGroup || k.Feature == NamespaceLabels || k.Feature == ForeignPolicies
 }
@@ -165,15 +166,16 @@ func gatewayKinds() []Kind {
 		List: listOf(infallible(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
 	}, {
 		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
-		Why:       "TLS to backends.",
-		List:      listOf(infallible(fromBackendTLSPolicy), policies),
+		Why:  "TLS to backends.",
+		List: listOf(infallible(fromBackendTLSPolicy), policies),
+		// v1alpha2 has different fields, so it needs its own conversion.
 		converted: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), policies)},
 	}}
 	for i := range kinds {
 		k := &kinds[i]
 		k.Group = GatewayGroup
 		k.Version = "v1"
-		k.Custom = true
+		k.Custom = true // defined by a CRD
 		// A kind is watched only while its Feature is in use.
 		switch k.Name {
 		case "GatewayClass": // reveals whether the other kinds are needed

@@ -69,7 +69,7 @@ func (l List) Messages() []string {
 	return messages
 }
 
-// Sorted returns a copy that begins with the host's own faults, followed by the other critical conditions. The host's faults keep their
+// Sorted returns a copy that begins with the faults that degrade the host, followed by the other critical conditions. Faults keep their
 // order, because causes are detected before their effects: an unreadable cluster explains why a new host has no proxy yet.
 func (l List) Sorted() List {
 	rank := func(c Condition) int {
@@ -97,6 +97,7 @@ func (l List) Abridged() (short List) {
 			short = append(short, c)
 		case seen[c.Code] == keptPerCode+1:
 			c.Message = fmt.Sprintf("and %d more of this kind", total[c.Code]-keptPerCode)
+			// The summary stands for many objects, so clear its subject. The remedy is the command that lists them all.
 			short = append(short, c.About("").WithRemedy("headgate status -o json"))
 		}
 	}

@@ -7,7 +7,7 @@ type Buckets struct{ histogram prometheus.Histogram }
 
 // NewBuckets returns buckets whose upper bounds double. For example, NewBuckets(0.5, 3) has the bounds 0.5, 1 and 2.
 func NewBuckets(firstBound float64, count int) *Buckets {
-	// Histogram supplies the real name
+	// The name is a placeholder. The function Histogram below exposes the counts under their real name.
 	options := prometheus.HistogramOpts{Name: "unnamed", Buckets: prometheus.ExponentialBuckets(firstBound, 2, count)}
 	return &Buckets{prometheus.NewHistogram(options)}
 }
@@ -15,7 +15,8 @@ func NewBuckets(firstBound float64, count int) *Buckets {
 // Observe counts one value, such as a duration in seconds.
 func (b *Buckets) Observe(value float64) { b.histogram.Observe(value) }
 
-// Histogram declares a histogram without labels.
+// Histogram declares a histogram without labels. T is the type of the value from which metrics are read, such as a component's
+// state. At each scrape, buckets picks this histogram's counts from that value.
 func Histogram[T any](name, help string, buckets func(T) *Buckets) Family[T] {
 	collect := func(source T, desc *prometheus.Desc, out chan<- prometheus.Metric) {
 		out <- namedHistogram{buckets(source).histogram, desc}
@@ -23,7 +24,7 @@ func Histogram[T any](name, help string, buckets func(T) *Buckets) Family[T] {
 	return Family[T]{name: name, kind: "histogram", help: help, collect: collect}
 }
 
-// namedHistogram exposes the counts of Buckets under the name that the table declares.
+// namedHistogram exposes the counts of Buckets under the name that was passed to Histogram.
 type namedHistogram struct {
 	prometheus.Metric
 	desc *prometheus.Desc

@@ -53,10 +53,14 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 
 // readAddresses returns the addresses that a Gateway requests. Besides spec.addresses, it reads the annotations with which
 // LoadBalancer Services choose an address or a pool. They may be in spec.infrastructure or on the Gateway itself.
+//
+// g.gateway is the Kubernetes object, and g.claim is its translation, which also collects its problems. The result is the input of the
+// address allocation, which Gateways share with Services.
 func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	obj := g.gateway
 	out = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
-	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec.
+	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec, so the
+	// allocation must ignore it.
 	out.Status.HasHostname = false
 	if infrastructureLabels := infrastructureOf(obj).Labels; len(infrastructureLabels) > 0 {
 		out.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
@@ -137,6 +141,7 @@ func (g *gateway) addressVerdicts(placement *claim.Placement) []AddressVerdict {
 		case g.claim.Gateway == nil:
 			v.Refused = "the Gateway is not accepted"
 		case request.name == "" && !slices.Contains(placement.Addresses, request.ip):
+			// This includes a request for any free address. AddressError is "" if the allocation has succeeded.
 			v.Refused = placement.AddressError
 		}
 		verdicts = append(verdicts, v)

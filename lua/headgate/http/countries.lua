@@ -16,22 +16,27 @@ local HEADER_BYTES, CODE_BYTES = 32, 2
 local PROT_READ, MAP_SHARED = 1, 1
 local REFRESH_SECONDS = 1
 
+-- asm() declares these libc functions under private names, so that they cannot conflict with another module's declarations.
 pcall(ffi.cdef, [[
 void *headgate_map(void *, size_t, int, int, int, long) asm("mmap");
 int headgate_unmap(void *, size_t) asm("munmap");
 int headgate_descriptor(void *) asm("fileno");
 ]])
 
-local NUMBERS, BYTES = ffi.typeof("const uint32_t *"), ffi.typeof("const uint8_t *")
+local WORD_POINTER, BYTE_POINTER = ffi.typeof("const uint32_t *"), ffi.typeof("const uint8_t *")
 
 --- Map the file into memory.
--- @treturn table|nil has the ranges of each family under its address length, 4 or 16; nil if the file is invalid
+-- @treturn table|nil nil if the file is invalid. The entries [4] and [16] describe the families with addresses of that many bytes:
+--   count   the number of ranges
+--   words   the number of 32-bit words in one address
+--   starts  a C array with the first address of each range
+--   codes   a C array with the country code of each range
 local function map_table(file, header)
     local size = file:seek("end")
     if #header < HEADER_BYTES or header:sub(1, #MAGIC) ~= MAGIC then
         return nil
     end
-    local numbers = ffi.cast(NUMBERS, header)
+    local numbers = ffi.cast(WORD_POINTER, header)
     local ipv4_count, ipv6_count = numbers[1], numbers[2] -- numbers[0] is the magic
     local expected_size = HEADER_BYTES + 4 * ipv4_count + 16 * ipv6_count + CODE_BYTES * (ipv4_count + ipv6_count)
     if ipv4_count == 0 or ipv6_count == 0 or size ~= expected_size then
@@ -41,8 +46,9 @@ local function map_table(file, header)
     if ffi.cast("intptr_t", memory) == -1 then -- MAP_FAILED
         return nil
     end
-    local starts = ffi.cast(NUMBERS, memory) + HEADER_BYTES / 4
-    local codes = ffi.cast(BYTES, starts + ipv4_count + 4 * ipv6_count)
+    -- Adding to a word pointer counts in words of 4 bytes.
+    local starts = ffi.cast(WORD_POINTER, memory) + HEADER_BYTES / 4
+    local codes = ffi.cast(BYTE_POINTER, starts + ipv4_count + 4 * ipv6_count)
     return {
         header = header, memory = memory, size = size,
         [4] = { count = ipv4_count, words = 1, starts = starts, codes = codes },
@@ -56,7 +62,8 @@ local function word_at(address, i)
     return ((a * 256 + b) * 256 + c) * 256 + d
 end
 
---- Report whether a range starts after the address. Usually the first 32-bit word decides.
+--- Report whether a range starts after the address. `range` is the range's index, counting from 0. The words are compared until
+-- one differs. Usually the first word decides, so the caller computes it once and passes it as first_word.
 local function starts_after(family, range, first_word, address)
     local at = range * family.words
     local i = 0

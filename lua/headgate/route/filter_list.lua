@@ -1,12 +1,16 @@
 --- The list of all filters, in the order in which they run. Each entry has the fields from filter/order.lua, plus the loaded module
 -- as `handler`. A filter may be split over several modules: `followed_by` then names the next module, which gets the next entry.
+--
+-- A filter is optional work on a request, such as CORS. For example, { name = "auth", module = "basicauth.handler" } gives two entries
+-- with the name "auth": one for basicauth.handler, and one for forwardauth.handler, which that module names in `followed_by`.
 local list = {}
 
 local function add(entry, module)
     local handler = require("headgate.filter." .. module)
     -- `ignored` names the settings that make no difference when the access checks of two routes are compared.
-    list[#list + 1] = setmetatable({ handler = handler, ignored = handler.ignored },
-        { __index = entry })
+    -- If the handler has no such list, it is inherited from `entry`, like all other fields.
+    local own_fields = { handler = handler, ignored = handler.ignored }
+    list[#list + 1] = setmetatable(own_fields, { __index = entry })
     if handler.followed_by then
         add(entry, handler.followed_by)
     end

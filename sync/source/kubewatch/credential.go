@@ -113,7 +113,7 @@ type tokenClaims struct {
 
 // claimsOf decodes a JWT without verifying its signature. It returns the zero value if the token is not a JWT.
 func claimsOf(token string) tokenClaims {
-	parts := strings.Split(token, ".")
+	parts := strings.Split(token, ".") // header, claims and signature
 	if len(parts) != 3 {
 		return tokenClaims{}
 	}
@@ -136,7 +136,8 @@ func tokenLifetime(token string) (issued, expires time.Time) {
 
 // claimedTime converts a Unix timestamp from a claim. It returns the zero time for a missing, negative or implausibly large value.
 func claimedTime(seconds *float64) time.Time {
-	if seconds == nil || *seconds < 0 || *seconds > 1<<40 {
+	const maxSeconds = 1 << 40 // about 35,000 years
+	if seconds == nil || *seconds < 0 || *seconds > maxSeconds {
 		return time.Time{}
 	}
 	return time.Unix(int64(*seconds), 0)

@@ -22,8 +22,8 @@ type Dashboard struct {
 	Host model.HostName `json:"Host"`
 }
 
-// Refuses reports whether an object of another namespace uses the reserved hostname. v is one parsed version of an object such as an
-// Ingress, and may be nil.
+// Refuses reports whether an object of another namespace uses the reserved hostname.
+// v is one parsed version of an object such as an Ingress, and may be nil.
 func (d Dashboard) Refuses(v *versions.Version) bool {
 	return v != nil && d.Excludes(v) && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool { return h.Name == d.Host })
 }

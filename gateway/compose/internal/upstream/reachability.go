@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// UseWays sets the table of "ways" for the next build. A way is how this host reaches the pods of a node, for example over an IP route
-// or through a NodePort. It reports whether the result of the next build may change.
+// UseWays sets the table that says in which way this host reaches the pods of each node, for example over an IP route
+// or through a NodePort. It marks the affected upstreams for rebuilding, and reports whether the next build may have another result.
 func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool {
 	var problems []problem.Problem
 	for _, p := range nodeProblems {
@@ -26,7 +26,7 @@ func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool 
 			Object: problem.ObjectOf("Node", &p.Node.Meta), Field: p.Field, Reason: reason, Message: p.Message, Warning: true,
 		})
 	}
-	st.AllProblems.Set("nodes", "", problems)
+	st.AllProblems.Set("nodes", "", problems) // replaces the earlier problems of all nodes
 	if table == st.Ways {
 		return st.AllProblems.Changed()
 	}
@@ -40,7 +40,11 @@ func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool 
 	return true
 }
 
-// choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts.
+// choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts. For example, the
+// pod 10.244.1.7:8080 is a peer while this host reaches the pods of its node. Otherwise the node's NodePort takes its place.
+//
+// u is the state while one upstream (a Service port) is built. The "mode" is the user's choice of the way, which the annotation
+// headgate.io/reach sets. The function also adapts the upstream's connection settings and health check to the chosen peers.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	service := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
@@ -85,6 +89,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	if nodePortCount > 0 || probedWithoutSessions || clusterIPWithFallback {
 		settings.Reconnect = u.Options.Reconnect
 	}
+	// The health check of a UDP port runs against a TCP port of the same Service.
 	if settings.Check != nil && u.ref.isUDP() {
 		settings.Check = u.checkOverTCP(*settings.Check, choice.Peers)
 	}
@@ -100,8 +105,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	}
 }
 
-// backendSettingsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a
-// Service that headgate creates for this purpose.
+// backendSettingsOf describes a Service port for package reach, which decides how its pods are reached.
+// If the Service has no NodePort, it uses that of its companion, a Service that headgate creates for this purpose.
 func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.BackendSettings {
 	service := u.service
 	settings := reach.BackendSettings{
@@ -123,6 +128,7 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 
 // reportReachability reports pods that this host cannot reach, and Services whose mode "nodeport" cannot be applied.
 func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePortCount int) {
+	// The two cases about the mode "nodeport" complete this warning. The first case replaces it.
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
 	switch {
 	case len(choice.Unreached) > 0: // the nodes whose pods fail their probes

@@ -1,7 +1,8 @@
 --- A client for Envoy's external authorization protocol over gRPC (envoy.service.auth.v3.Authorization). ext_authz.lua calls it.
 --
 -- Messages are encoded without a schema. field(n, value) encodes field number n. read(bytes) returns two tables by field number: the
--- last value, and the list of all values. The comments give the field names from Envoy's .proto files.
+-- last value, and the list of all values. The comments give the field names from Envoy's .proto files, each followed by its number.
+-- A nested message is a field whose value is encoded bytes. field() omits a value that is nil or false, and read(nil) returns empty tables.
 local joined = require("headgate.pdk.headers").joined
 local protobuf = require "headgate.filter.forwardauth.protobuf"
 
@@ -13,7 +14,13 @@ local _M = {}
 local EMPTY = {}
 local METHOD = "/envoy.service.auth.v3.Authorization/Check"
 
--- Add gRPC's message prefix: a zero byte for "uncompressed", and the big-endian length.
+-- The field numbers of the two largest messages: AttributeContext.HttpRequest and OkHttpResponse.
+local HTTP_REQUEST = { id = 1, method = 2, headers = 3, path = 4, host = 5, scheme = 6, size = 9, protocol = 10, body = 11, raw_body = 12 }
+local OK_RESPONSE = {
+    headers = 2, headers_to_remove = 5, response_headers_to_add = 6, query_parameters_to_set = 7, query_parameters_to_remove = 8,
+}
+
+-- Add gRPC's message prefix: a zero byte for "uncompressed", and the length as four big-endian bytes.
 local function frame(message)
     local n = #message
     return char(0, floor(n / 2 ^ 24), floor(n / 2 ^ 16) % 256, floor(n / 256) % 256, n % 256)
@@ -25,18 +32,17 @@ local function is_utf8(text)
     return not text:find("[\128-\255]") or ngx.re.find(text, "^", "ou") ~= nil
 end
 
---- Encode an AttributeContext.Peer: address (1) > socket_address (1) > address (2) and port_value (3).
+--- Encode an AttributeContext.Peer. Its address (1) contains a socket_address (1), which has address (2) and port_value (3).
 local function encode_peer(address, port)
     local socket_address = field(2, address) .. field(3, tonumber(port or ""))
     return field(1, field(1, socket_address))
 end
 
---- Encode an AttributeContext.HttpRequest: id (1), method (2), headers (3), path (4), host (5), scheme (6), size (9), protocol (10),
--- body (11) and raw_body (12).
+--- Encode an AttributeContext.HttpRequest for the request `r`. `original` has the client's method, target, headers and body.
 local function encode_http_request(r, original)
     local get = r.get
     -- Servers reject strings that are not valid UTF-8. Like Envoy, replace the bytes by "!".
-    local function text(number, value)
+    local function text_field(number, value)
         if not is_utf8(value) then
             value = value:gsub("[\128-\255]", "!")
         end
@@ -51,20 +57,25 @@ local function encode_http_request(r, original)
     headers[":method"] = original.method
     headers[":path"] = original.target
     local parts = {
-        text(1, get("headgate_request_id")), field(2, original.method), text(4, original.target),
-        text(5, host), field(6, r:scheme()), field(9, r.body_length()),
-        field(10, (get("server_protocol"):gsub("([23])%.0", "%1"))), -- "HTTP/2.0" becomes "HTTP/2"
-        field(11, body and is_utf8(body) and body), field(12, body),
+        text_field(HTTP_REQUEST.id, get("headgate_request_id")),
+        field(HTTP_REQUEST.method, original.method),
+        text_field(HTTP_REQUEST.path, original.target),
+        text_field(HTTP_REQUEST.host, host),
+        field(HTTP_REQUEST.scheme, r:scheme()),
+        field(HTTP_REQUEST.size, r.body_length()),
+        field(HTTP_REQUEST.protocol, (get("server_protocol"):gsub("([23])%.0", "%1"))), -- "HTTP/2.0" becomes "HTTP/2"
+        field(HTTP_REQUEST.body, body and is_utf8(body) and body), -- omitted unless the body is valid UTF-8
+        field(HTTP_REQUEST.raw_body, body),
     }
     -- Each map entry has key (1) and value (2).
     for name, values in pairs(headers) do
-        parts[#parts + 1] = field(3, text(1, name) .. text(2, joined(name, values)))
+        parts[#parts + 1] = field(HTTP_REQUEST.headers, text_field(1, name) .. text_field(2, joined(name, values)))
     end
     return concat(parts)
 end
 
--- Build the CheckRequest for the client's request, whose method, target, headers and body are in `original`. Its AttributeContext has
--- source (1), destination (2) and request (4).
+-- Build the CheckRequest for the client's request, whose method, target, headers and body are in `original`. Its attributes (1) have
+-- source (1), destination (2) and request (4). `check` holds the filter's settings, in which check.to is the authorization server.
 function _M.request(check, r, original)
     local get = r.get -- reads an nginx variable
     local began = ngx.req.start_time()
@@ -100,23 +111,28 @@ local function edits_of(options)
     return edits
 end
 
---- Decode an OkHttpResponse: headers (2), headers_to_remove (5), response_headers_to_add (6), query_parameters_to_set (7) and
--- query_parameters_to_remove (8).
+--- Decode an OkHttpResponse into the edits for the request's headers, the response's headers and the query.
 local function decode_ok_response(text)
     local _, lists = read(text)
-    local result = { admitted = true, request = edits_of(lists[2]), response = edits_of(lists[6]) }
-    for _, name in ipairs(lists[5] or EMPTY) do
+    local result = {
+        admitted = true,
+        request = edits_of(lists[OK_RESPONSE.headers]),
+        response = edits_of(lists[OK_RESPONSE.response_headers_to_add]),
+    }
+    for _, name in ipairs(lists[OK_RESPONSE.headers_to_remove] or EMPTY) do
         table.insert(result.request, { "remove", name, "" })
     end
     -- result.query maps a parameter's name to its new value, or to false to remove it. A QueryParameter has key (1) and value (2).
-    if lists[7] or lists[8] then
+    local parameters_to_set = lists[OK_RESPONSE.query_parameters_to_set]
+    local parameters_to_remove = lists[OK_RESPONSE.query_parameters_to_remove]
+    if parameters_to_set or parameters_to_remove then
         result.query = {}
     end
-    for _, pair in ipairs(lists[7] or EMPTY) do
+    for _, pair in ipairs(parameters_to_set or EMPTY) do
         local parameter = read(pair)
         result.query[parameter[1]] = parameter[2] or ""
     end
-    for _, name in ipairs(lists[8] or EMPTY) do
+    for _, name in ipairs(parameters_to_remove or EMPTY) do
         result.query[name] = false
     end
     return result
@@ -146,7 +162,8 @@ function _M.result(_, reply)
     if status < 200 or status >= 600 then
         status = 403
     end
-    return { status = status, response = edits_of(lists[2]), body = denied[3] }
+    local header_options, body = lists[2], denied[3]
+    return { status = status, response = edits_of(header_options), body = body }
 end
 
 return _M

@@ -38,7 +38,7 @@ local sessions = balancing.sessions
 -- This worker's cache of the routes of each hostname. state:kind runs the builder on each host that the daemon pushes.
 -- `other` builds Ingress hosts. The wrapper lets a worker that a reload has replaced keep each host's previous version too.
 local hosts = state:kind("host", previous_load.with_previous_version(rule_hosts.builder({
-    other = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
+    build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 }), retired))
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
@@ -84,7 +84,7 @@ end
 
 -- This router keeps all fields of each route, for callers such as `headgate explain`.
 local whole_router = by_listener(new_router(state:kind("host", rule_hosts.builder({
-    other = router.build_whole_host, route = router.build_whole_route, whole = true,
+    build_ingress_host = router.build_whole_host, route = router.build_whole_route, for_explain = true,
     dict = dict, decode = cjson.decode,
 }))), true)
 

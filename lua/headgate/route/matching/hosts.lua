@@ -2,6 +2,10 @@
 --
 -- A host is an array of rules in order of precedence, with indexes that map paths to positions in that array. A rule that splits
 -- traffic has several routes, its "variants". The daemon pushes a large host in pages, and we decode only the pages that changed.
+--
+-- For example, a host with the exact path /login and the prefixes /api and / looks like this:
+--   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
+-- The parameter `deps` of the functions below is described at _M.builder.
 local class_of = require("headgate.route.class").of
 local conditions = require "headgate.route.matching.conditions"
 local label = require("headgate.telemetry.metrics").label
@@ -42,7 +46,11 @@ local function copy(route)
     return other
 end
 
---- Undo hide_body_profile (below) for a request with a large body: return a cached copy of the route with its own nginx location.
+-- route.profile names the nginx location that proxies a route's requests, and getting there costs an internal redirect. If that
+-- location differs from "location /" only in how it handles large bodies, route.inline is set. The name is then moved to
+-- route.large_profile, so that only requests with a large body are redirected.
+
+--- Return the route to use for a request with a large body: a cached copy whose profile is set again.
 function _M.for_large_body(route)
     if not route.large then
         local large = copy(route)
@@ -52,8 +60,7 @@ function _M.for_large_body(route)
     return route.large
 end
 
---- A profile is a named nginx location. If it differs from "location /" only in how it handles large bodies (route.inline),
--- we hide it, so that all other requests avoid the internal redirect.
+--- Return the route without its profile, if only requests with a large body need that profile.
 local function hide_body_profile(route)
     if route.inline then
         route.large_profile = route.profile
@@ -78,7 +85,7 @@ local function build_rule(rule, variants, namespace)
     local built = {
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
-    built.is_placeholder = rule.vague
+    built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
     built.holds = conditions.compile(rule)
     if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
         built.delegated_paths = rule.yields
@@ -101,9 +108,10 @@ local function build_rule(rule, variants, namespace)
     return built
 end
 
+--- Convert a decoded page, which has a list of routes and a list of rules, into an array of built rules.
 local function build_page(deps, host, decoded)
     local routes, page = {}, {}
-    local for_explain = deps.whole
+    local for_explain = deps.for_explain
     for i, pushed in ipairs(decoded.routes) do
         stored_checks.resolve(deps, pushed) -- fills in large access checks, which the daemon pushes separately
         local route = deps.route(host.name, pushed)
@@ -147,6 +155,7 @@ local function add_to_index(host, index, key, position)
     end
 end
 
+--- Append the rules of a page to the host, and add each of them to the index for its type of path.
 local function index_page(host, page)
     local offset = #host
     for i = 1, #page do
@@ -157,12 +166,12 @@ local function index_page(host, page)
         elseif rule.type == "exact" then
             add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
-            -- The elements are the pattern, the position, the length of its literal prefix, and whether it may be joined with others.
-            append(host, "regex", { rule.regex[1], position, rule.regex[3], rule.regex[4] })
+            local pattern, literal_prefix_length, may_be_joined = rule.regex[1], rule.regex[3], rule.regex[4]
+            append(host, "regex", { pattern, position, literal_prefix_length, may_be_joined })
         elseif rule.type ~= "prefix" then
             error("unknown type of path " .. tostring(rule.type), 0)
         elseif rule.path == "" then
-            add_to_index(host, host, "root", position)
+            add_to_index(host, host, "root", position) -- the host itself is the index here, so this sets host.root
         else
             add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
             local lengths = ensure_table(host, "lengths") -- the longest come first
@@ -213,7 +222,9 @@ local function reuse_indexes(host, previous)
             return false
         end
     end
-    move(previous, 1, #previous, 1, host) -- one bulk copy, because the unchanged pages are not in the CPU cache
+    -- Copy all previous rules, and then overwrite those of the changed pages. This avoids reading the unchanged pages, which are not in
+    -- the CPU cache.
+    move(previous, 1, #previous, 1, host)
     for i, page in ipairs(pages) do
         if page ~= previous_pages[i] then
             move(page, 1, #page, previous.page_starts[i], host)
@@ -225,7 +236,8 @@ local function reuse_indexes(host, previous)
     return true
 end
 
---- @treturn table the pages in their order, and by their hashes
+--- Build the pages with the given content hashes, reusing those that the previous version of the host has.
+-- @treturn table has each page twice: under its position, and under its hash
 local function build_pages(deps, host, hashes, previous_pages)
     -- All are fetched before any is decoded, because the next push may drop them.
     local pages = new_table(#hashes, #hashes)
@@ -244,11 +256,11 @@ end
 
 --- Return the function that builds any host from its decoded JSON, its ID and its previous version.
 -- @tparam table deps
---   other   builds the host of an Ingress
---   route   route(hostname, pushed_route) builds one route
---   whole   true to keep the details that `headgate explain` needs
---   dict    the shared dict that holds the pushed configuration
---   decode  decodes JSON
+--   build_ingress_host  builds the host of an Ingress
+--   route               route(hostname, pushed_route) builds one route
+--   for_explain         true to keep the details that `headgate explain` needs
+--   dict                the shared dict that holds the pushed configuration
+--   decode              decodes JSON
 function _M.builder(deps)
     -- The wrapper adds the paths that filters serve themselves, such as login callbacks.
     return own_paths.with_own_paths(function(decoded, id, previous)
@@ -258,14 +270,15 @@ function _M.builder(deps)
                 stored_checks.resolve(deps, pushed)
             end
             stored_checks.resolve(deps, decoded.rest)
-            local host, err = deps.other(decoded, id, previous)
+            local host, err = deps.build_ingress_host(decoded, id, previous)
+            -- If the Ingress class has its own IP addresses, the ID names the class, as in "shop.example/@internal".
             local class = host and id and class_of(id)
             if class then
                 host.id, host.class = id, class
             end
             return host, err
         end
-        local name, listener = match(id, "^([^/]*)/(.*)$")
+        local name, listener = match(id, "^([^/]*)/(.*)$") -- the ID is "<hostname>/<listener>"
         -- Preallocate a large host. Its length rarely changes, and the table would otherwise be resized a dozen times.
         local host = decoded.pages and previous and new_table(#previous, HOST_FIELDS) or {}
         host.id, host.name, host.listener, host.paths = id, name, listener, GATEWAY_PATHS
@@ -308,7 +321,7 @@ function _M.label_finder(deps)
         if has_four_lines then
             return false -- the label belongs to an Ingress
         end
-        local stamp = deps.state:stamp()
+        local stamp = deps.state:stamp() -- the version of the configuration
         for id in pairs(deps.listeners:covering(name, stamp)) do
             local host = deps.hosts:peek(name .. "/" .. id, stamp)
             if host then
