@@ -7,7 +7,7 @@ import (
 )
 
 // Group is the part of the status about the other edge hosts with which this host forms a high-availability group.
-// Only missing files make this host degraded.
+// Most of it is informational: differences and replication errors do not mark this host as degraded, but MissingFiles does.
 type Group struct {
 	// Compared is the number of other hosts that have reported their version and state for comparison.
 	Compared int `json:"compared"`
@@ -23,6 +23,8 @@ type Group struct {
 	MissingFilesUnknown bool `json:"-"`
 }
 
+// groupMetrics declares the Prometheus metrics that are derived from Group. In a metric with labels, each call of emit produces one
+// series from a value and its label values. "Counts" in the help texts are the counters of rate limits.
 func groupMetrics() metric.Table[Status] {
 	const differingHelp = "Other hosts that differ from this one, by part: version, configuration, manifests, files, state."
 	return metric.Table[Status]{

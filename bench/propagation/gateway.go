@@ -21,8 +21,10 @@ const steadyRate, churnRate = 200, 1000
 
 // gatewayOptions holds the settings of `make bench-gateway`, which measures how fast changes to HTTPRoutes reach all nginx workers.
 type gatewayOptions struct {
-	crdDir, cpuReportFile string // folder with the Gateway API CRDs; file with the output of bench-cpu
-	routes, churned       int    // number of permanent routes; number of routes to add and remove
+	crdDir        string // folder with the Gateway API CRDs
+	cpuReportFile string // file with the output of bench-cpu
+	routes        int    // number of permanent routes
+	churned       int    // number of routes to add and remove
 }
 
 // layout says whether each route has its own hostname, or all routes share one. Every HTTPRoute lists both hostnames, so changing the
@@ -34,8 +36,8 @@ type layout struct {
 
 func layouts() []layout {
 	return []layout{
-		{"own_hosts", "a host name each", "*.own.test", "%[1]s.own.test/%[1]s"},
-		{"one_host", "all on one host name", "shared.test", "shared.test/%s"},
+		{key: "own_hosts", title: "a host name each", listenerHostname: "*.own.test", targetFormat: "%[1]s.own.test/%[1]s"},
+		{key: "one_host", title: "all on one host name", listenerHostname: "shared.test", targetFormat: "shared.test/%s"},
 	}
 }
 
@@ -43,14 +45,17 @@ func layouts() []layout {
 type layoutResults struct {
 	measurements
 	layout
-	changed        series
-	attach, detach time.Duration
+	changed        series        // the timings of changing one route's backend
+	attach, detach time.Duration // how long it took to add all churned routes, and to remove them
 }
 
 func routeName(i int) string { return fmt.Sprintf("r%d", i) }
 
 func gatewayPort() uint16 { return netip.MustParseAddrPort(address).Port() }
 
+// measureGateway creates a Gateway with the permanent routes, starts headgate, and measures each layout.
+// The route r0 is the one whose changes are timed. It alternates between probedService, whose only endpoint is endpointA, and the
+// Service "other", whose only endpoint is endpointB. Each endpoint responds with its own address.
 func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layoutResults, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -69,11 +74,12 @@ func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layout
 		c.createRoutes(ctx, 1, opts.gateway.routes-1)); err != nil {
 		return nil, err
 	}
-	b, err := startTestbed(ctx, s, opts, c, "127.0.0.1:8001", opts.gateway.routes)
+	const ingressAddress = "127.0.0.1:8001" // keeps the listener for Ingresses off the Gateway's port
+	b, err := startTestbed(ctx, s, opts, c, ingressAddress, opts.gateway.routes)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = closeAll(b.probes) }()
+	defer func() { _ = closeAll(b.probes) }() // The probes are one connection to each nginx worker.
 	var all []layoutResults
 	for _, l := range layouts() {
 		results := layoutResults{layout: l}
@@ -121,35 +127,40 @@ func (t *testbed) useLayout(ctx context.Context, l layout, target string) error 
 	if err := t.reconnect(ctx); err != nil {
 		return err
 	}
-	e, err := t.timeChange(ctx, target,
-		func(ctx context.Context) error { return t.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) },
-		func(a response) bool { return a.status == http.StatusNotFound },
-		func(a response) bool { return a.status == http.StatusOK })
-	return errors.Join(e.writeErr, err, t.awaitRoutes(ctx, t.opts.gateway.routes))
+	write := func(ctx context.Context) error { return t.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) }
+	isOld := func(r response) bool { return r.status == http.StatusNotFound }
+	isNew := func(r response) bool { return r.status == http.StatusOK }
+	// timeChange calls write, and then polls each nginx worker until its response is the new one.
+	timing, err := t.timeChange(ctx, target, write, isOld, isNew)
+	return errors.Join(timing.writeErr, err, t.awaitRoutes(ctx, t.opts.gateway.routes))
 }
 
 // switchRouteBackend switches the first route between two Services, and times the change.
 func (t *testbed) switchRouteBackend(ctx context.Context, target string) (changeTiming, error) {
-	from, to, service := t.cluster.endpointA, t.cluster.endpointB, "other"
+	from, to := t.cluster.endpointA, t.cluster.endpointB
+	service := "other"
 	if t.currentEndpoint == to {
-		from, to, service = to, from, probedService
+		from, to = to, from
+		service = probedService
 	}
 	t.currentEndpoint = to
-	return t.timeChange(ctx, target,
-		func(ctx context.Context) error { return t.cluster.SetRouteBackend(ctx, routeName(0), service) },
-		func(a response) bool { return a == response{http.StatusOK, from} },
-		func(a response) bool { return a == response{http.StatusOK, to} })
+	write := func(ctx context.Context) error { return t.cluster.SetRouteBackend(ctx, routeName(0), service) }
+	isOld := func(r response) bool { return r == response{status: http.StatusOK, body: from} }
+	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: to} }
+	return t.timeChange(ctx, target, write, isOld, isNew)
 }
 
 // measureChurn adds many routes and removes them again, as fast as the API server allows.
 func (t *testbed) measureChurn(ctx context.Context, results *layoutResults) error {
 	p := t.opts.gateway
-	defer t.startRouteTraffic(ctx, results, churnRate)()
+	stopTraffic := t.startRouteTraffic(ctx, results, churnRate)
+	defer stopTraffic()
 	start := time.Now()
 	if err := errors.Join(t.cluster.createRoutes(ctx, p.routes, p.churned), t.awaitRoutes(ctx, p.routes+p.churned)); err != nil {
 		return err
 	}
-	results.attach, start = time.Since(start), time.Now()
+	results.attach = time.Since(start)
+	start = time.Now()
 	err := cluster.ForEachParallel(ctx, p.churned, func(ctx context.Context, i int) error {
 		return t.cluster.RemoveRoute(ctx, routeName(p.routes+i))
 	})
@@ -165,7 +176,8 @@ func (t *testbed) startRouteTraffic(ctx context.Context, results *layoutResults,
 	}})
 	return func() {
 		seen := g.Stop()
-		results.requests, results.failed = results.requests+int64(seen.Requests), results.failed+int64(seen.Failed)
+		results.requests += int64(seen.Requests)
+		results.failed += int64(seen.Failed)
 		if results.firstErr == nil && seen.Failed > 0 {
 			results.firstErr = errors.New(seen.FirstFailure)
 		}

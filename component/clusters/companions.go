@@ -34,8 +34,11 @@ func Companions(h *component.Host, manager *Manager) component.Component {
 	c.manager = manager
 	return component.Component{
 		Name: "companions", Tasks: []component.Task{{Run: c.run}},
-		Layer: c, AfterBuild: c.addProblems, AfterSync: c.afterSync, Status: c.observeHealth,
-		Reconfigure: c.reconfigure,
+		Layer:       c,               // lets c.Notify request a new build of the routing configuration
+		AfterBuild:  c.addProblems,   // called with the result of each build
+		AfterSync:   c.afterSync,     // called once the proxy has accepted that result
+		Status:      c.observeHealth, // called whenever the daemon assembles its status
+		Reconfigure: c.reconfigure,   // called when headgate.yaml is reloaded
 	}
 }
 
@@ -65,9 +68,12 @@ type clusterReconciler struct {
 
 // Over implements layers.Layer. It adds no objects. The component is a layer only so that Notify can make the daemon rebuild its
 // configuration, and thereby call addProblems.
-func (c *companions) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
+func (c *companions) Over(base *snapshot.Snapshot) (_ *snapshot.Snapshot, complete bool) {
+	return base, true
+}
 
-// reconfigure causes another build, because the reload's own build still saw the previous value of reach.companions.
+// reconfigure causes another build, to update the warnings. Reloading headgate.yaml has already caused a build, but in that build
+// addProblems still saw the previous value of reach.companions.
 func (c *companions) reconfigure(*config.Config) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,7 +165,7 @@ func (c *companions) start(ctx context.Context, name string, running *sync.WaitG
 		Lease: rbac.From(c.host.Config).CompanionLease(), Identity: c.host.Name, Changed: c.Notify,
 		Logger: c.host.Log.With("component", "companions"),
 	}
-	if name == "" {
+	if name == "" { // There is only one cluster.
 		settings.Client = c.host.Cluster.Client
 	} else {
 		settings.Client = func() kubernetes.Interface { return c.manager.Client(name) }
@@ -176,7 +182,7 @@ func (c *companions) observeHealth(status *admin.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, reconciler := range c.reconcilers {
-		// Source is the connection to a cluster's API server
+		// Source describes the connection to a cluster's API server. status.Source is that of the home.
 		unreachable := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
 		reconciler.SetUpToDate(status.Source.Healthy && !unreachable)
 	}
@@ -234,5 +240,6 @@ func (r *clusterReconciler) problemOf(cluster string, service *snapshot.Service,
 		object.UID = "" // Events are written in the home, which has no object with this UID
 	}
 	message := fmt.Sprintf("the companion Service %s %s%s: %s", snapshot.CompanionKey(service.Key).Name, what, where, why)
-	return problem.New(object, "", problem.NoNodePort, message).AsWarning()
+	const noField = ""
+	return problem.New(object, noField, problem.NoNodePort, message).AsWarning()
 }

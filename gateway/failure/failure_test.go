@@ -51,7 +51,11 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 
 func luaTable() string {
 	var out strings.Builder
-	out.WriteString("--- The class of each failure reason. Generated from gateway/failure/reasons.go; do not edit.\nreturn {\n")
+	out.WriteString("--- The class of each failure reason. Generated from gateway/failure/reasons.go; do not edit.\n" +
+		"--   fault    something is broken\n" +
+		"--   refusal  the request was declined or abandoned, perhaps on purpose\n" +
+		"--   routine  this happens on every healthy site\n" +
+		"return {\n")
 	writeList := func(name string, list []Description) {
 		fmt.Fprintf(&out, "    %s = {\n", name)
 		for _, d := range list {

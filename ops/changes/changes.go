@@ -33,7 +33,7 @@ type Entry struct {
 	ID     uint64    `json:"id"`
 	Time   time.Time `json:"time"`
 	TookMs float64   `json:"tookMs"`
-	// Revision is left out if nothing was pushed.
+	// Revision is the number of the configuration that the push has committed. It is left out if nothing was pushed.
 	Revision uint64 `json:"revision,omitempty"`
 	// Reload lists why nginx was reloaded, and Error says why that failed.
 	Reload []plan.Reason `json:"reload,omitempty"`
@@ -179,9 +179,12 @@ func (r *record) addEdit(e reconcile.Edit) {
 	r.edits = append(r.edits, e)
 }
 
-// glossaryOf returns the glossary for a push. All pushes between two reloads share one.
+// glossaryOf returns the glossary for a push. All pushes between two reloads share one. Pushed objects refer to the settings in
+// nginx.conf only by ID, and the glossary lets a diff show, for example, "proxy-buffering on" instead of the ID of a proxy profile.
 func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
-	if bodyLimit := h.defaultBodyLimit(); h.glossary == nil || h.generation != p.Config.Generation || h.glossary.DefaultBody != bodyLimit {
+	bodyLimit := h.defaultBodyLimit()
+	isCurrent := h.glossary != nil && h.generation == p.Config.Generation && h.glossary.DefaultBody == bodyLimit
+	if !isCurrent {
 		h.generation = p.Config.Generation
 		h.glossary = &diff.Glossary{
 			Default: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultBody: bodyLimit,
@@ -250,6 +253,7 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 		return e, true
 	}
 	e.Pushes = slices.Clone(e.Pushes)
+	// An object may also refer to another object of the same push, such as an IP allow-list. r.body looks such objects up.
 	references := r.glossary.References(r.body)
 	for i, edit := range r.edits {
 		lines := diff.Details(edit.Pointer, edit.Before, edit.After, references)

@@ -35,8 +35,9 @@ const (
 	routinePerSecond = 4
 )
 
-// checkKey identifies a check. With a port, the check tests whether the node serves that service address and port. Without a port, it
-// is the node's source check, which tests whether packets with a client's source address reach the node.
+// checkKey identifies a check. There are two kinds:
+//   - A port check has a port, such as 192.0.2.20:443. It tests whether the node serves that service address and port.
+//   - A source check has no port. It tests whether packets with a client's source address reach the node.
 type checkKey struct {
 	node netip.Addr
 	port netip.AddrPort
@@ -51,7 +52,8 @@ type job struct {
 	network reach.Network // the network that contains the node
 	// control is a pod or NodePort to which a port check connects for comparison. If that fails too, the check is inconclusive.
 	control netip.AddrPort
-	// The source check needs an open TCP port behind the node. It tries these two, of which either may be unset.
+	// The source check needs an open TCP port behind the node. It tries a service's port and the node's health check port.
+	// Either may be unset.
 	servicePort, healthPort netip.AddrPort
 }
 
@@ -110,7 +112,7 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 	}
 }
 
-// checks holds all checks of this host. It is guarded by the mutex of its owner.
+// checks holds all checks of this host. It is guarded by Manager.mu.
 type checks struct {
 	all       map[checkKey]*check
 	faults    []fault   // the faults of the failing checks, sorted
@@ -145,7 +147,7 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
 	due := append(suspicious, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
-		// The urgent checks are sorted first, so all remaining checks are routine checks.
+		// The urgent checks are sorted first, because a new check has a zero nextRun. So all remaining checks are routine checks.
 		if i >= routinePerSecond && !c.urgent() {
 			break
 		}
@@ -190,7 +192,8 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 			continue
 		}
 		network := p.Networks[networkIndex]
-		// All service ports share one source check per node, which keeps the first usable ports that it is given.
+		// All service ports share one source check per node, so start from the existing job, if any. cmp.Or keeps the ports
+		// that an earlier service has filled in.
 		sourceJob := jobs[checkKey{node: node}]
 		sourceJob.node = node
 		sourceJob.network = network

@@ -17,12 +17,13 @@ import (
 // "from 203.0.113.0/24 lookup 100". The kernel routes a packet before it rewrites the source address, which causes two problems.
 //
 // A reply still has the pod's source address, so the rule misses it. Replies from such a VIP therefore get a packet mark, and the rule
-// gets a twin that matches this mark.
+// gets a twin that matches this mark: "fwmark <the network's mark> lookup 100".
 //
 // A request from a client in that network does match the rule, which would route it away from the pod. Such requests get another mark,
-// and a jump rule lets them skip the administrator's rule.
+// and a jump rule lets them skip the administrator's rule: "fwmark <requestMark> goto <the priority of the next rule>".
+
 const (
-	// twinProtocol is the protocol number that identifies the twins and jumps as headgate's. Its routes have the same number.
+	// twinProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
 	twinProtocol = 171
 	// A reply's mark consists of markBits, the two bits that headgate reserves in the packet mark, and the index of its network. The
 	// index is shifted above the bits that other programs commonly use. Requests use the highest index, which no network gets.
@@ -41,6 +42,7 @@ type sourceRouting struct {
 	missing, stale []netlink.Rule // the twins and jumps to add, and to delete
 }
 
+// planSourceRouting reads the host's routing rules of one IP family, and works out which twins and jumps to add and to delete.
 func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	var plan sourceRouting
 	rules, err := netlink.RuleList(int(f.table.Family)) // NFPROTO_IPV4 and AF_INET are equal, as are those of IPv6
@@ -49,7 +51,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	} else if err != nil {
 		return plan, err
 	}
-	shared := slices.Concat(n.Pooled, n.VIPs)
+	shared := slices.Concat(n.Pooled, n.VIPs) // the VIPs from the address pools of services, and those from the configuration
 	// Find the source networks that contain a VIP. headgate's own rules start as stale, until planRule finds that they are still needed.
 	for _, r := range rules {
 		if r.Protocol == twinProtocol {
@@ -165,11 +167,14 @@ func setMark(value uint32) part {
 // time for every packet.
 func (t *table) writeRoutingMarks() {
 	const name = "routing"
-	addRule := t.resetBaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+30)
+	afterDNAT := *nftables.ChainPriorityNATDest + 30
+	addRule := t.resetBaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterDNAT)
 	unmarked := compare(meta(expr.MetaKeyMARK, regFirst), expr.CmpOpEq, nativeEndian(0)...)
-	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 0)
+	const originalDirection = 0 // IP_CT_DIR_ORIGINAL
+	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, originalDirection)
+	requestedVIP := ct(expr.CtKeyDST)             // conntrack's record of the connection's destination before DNAT
 	for number, network := range t.sourceRouted { // the networks of the applied plan
-		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(ct(expr.CtKeyDST), network), setMark(networkMark(number)))
+		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(requestedVIP, network), setMark(networkMark(number)))
 		addRule(request, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
 	}
 	if len(t.sourceRouted) == 0 {
@@ -181,6 +186,7 @@ func (t *table) writeRoutingMarks() {
 // packets by them. The rule belongs in a chain that sees only the connections of services.
 func (t *table) unmarkRouted(addRule func(...part)) {
 	if len(t.sourceRouted) > 0 {
+		// Match if mark &^ networkBits == markBits. The last argument of masked is an XOR operand, which is not needed here.
 		markWithoutNetwork := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0))
 		hasRoutingMark := compare(markWithoutNetwork, expr.CmpOpEq, nativeEndian(markBits)...)
 		addRule(hasRoutingMark, setMark(0))

@@ -13,8 +13,13 @@ import (
 // wrong number, to which the client responds with an ACK (RFC 9293 section 3.10.7.4). This host has no socket for that ACK, so its
 // kernel responds with a valid reset.
 func WakeClient(service, client netip.AddrPort) error {
-	// segment.packet sets the very low hop limit of probes. This packet may have to cross routers, so it gets the usual limit.
-	const usualHopLimit, hopLimitOffset4, hopLimitOffset6 = 64, 8, 7
+	const (
+		usualHopLimit   = 64
+		hopLimitOffset4 = 8 // the position of the TTL in the IPv4 header
+		hopLimitOffset6 = 7 // the position of the hop limit in the IPv6 header
+	)
+	// Build an IP packet with arbitrary sequence numbers. It starts with the very low hop limit of this package's probes. It may have to
+	// cross routers, so the limit is raised below.
 	packet := segment{from: service, to: client, sequence: 1, acknowledged: 1, flags: ackFlag}.packet()
 	family := unix.AF_INET6
 	var to unix.Sockaddr = &unix.SockaddrInet6{Addr: client.Addr().As16()}

@@ -25,22 +25,22 @@ func fromIngress(in *filter.Ingress) {
 	if _, set := in.Written(secretAnnotation); !set { // Written also finds an annotation whose value is invalid
 		return
 	}
-	config := annotations.Get[claim.ClientCertificates](in.Values)
+	config := annotations.Get[claim.ClientCertificates](in.Values) // the settings that the Parse functions below have filled in
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
 	config.Depth = max(config.Depth, 1)
 	verificationOff := config.Verify == model.VerifyNothing
 	_, hasMatchCN := in.Written(matchCNAnnotation)
 	cannotMatchSubject := config.Subject == "" || verificationOff
 	if hasMatchCN && cannotMatchSubject {
-		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate without
-		// naming a CA, so that the host's other paths fail closed too.
+		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate, but
+		// name no CA. No client can then be verified, so the paths of other Ingresses on this hostname fail closed too.
 		config = claim.ClientCertificates{Verify: model.VerifyAlways}
 	} else if verificationOff {
 		return
 	}
 	in.Listener.ClientCertificates = &config
-	// Add these settings to the fingerprint of the access rules. Otherwise an older, more permissive version of the Ingress could
-	// stay in use after an invalid edit.
+	// After an invalid edit, headgate keeps serving the last good version of the Ingress, but only if both versions have the same
+	// fingerprint of their access rules. Add these settings to that fingerprint, so that a more permissive version cannot stay in use.
 	in.Guards += fmt.Sprint(config.Verify, config.Depth)
 	// The real filter is built later, for the whole hostname. Estimate its memory in the proxy from a sample with all fields set.
 	in.Filters.Bytes += filter.Size(Filter{
@@ -51,8 +51,13 @@ func fromIngress(in *filter.Ingress) {
 
 type settings = claim.ClientCertificates
 
-// declareAnnotations declares the annotations for client certificates (mutual TLS). An invalid value of a DefaultIfInvalid annotation only
-// causes a warning, and the default applies. If Incomplete returns true, the Ingress's paths fail closed.
+// declareAnnotations declares the annotations for client certificates (mutual TLS). They form a family, which means that they are all
+// parsed into one settings value. Besides its documentation, each entry may have:
+//   - Risk: the annotation's level in ingress-nginx's annotations-risk-level.
+//   - DefaultIfInvalid: an invalid value only causes a warning, and the default applies.
+//   - NoEffectReason: says why the annotation has no effect, given the other annotations.
+//   - Incomplete: reports that the annotation asks for a check that cannot work. The Ingress's paths then fail closed.
+//   - CheckConflict: makes the annotation invalid if it contradicts another annotation.
 func declareAnnotations() []annotations.Annotation {
 	words := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{

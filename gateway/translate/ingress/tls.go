@@ -10,6 +10,7 @@ import (
 )
 
 // readTLS translates spec.tls of an Ingress. Hosts that are invalid, or that no rule serves, are ignored with a warning.
+// in.src is the Ingress, and in.Hosts already holds the hosts of its rules. The result goes into in.Listener, its TLS settings.
 func (in *parser) readTLS() {
 	var sections []claim.TLS
 	for i := range in.src.Spec.TLS {
@@ -28,8 +29,8 @@ func (in *parser) readTLS() {
 				section.Hosts = append(section.Hosts, name)
 			}
 		}
-		// An entry without hosts applies to every host. So set an entry aside if all of its hosts were ignored.
-		// It stays available as a spare, because its certificate may still be valid for the hosts of the rules.
+		// If all hosts of the entry were ignored, it must not be mistaken for an entry without hosts, which applies to every host.
+		// Keep it in a separate list, because its certificate may still be valid for the hosts of the rules.
 		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
 			in.Listener.UnmatchedTLS = append(in.Listener.UnmatchedTLS, section)
 			continue
@@ -41,6 +42,7 @@ func (in *parser) readTLS() {
 }
 
 // servesTLSHost reports whether a rule or an alias of the Ingress matches the TLS host name, which may be a wildcard.
+// For example, "*.example.com" covers a rule for shop.example.com. Aliases come from the annotation server-alias.
 func (in *parser) servesTLSHost(name model.HostName) bool {
 	hasRule := in.Host(name.In(in.Class)) != nil // hosts are looked up by name and Ingress class
 	matchesAlias := in.aliases[name] || slices.ContainsFunc(in.values.Aliases.Entries, name.Covers)

@@ -1,4 +1,7 @@
 --- The class of each failure reason. Generated from gateway/failure/reasons.go; do not edit.
+--   fault    something is broken
+--   refusal  the request was declined or abandoned, perhaps on purpose
+--   routine  this happens on every healthy site
 return {
     requests = {
         ["unknown-host"] = "routine",

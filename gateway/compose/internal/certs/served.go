@@ -14,6 +14,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Stage is the step of a configuration build that decides which TLS certificates the proxy gets. It keeps its state between builds.
+// Other steps call CountUsers when a host starts or stops using a Secret, and Collect then lists the used certificates for the model,
+// which is the result of the build. If a Secret becomes invalid, for example through a wrong key, its last good certificate stays in use.
+//
+// st.Inputs holds the current Secrets, and DirtySecrets names those that have changed since the previous build.
+// st.AllProblems.Set(step, name, problems) replaces the problems that were last reported under that step and name.
+
 // Read returns the certificate in a Secret, and parses each version only once. If the Secret is invalid, it returns the last good
 // certificate (or nil) together with the error. If the Secret does not exist, it returns nil, nil.
 func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
@@ -30,7 +37,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		return lastGood, nil
 	}
 	if lastGood != nil && reflect.DeepEqual(lastGood, parsed.Value) {
-		parsed.Value = lastGood // Keep the pointer if only the Secret's metadata changed.
+		parsed.Value = lastGood // Only the Secret's metadata has changed. Reuse the old pointer, so that the certificate counts as unchanged.
 	}
 	st.narrowSteadyPeriod(parsed.Value) // Records when this certificate next becomes valid or expires.
 	st.lastCertificates[key] = parsed.Value

@@ -1,4 +1,5 @@
---- Reports whether a sticky session may go to the peer (endpoint) that it is bound to. A blocked peer normally gets no requests.
+--- Reports whether a sticky session may go to the peer (endpoint) that it is bound to.
+-- A peer is "blocked" while it is ejected, down or at its concurrency limit, and then normally gets no requests.
 -- The exception is a PAUSED peer, which has only recently stopped responding to probes, for example during a garbage collection.
 -- It keeps its existing sessions, unless it is also down or at its concurrency limit (`full`).
 local PAUSED = require("headgate.upstream.ejections").PAUSED
