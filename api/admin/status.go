@@ -71,7 +71,8 @@ type Status struct {
 	ForwardingError string `json:"forwarding,omitempty"`
 	// RefusedConfig says why the configuration file on disk is invalid. The host uses the last accepted configuration instead.
 	RefusedConfig string `json:"refusedConfig,omitempty"`
-	// PendingRestart lists the changed keys of the configuration that wait for a restart. Each entry names the command for one unit.
+	// PendingRestart lists the changed keys of the configuration that wait for a restart. There is one entry for each affected systemd
+	// unit, and it includes the command that restarts the unit.
 	PendingRestart []string `json:"pendingRestart,omitempty"`
 	// RefusedIncludes lists the rejected custom nginx files in proxy.includeDir, with the reasons. Their last valid versions stay in use.
 	RefusedIncludes []string `json:"refusedIncludes,omitempty"`

@@ -63,12 +63,13 @@ func Decode(data []byte) ([]byte, error) {
 // detectUTF16 returns the byte order if the first line of data is UTF-16, and otherwise nil.
 // If the bytes are inconclusive, it returns previous, the result for the line before.
 func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
-	// Sixteen ASCII bytes could also be eight Chinese characters in UTF-16, but no line in the supported formats begins with that many.
+	// Two ASCII bytes can also be one Chinese character in UTF-16, so a few bytes prove nothing. Sixteen are enough, because no line in
+	// the supported formats begins with eight such characters.
 	const sample = 16
 	switch start := data[:min(len(data), sample)]; {
-	case bytes.HasPrefix(start, []byte{0xff, 0xfe}):
+	case bytes.HasPrefix(start, []byte{0xff, 0xfe}): // the BOM of UTF-16LE
 		return binary.LittleEndian
-	case bytes.HasPrefix(start, []byte{0xfe, 0xff}):
+	case bytes.HasPrefix(start, []byte{0xfe, 0xff}): // the BOM of UTF-16BE
 		return binary.BigEndian
 	case len(start) < 4:
 		return previous
@@ -131,7 +132,8 @@ func cutUTF16Line(data []byte, order binary.ByteOrder) (line, rest []byte) {
 // appendWithoutBOM appends line without a leading BOM. The BOM may follow indentation, if a template has included and indented a file.
 func appendWithoutBOM(text, line []byte) []byte {
 	rest := bytes.TrimLeft(line, " \t")
-	text = append(text, line[:len(line)-len(rest)]...)
+	indentation := line[:len(line)-len(rest)]
+	text = append(text, indentation...)
 	return append(text, bytes.TrimLeft(rest, BOM)...)
 }
 

@@ -96,7 +96,7 @@ func (o options) addArguments(list framework.Field) {
 		if previous := o[key]; previous != nil && isList {
 			value = previous.value + "," + value // Repeating a list flag appends to the list.
 		}
-		if isFlag {
+		if isFlag { // Skip other arguments, such as the value after "--key".
 			o[key] = &option{value: strings.Trim(value, `"'`), from: arg}
 		}
 	}
@@ -108,6 +108,8 @@ func optionOf(variable string) (key string, found bool) {
 	return strings.ReplaceAll(strings.ToLower(name), "_", "."), found
 }
 
+// addEnvironment adds the options from a container's env list. A value that comes from valueFrom is not available. If such an option
+// may restrict access, Close reports that, and the affected routes reject all requests.
 func (o options) addEnvironment(list framework.Field) {
 	for _, variable := range list.Items() {
 		if key, found := optionOf(variable.Get("name").Text()); found {
@@ -141,15 +143,15 @@ func defaultChartOptions() options {
 // addHelmValues adds the options that Helm values set. It supports chart versions 10 and later.
 func (o options) addHelmValues(values framework.Field) {
 	// Applied in order, these rules turn the key of a Helm value into the name of an option. For example, ports.web.redirectto becomes
-	// entrypoints.web.http.redirections.entrypoint.to.
+	// entrypoints.web.http.redirections.entrypoint.to. The comment after a rule shows a key that it matches.
 	keyRewrites := []struct{ pattern, replacement string }{
-		{`^certresolvers\.([^.]+)\.`, "certificatesresolvers.$1.acme."},
-		{`^(ports\.[^.]+)\.(redirections|tls|middlewares)`, "$1.http.$2"},
-		{`^(ports\.[^.]+)\.redirectto(\.port)?$`, "$1.http.redirections.entrypoint.to"},
-		{`^(ports\.[^.]+)\.redirectto\.`, "$1.http.redirections.entrypoint."},
-		{`^(ports\.[^.]+\.http\.tls)\.enabled$`, "$1"},
-		{`^(ports\.[^.]+\.expose)\.default$`, "$1"},
-		{`^(ports\.[^.]+)\.port$`, "$1.address"},
+		{`^certresolvers\.([^.]+)\.`, "certificatesresolvers.$1.acme."},                 // certresolvers.le.email
+		{`^(ports\.[^.]+)\.(redirections|tls|middlewares)`, "$1.http.$2"},               // ports.web.middlewares
+		{`^(ports\.[^.]+)\.redirectto(\.port)?$`, "$1.http.redirections.entrypoint.to"}, // ports.web.redirectto.port
+		{`^(ports\.[^.]+)\.redirectto\.`, "$1.http.redirections.entrypoint."},           // ports.web.redirectto.priority
+		{`^(ports\.[^.]+\.http\.tls)\.enabled$`, "$1"},                                  // ports.web.http.tls.enabled
+		{`^(ports\.[^.]+\.expose)\.default$`, "$1"},                                     // ports.web.expose.default
+		{`^(ports\.[^.]+)\.port$`, "$1.address"},                                        // ports.web.port
 		{`^ports\.`, "entrypoints."},
 	}
 	flattened := options{}

@@ -14,6 +14,14 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
+// A Gateway can ask for any port, but another program may already use it. So after each build of the model (the desired routes and
+// listeners), the reconcile loop checks the new ports. For example, if a Gateway asks for port 22 and sshd has it, the loop tells the
+// Builder to refuse that port, builds again without it, and checks periodically whether the port has become free.
+//
+// A listener is either "configured" in headgate.yaml, or added by a Gateway, whose namespace is then in its field OpenedBy.
+// l.storedConfig describes the last applied nginx.conf as saved on disk. l.applied describes the running nginx, unless
+// l.appliedIsStale is set. A Generation identifies one version of nginx.conf.
+
 // Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
 	// Unavailable says why nginx cannot listen on the address, or returns "". supervised is true if a systemd service has the port, and
@@ -94,7 +102,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	added := subtractGatewayListeners(adjusted.Listeners, l.storedConfig.Opened)
 	removed := subtractGatewayListeners(l.storedConfig.Opened, adjusted.Listeners)
 	if !storedPortsAreOpen {
-		added = subtractGatewayListeners(adjusted.Listeners, nil)
+		added = subtractGatewayListeners(adjusted.Listeners, nil) // every Gateway listener counts as new
 	}
 	for _, listener := range added {
 		if reason := l.unavailableReason(listener, adjusted.Listeners); reason != "" {
@@ -247,7 +255,7 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 func (l *Loop) retryPostponedChanges() {
 	udpConflictsChanged := l.checkUDP()
 	if udpConflictsChanged {
-		l.debounce.noteChange(time.Now())
+		l.debounce.noteChange(time.Now()) // schedules a build
 	}
 	throttleEnded := len(l.ports.throttled) > 0 && !l.isReloadThrottled(l.ports.throttled)
 	refusedBefore := len(l.ports.refused)
@@ -306,7 +314,7 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	return all, lost
 }
 
-// LostPorts reports whether a Gateway port of the last applied nginx.conf is now unavailable, so that LastApplied would omit it.
+// LostPorts reports whether a Gateway port of the last applied nginx.conf is now unavailable, so that nginx would start without it.
 func LostPorts(cfg Config) bool {
 	l := &Loop{cfg: cfg}
 	l.storedConfig, _ = readStoredConfig(cfg.AppliedFile) // an unreadable file counts as having no Gateway ports

@@ -17,7 +17,7 @@ import (
 // state of the other edge hosts ("members"). The "term" of a VIP is a counter that rises with each new owner. A host's "grade" is the
 // health rating by which the owner is chosen.
 func VIPStatus(w io.Writer, s vipclient.Status) error {
-	p := &vipPage{page{labelWidth: 13, controlReplacement: ' '}, s.Time}
+	p := &vipPage{page: page{labelWidth: 13, controlReplacement: ' '}, now: s.Time}
 	p.printSummary(s)
 	for _, v := range s.VIPs {
 		p.printVIP(v)
@@ -43,6 +43,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 }
 
 // vipPage builds the output. It shows times relative to now. Times under a second keep their milliseconds.
+// The page has two columns: addLine takes a label for the left column, or "" to continue the entry above, and a format for the text.
 type vipPage struct {
 	page
 	now time.Time
@@ -147,7 +148,7 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 	const maxAddresses = 4
 	shown := v.Addresses[:min(len(v.Addresses), maxAddresses)]
 	p.addLine("", "%s%s", strings.Join(shown, ", "), andMore(len(v.Addresses)-len(shown)))
-	// Intent is a phrase such as "stands by"
+	// Intent is a phrase such as "stands by".
 	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Intent)
 	if v.Reason != "" {
 		p.addLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
@@ -159,7 +160,7 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		p.addLine("", "cannot be taken here: %s", v.Obstacle)
 	}
 	if v.Conflicts > 0 {
-		// Rival is a MAC address
+		// Rival is the MAC address of the other machine that has announced the VIP.
 		p.addLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
 	}
 	for _, s := range v.Servers { // with BGP, the hosts that have or are about to get connections
@@ -234,7 +235,7 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 		}
 		p.addLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.LastReceived), detector.Heartbeats, lost)
 	}
-	if heartbeats.Host != "" {
+	if heartbeats.Host != "" { // there are heartbeat statistics for this member
 		p.addLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",
 			heartbeats.Crashes, heartbeats.FalseCrashes, heartbeats.Silences, heartbeats.FalseSilences)
 	}

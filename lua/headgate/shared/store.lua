@@ -50,6 +50,7 @@ local FLUSHED_AT_ONCE = 20000
 --   entries   the shared dict with the values
 --   previous  the dict of release 0.3, if it may hold entries to migrate; otherwise false
 --   evicts    whether a new entry may replace an older one, so that create() need not check for room
+--   count_overflow()  counts an evicted or refused entry
 --   account   the list of the store's entries in the index (store_index.lua), with these methods:
 --               usage()           returns the number of entries and the namespace's limit
 --               record(key, tag)  adds an entry to the list
@@ -69,7 +70,7 @@ end
 local function record_evictable(self, key, tag)
     local account = self.account
     local used, limit = account:usage()
-    -- With nothing of its own to evict, a namespace must be refused new entries.
+    -- A namespace with a limit of 0 has no entry that a new one could replace, so create() must check for room and refuse.
     self.evicts = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
@@ -197,7 +198,8 @@ function Store:set(key, value, seconds)
         return self.entries:safe_set(key, value, seconds, tag)
     end
     local ok, err = create(self, key, value, seconds)
-    if err == "exists" then -- another worker wrote at the same moment, and counts as the later one
+    if err == "exists" then
+        -- Another worker has created the entry at the same moment. Report success, as if its write had overwritten ours.
         return true
     end
     return ok, err
@@ -269,6 +271,7 @@ end
 
 local function new_store(registry, kind, namespace, name)
     local resets_key = "resets " .. name
+    -- Return how often the store was reset for lack of room.
     local function resets()
         return kind.when_full == "reset" and registry.index:get(resets_key) or 0
     end
@@ -303,7 +306,7 @@ end
 -- Return all stores that have a list in the index. The keys of these lists look like "rates/shop".
 local function stores_in_use(self)
     local stores = {}
-    for _, key in ipairs(self.index:get_keys(0)) do
+    for _, key in ipairs(self.index:get_keys(0)) do -- 0 means all keys
         local kind, namespace = key:match("^(%l+)/(.*)$")
         if self.kinds[kind] then
             stores[#stores + 1] = self:open(kind, namespace)
