@@ -17,6 +17,9 @@ import (
 
 // checkBGP reports the BGP sessions of the VIP process (headgate-vip). It connects to the routers itself only if that process is not
 // running, because a router accepts only one session per address.
+//
+// r.ok, r.warn and r.fail each add one line to the report. The first argument of warn and fail is the suggested fix, and the message
+// follows it.
 func (r *checker) checkBGP(ctx context.Context) {
 	// The plan has the configured BGP peers. MetalLB's objects in the cluster can add more.
 	plan := r.Config.BGPPlan()
@@ -58,7 +61,7 @@ func (r *checker) checkBGPSession(ctx context.Context, session bgpconfig.Session
 	hasFailed := !session.Established && session.Fault != ""
 	hasUnsentPrefixes := session.UnsentReason != ""
 	switch {
-	case message == "":
+	case message == "": // The session has no problem.
 		r.ok("BGP peer %s (AS %d) accepts this host as %s (AS %d)", session.Peer, session.ASN, session.Source, session.LocalASN)
 	case hasFailed || hasUnsentPrefixes:
 		r.fail(fix, "BGP peer %s: %s", session.Peer, message)

@@ -17,24 +17,26 @@ import (
 // ingressSource returns the settings for translating Ingresses: which Ingress classes are served, and the defaults of each class.
 func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 	source := sourceWithoutClasses(c, acme)
-	source.Mappings = foreignMappings(c)
+	source.Mappings = foreignMappings(c) // the EdgePolicies that stand in for another gateway product's access control
 	for _, class := range c.IngressClasses {
 		converted := ingress.Class{
 			Name: class.Name, Aliases: class.Aliases, OwnAddresses: len(class.Addresses) > 0, WithoutClass: class.WatchIngressWithoutClass,
 			Shadow: class.Shadow, // the previous controller still serves the class too
 		}
-		for _, name := range class.Except {
+		for _, name := range class.Except { // the Ingresses that are not served, as namespace/name
 			converted.Except = append(converted.Except, objectKeys(name)...)
 		}
 		// A class can have its own version of the configuration, which overrides the global defaults for its Ingresses.
 		if classConfig := c.OfClass[class.Name]; classConfig != nil {
 			converted.Defaults = new(sourceWithoutClasses(*classConfig, acme))
+			// Settings that differ from the global ones, such as a timeout, become default annotations of the class's Ingresses.
 			converted.Defaults.AnnotationDefaults = classConfig.ClassAnnotations(c)
 			// The response headers that an Ingress may set always come from the global configuration.
 			converted.Defaults.TypedResponseHeaders = c.AllowedResponseHeaders
-			// The class can turn on ModSecurity's blocking for its own Ingresses.
+			// The class can turn on ModSecurity's blocking for its own Ingresses, if it is not already on globally.
 			converted.Defaults.FirewallBlocks = classConfig.ModSecurity.Block && !c.ModSecurity.Block
-			// nginx trusts only the globally configured front proxies. If the class needs others, its client IPs are unknown.
+			// nginx takes the client IP only from the globally trusted proxies, such as a CDN. If the class is behind other proxies, the
+			// real IPs of its clients are unknown.
 			converted.LosesClientIP = classConfig.LosesClientIP(c)
 		}
 		source.Classes = append(source.Classes, converted)

@@ -18,7 +18,7 @@ import (
 // A "revision" numbers the routing state that the daemon pushes to nginx, and a "generation" identifies an nginx configuration. The
 // "grade" is the health rating by which the hosts decide who owns a virtual IP.
 func Status(w io.Writer, s admin.Status) error {
-	p := &statusPage{page{labelWidth: 13, controlReplacement: ' '}, s.Time}
+	p := &statusPage{page: page{labelWidth: 13, controlReplacement: ' '}, now: s.Time}
 	p.printSummary(s)
 	p.printSource(s)
 	p.printClusters(s)
@@ -40,6 +40,8 @@ func Status(w io.Writer, s admin.Status) error {
 
 // statusPage builds the status output. It shows times relative to now, which is the time at which the status was taken.
 type statusPage struct {
+	// page lays out two columns, and replaces control characters. Its addLine takes the label for the left column, and then a format and
+	// its arguments. An empty label continues the previous entry.
 	page
 	now time.Time
 }
@@ -161,7 +163,8 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 // printGroup prints whether this host differs from the other edge hosts, if it knows any. The details of a difference are printed with
 // the conditions in the summary.
 func (p *statusPage) printGroup(g admin.Group) {
-	if g.Compared+len(g.Replication.Behind) == 0 { // Behind lists the hosts with which replication fails
+	// Compared is the number of hosts whose state was compared with this host's. Behind lists the hosts with which replication fails.
+	if g.Compared == 0 && len(g.Replication.Behind) == 0 {
 		return
 	}
 	p.addLine("group", "compared with %d other host%s: %s",

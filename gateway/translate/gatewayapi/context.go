@@ -15,8 +15,8 @@ import (
 // routeContext holds the state for translating the rules of one route for one Gateway.
 // The field arguments of its methods are full paths, such as "spec.rules[0].filters[1]".
 type routeContext struct {
-	*lookup // reads other objects, and records them as dependencies
-	kind    string
+	*lookup        // reads other objects, and records them as dependencies
+	kind    string // the route's kind, such as "HTTPRoute"
 	meta    *snapshot.Meta
 	// Use only the key and spec.tls of gateway. Other fields may be outdated, because changing them does not re-translate the routes.
 	gateway *snapshot.Gateway
@@ -33,11 +33,13 @@ type routeContext struct {
 	foreign        []foreign.Finding
 	ignoresForeign bool
 	replaces       string // the annotation that lists the foreign policies for which the route has a headgate replacement
-	// sections are the name and the index of the rule that is being translated.
+	// sections are the name and the index of the rule that is being translated, as in ["admin", "2"]. headgate.yaml can attach a
+	// policy to the rule by either of them.
 	sections []string
 }
 
-// ruleFaults holds the errors that were found while translating a route's rules.
+// ruleFaults holds the errors that were found while translating a route's rules. A fault has a field path, a reason and a message.
+// It is reported twice: as a condition in the route's status, and as a problem in Events and `headgate status`.
 type ruleFaults struct {
 	unresolved *fault   // the first reference that could not be resolved
 	invalid    []*fault // the errors that make a rule invalid

@@ -13,7 +13,7 @@ local function speaks_tls(pool)
 end
 
 --- Wrap the function that builds a host. In an old worker, the new host keeps its version from before the reload in `before`.
--- @tparam function build
+-- @tparam function build takes the host's decoded JSON, its name, and the version that it replaces, if any
 -- @tparam function retired returns true if a reload has replaced this worker
 -- @treturn function
 function _M.with_previous_version(build, retired)
@@ -47,7 +47,7 @@ function _M.route(deps, old_host, path, route, captures)
         return route, captures
     end
     local allow_list_differs = old_route.clients ~= route.clients
-    local has_mandatory_filters = route.steps and not route.optional
+    local has_mandatory_filters = route.steps and not route.optional -- it has filters, and not all of them may be skipped
     local lacks_old_profile = old_route.profile and not deps.profiles[old_route.profile]
     local would_drop_tls = speaks_tls(route.pool) and not speaks_tls(old_route.pool)
     if allow_list_differs or has_mandatory_filters or lacks_old_profile or would_drop_tls then

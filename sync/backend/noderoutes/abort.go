@@ -42,7 +42,7 @@ func openAborter(c Config) *connectionAborter {
 	return &connectionAborter{config: c, socket: &nl.SocketHandle{Socket: socket}, openErr: err}
 }
 
-// abortStuck aborts the retransmitting connections to the unreachable networks, if a scan is due.
+// abortStuck aborts the retransmitting connections to the unreachable networks, if a scan is due. It is called twice per second.
 func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 	if !slices.Equal(unreachable, a.lastUnreachable) {
 		a.lastUnreachable = unreachable
@@ -147,6 +147,7 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 // newDiagRequest builds a request with a struct inet_diag_req_v2. The netlink library's own functions can neither pause during a dump
 // nor destroy IPv6 sockets.
 func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []byte) *nl.NetlinkRequest {
+	// The TCP states to list, with one bit per state.
 	const states = 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_SYN_SENT | 1<<netlink.TCP_LISTEN
 	r := nl.NewNetlinkRequest(kind, flags)
 	r.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: a.socket}
@@ -155,7 +156,13 @@ func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []by
 	return r
 }
 
-// tcpSocket is a struct inet_diag_msg; see sock_diag(7). Its methods read the struct's fields at their byte offsets.
+// tcpSocket is a struct inet_diag_msg; see sock_diag(7). Its methods read the struct's fields at their byte offsets:
+//
+//	 0  address family
+//	 1  TCP state
+//	 3  number of retransmissions
+//	 4  socket ID of 48 bytes, which includes the local port (at 4), the remote port (at 6) and the remote address (at 24)
+//	64  user ID of the socket's owner
 type tcpSocket [72]byte
 
 func (s tcpSocket) family() byte       { return s[0] }

@@ -319,11 +319,11 @@ func (s Search) chooseBinary(inst *Installation) {
 		inst.Reason = IsConfigured
 	case len(installed) == 0:
 		return
-	case slices.Index(installed, s.Current) > 0: // if Current is first anyway, the reason stays IsFirst
+	case slices.Contains(installed, s.Current) && s.Current != installed[0]:
 		inst.Binary = s.Current
 		inst.Reason = IsCurrent
 	default:
-		inst.Binary = installed[0]
+		inst.Binary = installed[0] // the Reason keeps its zero value, IsFirst
 	}
 	for _, path := range installed {
 		if !SameProgram(path, inst.Binary) {

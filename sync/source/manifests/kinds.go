@@ -23,6 +23,11 @@ type kind struct {
 	read func(raw []byte) (snapshot.Object, []finding)
 }
 
+// newKind returns a kind whose manifests readObject reads.
+func newKind(k snapshot.Kind) *kind {
+	return &kind{Kind: k, read: func(raw []byte) (snapshot.Object, []finding) { return readObject(k, raw) }}
+}
+
 // kindOf looks up a manifest's kind. For an unsupported kind it returns nil, plus an error message if the kind looks like a typo.
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
@@ -35,11 +40,11 @@ func kindOf(apiVersion, name string) (*kind, string) {
 	isOlderVersion := group == known.Group && slices.Contains(known.Older, version)
 	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
 	if ok && versionSupported {
-		known.List = known.ListAt(version) // Use the conversion for this API version.
-		return &kind{known, func(raw []byte) (snapshot.Object, []finding) { return readObject(known, raw) }}, ""
+		known.List = known.ListAt(version) // List provides New and Trim, which must match this API version.
+		return newKind(known), ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {
-		return &kind{policy, func(raw []byte) (snapshot.Object, []finding) { return readObject(policy, raw) }}, ""
+		return newKind(policy), ""
 	}
 	switch apiVersion + " " + name {
 	case "networking.k8s.io/v1beta1 Ingress", "extensions/v1beta1 Ingress":
@@ -66,7 +71,7 @@ func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	}
 	o, err := k.Trim(in)
 	if err != nil {
-		return nil, []finding{{"", err.Error()}}
+		return nil, []finding{{"", err.Error()}} // The empty field stands for the whole object.
 	}
 	return o, nil
 }
@@ -169,7 +174,7 @@ func checkBackend(field string, backend *networkingv1.IngressBackend) []finding 
 	switch {
 	case service == nil && backend.Resource == nil:
 		return []finding{{field, noService}}
-	case service == nil:
+	case service == nil: // A resource backend is valid for the API server.
 		return nil
 	case backend.Resource != nil:
 		return []finding{{field, "names both a service and a resource: remove one"}}

@@ -11,6 +11,11 @@
 --   peer.down       the daemon has marked it as down
 --   peer.full       it is at its concurrency limit
 --   peer.share      during slow start, the fraction of its normal traffic that it gets
+--
+-- An "ejection" takes a peer out of service for a while after failed requests. The workers cooperate in two ways:
+--   * Each worker writes its own count into a shared counter, so that a limit of 100 requests applies to all workers together.
+--     ejections.key(id, name) builds the key of such a counter, as in "shop/web/80|queue".
+--   * A worker publishes an "event" to tell the others about an ejection or a new retry budget.
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local clusters = require "headgate.upstream.runtime.clusters"
@@ -25,7 +30,7 @@ local _M = {}
 local runtime = base.class
 local by_address, key_of, peers_by_address, set = base.by_address, base.key_of, base.peers_by_address, base.set
 local LEAST_SHARE, EMPTY, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.UNLIMITED_ADMISSION
-local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase examines all statuses from here on
+local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase always examines responses with this status or a higher one
 
 -- These must match the defaults of Ejection in gateway/model.
 local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
@@ -106,6 +111,7 @@ local function build_peer_list(self, addresses, weights, known, current)
     for i, address in ipairs(addresses) do
         local peer = get_or_create_peer(self, known, address)
         set(peer, "weight", weights and weights[i] or 1)
+        -- runtime:update() sets these two fields again if the push has values for them.
         set(peer, "down", false)
         set(peer, "pod", nil)
         if self.slow_start then
@@ -123,14 +129,15 @@ local function drop_removed_peers(self, known, current)
     local any_in_flight = false
     for address, peer in pairs(known) do
         if not current[address] then
-            -- Forget the peer's ejection, its slow start and the results of its probes, and stop reporting its successes to other workers.
+            -- Forget the peer's ejection and its slow start.
             peer.gone = true
             peer.ejected_until = nil
             peer.share = nil
             peer.slow_start_at = nil
-            set(peer, "silence", nil)
-            self:set_watched(peer, false)
-            if self.registry.load(peer) <= 0 then
+            set(peer, "silence", nil) -- is set while a peer is ejected for not responding to probes
+            self:set_watched(peer, false) -- stop reporting its successful requests to the other workers
+            local requests_in_flight = self.registry.load(peer)
+            if requests_in_flight <= 0 then
                 known[address] = nil
             else
                 any_in_flight = true
@@ -154,13 +161,13 @@ local function assign_counter(counters, holder, key, count)
     end
 end
 
---- Connect the retry budget to the account that all workers share. The worker that opens the
--- account tells the others, because their requests earn credit, too.
+--- Connect the retry budget to the account that all workers share. Each request adds a little credit to that account, and each retry
+-- spends some. The worker that creates the account tells the others, so that their requests add credit too.
 local function share_budget(self)
     local counters = self.registry.counters
     local key = ejections.key(self.id, budget.NAME)
     local existed = counters:exists(key)
-    local counter = counters:find(key)
+    local counter = counters:find(key) -- creates the counter if it is missing
     if counter then
         self.budget:share(counters:record(counter)) -- the account lives in the counter's block of shared memory
         if not existed then
@@ -182,7 +189,7 @@ function _M.find_counters(self)
     end
     if admission_control ~= NO_LIMITS then
         -- While any limit is configured (`bounded`), share the number of admitted requests. With a queue, also share its length and
-        -- its oldest ticket.
+        -- its oldest ticket, which is the sequence number of the request that has waited longest.
         local admitted_key = admission_control.bounded and self.id or nil
         assign_counter(counters, admission_control, admitted_key, admission_control.running)
         for name, field in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
@@ -198,7 +205,7 @@ end
 --- Return the retry budget, and create it on first use. Before the first retry, counting the requests is enough.
 function _M.budget_of(self)
     if not self.budget then
-        -- The budget starts with credit for the self.requests requests that this worker has counted from the time self.since.
+        -- The budget starts with credit for this worker's earlier requests: self.requests is their number since the time self.since.
         self.budget = budget.new(self.registry, self.id, self.requests, self.since)
         self.budget:configure(self.pushed_budget)
         share_budget(self)
@@ -240,7 +247,7 @@ end
 
 -- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
 function runtime:update(config)
-    local known = self.known or by_address(self)
+    local known = self.known or by_address(self) -- builds the index of the old peers if it was not kept
     local current = {} -- the peers that this push lists, by address
     -- Apply the settings.
     set(self, "pushed_budget", config.budget)
