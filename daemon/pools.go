@@ -12,7 +12,8 @@ import (
 	"headgate/ops/acceptedconfig"
 )
 
-// leases returns the IP addresses that are allocated to Services and Gateways. Before the first build, it reads them from disk.
+// leases returns the IP addresses that are allocated to Services and Gateways. They come from the latest result of the reconcile
+// loop, or from disk if the loop has not finished its first build.
 func (sy *syncer) leases() []ipam.Lease {
 	if r := sy.loop.Status().Result; r != nil {
 		return r.Leases
@@ -21,7 +22,7 @@ func (sy *syncer) leases() []ipam.Lease {
 }
 
 // addRestartForPools notes in a reload's report that the daemon must be restarted if an address pool now selects namespaces by label.
-// The daemon only starts watching Namespaces at startup.
+// The daemon only starts watching Namespaces at startup. rl.env.config is the configuration from that time, and next is the new one.
 func (rl *reloader) addRestartForPools(next config.Config, report *admin.Reconfiguration) {
 	needsNamespaces := next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels)
 	watchesNamespaces := slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels)
@@ -30,16 +31,16 @@ func (rl *reloader) addRestartForPools(next config.Config, report *admin.Reconfi
 	}
 }
 
-// enablePoolsInVIPProcess handles the first address pool. A VIP process that was started without any addresses only manages IP routes,
-// so it is told to reinitialize itself. pendingKeys lists the settings that need a restart of that process.
-// The result lists those that still need a restart afterwards.
+// enablePoolsInVIPProcess handles a reload that adds the first address pool. If the process for virtual IPs (VIPs) was started without
+// any addresses, it only manages IP routes, so it is told to reinitialize itself.
+// pendingKeys lists the settings that need a restart of that process. The result lists the settings that still need one afterwards.
 func enablePoolsInVIPProcess(ctx context.Context, c config.Config, pendingKeys []string) []string {
 	if !c.LoadBalancer.Enabled() {
 		return pendingKeys
 	}
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	// The process already manages addresses.
+	// There is nothing to do if the process already manages addresses.
 	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
 		return pendingKeys
 	}

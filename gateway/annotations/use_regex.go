@@ -11,7 +11,7 @@ func useRegex() Annotation {
 		Values:  `"true" or "false"`,
 		Default: "false",
 		Example: "true",
-		Risk:    Low,
+		Risk:    Low, // its level in ingress-nginx's annotations-risk-level
 		Scope:   Host,
 		Parse: func(value string, into *Values) error {
 			on, err := parseBool(value)

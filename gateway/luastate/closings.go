@@ -17,10 +17,11 @@ const (
 	fieldClosingExcept = "except"
 )
 
-// encodeClosings writes the closings for the proxy's Lua code. "match" stands for the path and conditions of the protecting rule,
-// and "except" lists the rules that take precedence over that rule:
-//
-//	"closings": [{match, "host", "port", "except": [{match}], "source"}]
+// encodeClosings writes the closings for the proxy's Lua code. Each becomes a JSON object with:
+//   - the path and the conditions of the protecting rule, such as the prefix /admin
+//   - "host" and "port", if the closing is limited to one hostname or port
+//   - "except": the paths and conditions of the rules that take precedence over the protecting rule, such as /admin/public
+//   - "source": the kind, namespace and name of the object that has the protecting rule
 func encodeClosings(j *jsonWriter, closings []model.Closing) {
 	if len(closings) == 0 {
 		return
@@ -53,8 +54,10 @@ func describeClosings(route fields) filter.Settings {
 		for _, except := range read[[]fields](f, fieldClosingExcept) {
 			c.Except = append(c.Except, readMatch(except))
 		}
-		source := read[[]string](f, fieldSource) // kind, namespace, name
-		texts = append(texts, fmt.Sprintf("%s (protected by %s %s/%s)", &c, elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)))
+		source := read[[]string](f, fieldSource)
+		kind, namespace, name := elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)
+		texts = append(texts, fmt.Sprintf("%s (protected by %s %s/%s)", &c, kind, namespace, name))
 	}
-	return filter.Settings{}.Add("answers 503 for", strings.Join(texts, "; "), "")
+	const noDefault = ""
+	return filter.Settings{}.Add("answers 503 for", strings.Join(texts, "; "), noDefault)
 }

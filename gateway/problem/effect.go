@@ -30,6 +30,7 @@ func (r Reason) defaultEffect() Effect {
 		return NoBackend
 	case UnreadableInput, ClassNotFound, NoRules, InvalidHost, HostConflict, PathConflict, PortConflict, CanaryUnmatched,
 		UnusedAnnotation, TooManyPorts, AllocationFailed, InvalidPool, InvalidBGP, NoMatchingParent, StatusConflict,
+		// The remaining reasons are those of Gateway API's status conditions.
 		"NotAllowedByListeners", "NoMatchingListenerHostname", "NotAllowed", "TargetNotFound", "Conflicted":
 		return LeftOut
 	default:
@@ -70,7 +71,7 @@ func (o Outcome) describe(kind string) (Effect, string) {
 		return Refused, "its routes are closed"
 	case PolicyClosed:
 		return Refused, "the routes of the policy are closed"
-	case RegexClosed:
+	case RegexClosed: // For example, the invalid regex /admin/(.* closes all paths that begin with /admin/.
 		return Refused, "503 answers whatever begins as the path does before its first special character"
 	case ConnectionsRefused:
 		return Refused, "connections are refused"

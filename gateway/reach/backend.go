@@ -33,11 +33,11 @@ type BackendSettings struct {
 	NodePort   uint16           // 0 if the port has no NodePort
 	Local      bool             // externalTrafficPolicy: Local
 	PreferIPv6 bool             // IPv6 is the Service's primary IP family
-	UDP        bool             // probes use TCP, so a UDP port can at best respond with a reset
+	UDP        bool             // a UDP port; reachability probes use TCP, so the best response that they can get is a reset
 	// Companion is set if NodePort and Local come from the companion Service.
 	Companion bool
 	Port      uint16 // the Service's port number
-	// Cluster is the snapshot.Cluster.Qualifier of the cluster that has the pods. An upstream has one Backend for each cluster.
+	// Cluster names the cluster that has the pods, or is "" for the home cluster. An upstream has one Backend for each cluster.
 	Cluster string
 }
 
@@ -47,7 +47,7 @@ type Endpoint struct {
 	// Node and Pod are the names from the EndpointSlice, or "" if it has none.
 	Node, Pod string
 	Draining  bool
-	ByHand    bool // written manually, so it may not be a pod on that node
+	ByHand    bool // the EndpointSlice was written manually, so the address may not be a pod on that node
 }
 
 // Compare sorts by address.
@@ -109,7 +109,9 @@ type nodeEndpoint struct {
 	draining, byHand bool
 }
 
-// updateBackends updates the endpoint lists of the nodes whose endpoints have changed.
+// updateBackends updates the endpoint lists of the nodes whose endpoints have changed. The Planner decides for each Kubernetes node how
+// this host reaches its pods, so it needs the endpoints grouped by node instead of by backend.
+// p.backends is the argument of the previous call, and p.settings holds the settings of each backend by its ID.
 func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 	// old is nil for an added backend, and current is nil for a removed backend.
 	for old, current := range p.backends.Changes(next) {

@@ -22,9 +22,12 @@ const (
 	BuildSlow              Code = "BuildSlow"
 )
 
-// sourceKinds returns the catalog entries for these codes. Degrades makes the host count as degraded in `headgate status`. GradeFact
-// names the input of the host's health grade that the condition can set. A host with a worse grade hands its virtual IPs to a
-// healthier host. Remedy is the command that is suggested to the operator.
+// sourceKinds returns the catalog entries for these codes. In each entry:
+//   - Degrades makes the host count as degraded in `headgate status`.
+//   - GradeFact is set if the condition can lower the host's "grade", a health level that makes a host hand its virtual IPs to a
+//     healthier one. The value names the cause: "source" for trouble with reading, and "behind" for trouble with applying changes.
+//   - Remedy is the command that is suggested to the operator.
+//
 // The "home" is the cluster that defines the routes. The "loss guard" holds back suspicious mass deletions.
 func sourceKinds() []Kind {
 	return []Kind{

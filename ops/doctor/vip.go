@@ -28,6 +28,8 @@ import (
 //   - By ARP or NDP: the interface must be up, the VIP must be in one of its subnets, and only an edge host may answer for the VIP.
 //   - By BGP: see checkBGPGroup.
 //   - By a hosting provider's routing: see checkFloatingIP.
+//
+// A VIP group is a set of addresses that move together. A "peer" is another edge host from the setting gossip.members.
 func (r *checker) checkVIPs(ctx context.Context) {
 	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured")
@@ -183,7 +185,8 @@ func (c vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
 	assignment, _ := c.status.Assignment(group.Name)
 	if assignment.State == floating.Assigned {
 		c.ok("%s is a floating IP: %s", ip, assignment)
-	} else if assignment.State != "" && assignment.State != floating.Failing { // reportVIPConditions covers the other states
+	} else if assignment.State != "" && assignment.State != floating.Failing {
+		// A missing or failing assignment is left out here, because reportVIPConditions has already covered it.
 		c.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
 	}
 }
@@ -194,6 +197,7 @@ const loopback = "lo"
 // If something prevents this host from announcing them, reportVIPConditions has already said so.
 func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 	addresses, _ := net.InterfaceAddrs() // checkVIPs has already reported this error
+	// A /32 or /128 address, such as the VIP itself, does not make a subnet.
 	networks := slices.DeleteFunc(toPrefixes(addresses), netip.Prefix.IsSingleIP)
 	for _, text := range group.Addresses {
 		vipPrefix, err := config.ParseVIP(text)
@@ -284,7 +288,7 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 			c.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
-		// The responder is known to be an edge host, but it has not joined the group.
+		// The responder is known to be an edge host, but this host has no contact with it (MissesHosts).
 		if host := c.status.EdgeHostAt(mac.String()); host != "" && c.status.MissesHosts() {
 			c.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
 			return

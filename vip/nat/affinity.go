@@ -20,7 +20,11 @@ func affinityMaps(s *forward.Service) [2]string {
 	return [2]string{serviceObjectName(s.Key, "affinity_address"), serviceObjectName(s.Key, "affinity_port")}
 }
 
-// clearAffinityChain empties the chain "remember", which records each client's backend. The maps that its rules use can then be deleted.
+// clearAffinityChain empties the chain "remember", which records each client's backend. For example, once a connection from 192.0.2.7 has
+// been translated to 10.244.1.5:8080, the chain stores 10.244.1.5 and 8080 under 192.0.2.7 in the service's two maps.
+//
+// The kernel cannot delete a map that a rule uses. So an update first clears the chain, then changes the maps, and finally calls
+// refillAffinityChain. The methods of table only add to a pending transaction, which commit sends to the kernel.
 func (t *table) clearAffinityChain() {
 	// addAffinityRule appends a rule to the chain. It is set only between this call and refillAffinityChain.
 	if t.addAffinityRule == nil {
@@ -29,7 +33,7 @@ func (t *table) clearAffinityChain() {
 	}
 }
 
-// refillAffinityChain writes the rules of that chain again, if it was cleared. The chain runs after DNAT, and reads the chosen backend
+// refillAffinityChain rewrites the chain "remember", if it was cleared. The chain runs after DNAT, and reads the chosen backend
 // from the packet. It cannot copy the backend from another map, because "nft list" crashes on such a rule.
 func (t *table) refillAffinityChain() {
 	addRule := t.addAffinityRule
@@ -51,18 +55,21 @@ func (t *table) refillAffinityChain() {
 		match := slices.Concat(hasProtocol, hasPort, addressMatch)
 		if HasAffinity(s) {
 			mapNames := affinityMaps(s)
-			storeAddress := update(mapNames[0], t.loadIP(destination, regSpare))
-			storePort := update(mapNames[1], loadPort(destination, regSpare))
-			// The protocol is matched twice, because nft omits the match before a port when it lists the rule.
+			addressMap, portMap := mapNames[0], mapNames[1]
+			storeAddress := update(addressMap, t.loadIP(destination, regSpare))
+			storePort := update(portMap, loadPort(destination, regSpare))
+			// isServiceFlow leaves out connections that other software has translated.
+			// The protocol is matched twice, because "nft list" does not print the match that directly precedes the loading of a port.
 			addRule(match, isServiceFlow(), storeAddress, protocol(protocolOf(s.Key)), storePort)
 		}
 		addRule(match, accept()) // a separate rule, so that it also applies if the maps are full
 	}
-	// Skip the connections that were not translated.
+	// Skip the connections that were not translated: (ct status & destinationNAT) == 0. masked computes (value & mask) ^ xor.
 	dnatBit := masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0))
 	notTranslated := compare(dnatBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(notTranslated, accept())
 	// Services on a specific address come first, so that a wildcard service on the same port does not record their clients.
+	// A wildcard service listens on all addresses, such as 0.0.0.0:53.
 	wildcards := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
 		if key.Address.Addr().IsUnspecified() && HasAffinity(s.Service) {
@@ -80,7 +87,7 @@ func (t *table) refillAffinityChain() {
 	}
 	for _, list := range wildcards {
 		for _, s := range list {
-			addServiceRules(s, nil)
+			addServiceRules(s, nil) // no condition on the address
 		}
 	}
 }
@@ -88,7 +95,7 @@ func (t *table) refillAffinityChain() {
 // removeStaleBindings deletes the affinity entries that point to backends which the service no longer has. The service's new backends
 // must already be in the kernel.
 func (t *table) removeStaleBindings(s *forward.Service) error {
-	var elements [2][]nftables.SetElement
+	var elements [2][]nftables.SetElement // of the address map and of the port map
 	backendByClient := map[string]string{}
 	isValidBackend := map[string]bool{}
 	// Read both maps. A client's backend is represented by the bytes of the address, followed by the bytes of the port.

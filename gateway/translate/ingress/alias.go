@@ -14,7 +14,8 @@ import (
 const maxAliasPaths = 32768
 
 // readAliases adds extra host names from two annotations: server-alias applies to the first named host of the Ingress,
-// and from-to-www-redirect to every named host.
+// and from-to-www-redirect to every named host. For example, the latter gives example.com the alias www.example.com, which redirects
+// to it. in.values holds the parsed annotations, and in.Hosts the hosts of the Ingress's rules.
 func (in *parser) readAliases() {
 	if in.Canary != nil { // A canary Ingress only shares the hosts of its main Ingress.
 		return
@@ -50,7 +51,8 @@ func (in *parser) readAliases() {
 
 // addAlias adds an alias to a host, unless the Ingress already uses that name for a host or for another alias.
 func (in *parser) addAlias(host *claim.Host, alias claim.Alias) {
-	if in.Host(alias.Name.In(in.Class)) != nil || in.aliases[alias.Name] {
+	hostKey := alias.Name.In(in.Class) // a host is identified by its name and its ingress class
+	if in.Host(hostKey) != nil || in.aliases[alias.Name] {
 		return
 	}
 	if in.aliases == nil {

@@ -6,6 +6,10 @@ import (
 	"headgate/internal/wakeup"
 )
 
+// A Source reads a cluster through a "session": a Kubernetes client with its informers. To switch clusters, it starts a candidate session
+// next to the current one. The candidate becomes the current session once it has listed all objects.
+// s.path is the kubeconfig that was requested last, and s.config.Kubeconfig is the one that Run's goroutine works with.
+
 // switchGracePeriod is how long reading the new cluster may take after UseKubeconfig, before Health reports the delay.
 const switchGracePeriod = 2 * time.Minute
 
@@ -31,8 +35,8 @@ func (s *Source) Kubeconfig() (path, server string) {
 	return s.path, ""
 }
 
-// applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session (a
-// connection that is still listing objects) for the old path, so that this session cannot become the current one.
+// applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session
+// for the old path, so that this session cannot become the current one.
 func (s *Source) applyKubeconfigPath() (changed bool) {
 	s.mu.Lock()
 	if s.config.Kubeconfig == s.path {

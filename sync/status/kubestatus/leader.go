@@ -3,6 +3,7 @@ package kubestatus
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -120,7 +121,7 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 			w.mu.Unlock()
 			if w.leader.startLeading(ctx) {
 				w.log.Info("this host writes status and Events")
-				w.signal()
+				w.signal() // wakes the Writer, so that it writes the current state
 				w.gateways.requestFullResync()
 			}
 		},
@@ -168,11 +169,11 @@ func apierrorReason(err error) string {
 // and the previous owners of released addresses. The first annotation is always set, so a Lease without it comes from an older
 // release.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
-	d := w.latest.Load()
+	d := w.latest.Load() // the state that the daemon has most recently asked to write; nil before the first
 	if d == nil {
 		return
 	}
-	text, omitted := snapshot.ClasslessText(d.Classless)
+	text, omitted := snapshot.ClasslessText(d.Classless) // omitted counts the Ingresses that do not fit into the annotation
 	if omitted > 0 {
 		w.warnTooManyClassless.Do(func() {
 			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; "+
@@ -225,7 +226,7 @@ func (l annotatingLeases) Update(
 type reportingLock struct {
 	*resourcelock.LeaseLock
 	report   func(error)
-	reported string // the last reported error as "VERB REASON", or "" if the Lease works
+	reported string // the last reported error as verb and reason, such as "update Forbidden", or "" if the Lease works
 }
 
 // Get implements resourcelock.Interface.
@@ -257,7 +258,7 @@ func (l *reportingLock) recordResult(ctx context.Context, verb string, err error
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
-	writeHasFailed := l.reported != "" && l.reported[:len("get")] != "get"
+	writeHasFailed := l.reported != "" && !strings.HasPrefix(l.reported, "get")
 	if err == nil && verb == "get" && writeHasFailed {
 		return // a successful read does not show that a failed write would work now
 	}

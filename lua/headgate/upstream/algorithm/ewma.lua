@@ -8,14 +8,14 @@ local exp, max = math.exp, math.max
 local _M = {}
 local mt = { __index = _M }
 
--- As in ingress-nginx.
+-- After this time, a measurement has only 1/e (37%) of its weight left. ingress-nginx uses the same value.
 local DECAY_SECONDS = 10
 -- A failed request counts as at least this slow, so that a peer that fails immediately does not look fast.
 local FAILURE_SECONDS = 1
 -- The lower bound of an average. With an average of 0, a peer's requests in flight would not affect its cost.
 local MIN_SECONDS = 0.0001
 
---- The average at a later time. Old measurements count for less.
+--- Return what is left of a value at the time `now`. It decays towards 0, so a peer that was slow is eventually tried again.
 local function decayed(value, updated_at, now)
     local idle = now - updated_at
     if idle <= 0 then
@@ -24,6 +24,7 @@ local function decayed(value, updated_at, now)
     return value * exp(-idle / DECAY_SECONDS)
 end
 
+--- Return the mean of the averages of all peers that have one, or 0 if none has.
 local function mean(self, peers, now)
     local sum, count = 0, 0
     for _, peer in ipairs(peers) do
@@ -38,6 +39,7 @@ end
 
 --- Create the algorithm for a list of peers. Existing peers keep their averages, and new peers start with the mean of those averages.
 -- options.load(peer) returns the number of requests in flight to a peer, and options.now() returns seconds.
+-- `previous` is the instance that this one replaces, or nil.
 function _M.new(peers, previous, options)
     local self = {
         peers = peers, random_picker = weighted_random.new(peers, nil, options),
@@ -71,7 +73,7 @@ end
 
 --- The average response time of a peer as of now.
 -- @tparam table peer
--- @treturn number seconds; 0 for one that is not known
+-- @treturn number seconds; 0 for an unknown peer
 function _M:average(peer)
     local value = self.averages[peer.address]
     return value and decayed(value, self.updated_at[peer.address], self.now()) or 0
@@ -81,7 +83,7 @@ end
 -- peer.share, the fraction of its normal traffic that the peer should get.
 local function cost(self, peer)
     local queued = self.load(peer) * self.mean_weight / (peer.weight * (peer.share or 1))
-    return max(self:average(peer), MIN_SECONDS) * (queued + 1)
+    return max(self:average(peer), MIN_SECONDS) * (queued + 1) -- the 1 is the request that is being assigned
 end
 
 --- Add a response time to a peer's average.
@@ -108,6 +110,7 @@ function _M:observe(peer, seconds, failed)
     self.updated_at[address] = now
 end
 
+--- Return a peer, or nil if none is available. ctx says which peers the request may use.
 function _M:pick(ctx)
     local random_picker = self.random_picker
     local first = random_picker:pick(ctx)
