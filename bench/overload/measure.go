@@ -38,9 +38,9 @@ type bench struct {
 	proxy    string
 	workers  int
 
-	lab  *hosts.Lab
-	site *flood.Site
-	pod  *slowPod
+	lab  *hosts.Lab    // the virtual network
+	site *flood.Site   // the backends of the healthy Service and of the hung Service
+	pod  *slowPod      // the backend for measureQueue, which tests how fairly the proxy queues requests
 	pair []*hosts.Host // the two headgate hosts; nil for HAProxy
 }
 
@@ -64,10 +64,12 @@ func measure(ctx context.Context, opts options) (r result, err error) {
 	if opts.arrivals < 1 || opts.connections < 1 || opts.flood < time.Second {
 		return r, errors.New("-arrivals and -connections must be positive, and -flood at least 1s")
 	}
-	if err := product.Use(opts.headgate); err != nil {
+	if err := product.Use(opts.headgate); err != nil { // tells the test kit which binary to start
 		return r, err
 	}
-	if err := growFileTable(2*opts.connections + 1000); err != nil {
+	// opts.connections is the proxy's capacity, and the flood opens twice as many connections.
+	const spareFiles = 1000
+	if err := growFileTable(2*opts.connections + spareFiles); err != nil {
 		return r, err
 	}
 	// The neighbour shares this process with the flood, and would wait whenever the garbage collector scans the flood's goroutines.
@@ -79,7 +81,7 @@ func measure(ctx context.Context, opts options) (r result, err error) {
 		for _, workers := range opts.workers {
 			for _, proxy := range opts.proxies {
 				b := &bench{opts: opts, protocol: protocol, proxy: proxy, workers: workers}
-				if err := stage.RunWithTB(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // Within passes ctx on in its testing.TB
+				if err := stage.RunWithTB(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // RunWithTB passes ctx on in its testing.TB
 					failures = append(failures, fmt.Errorf("%s with %d workers and %s: %w", proxy, workers, protocol, err))
 				}
 				if ctx.Err() != nil {
@@ -103,6 +105,7 @@ func idleCPUSeconds(t testing.TB) float64 {
 // growFileTable enlarges the process's file descriptor table in advance. While Linux enlarges that table for a multithreaded process,
 // opening a socket blocks. That delay would otherwise be blamed on the first proxy that is measured.
 func growFileTable(files int) error {
+	// F_DUPFD returns a descriptor whose number is at least files, so the table must grow. It does not shrink again.
 	fd, err := unix.FcntlInt(uintptr(unix.Stderr), unix.F_DUPFD_CLOEXEC, files)
 	if err != nil {
 		return fmt.Errorf("the benchmark needs %d open files; raise ulimit -n: %w", files, err)
@@ -114,15 +117,18 @@ func growFileTable(files int) error {
 func (b *bench) runInto(r *result) func(testing.TB) {
 	return func(t testing.TB) {
 		b.lab = hosts.New(t)
-		b.site = flood.NewSite(t, b.lab.Address(hosts.Ours).String())
-		b.pod = newSlowPod(t, b.lab.Address(hosts.Ours).String())
+		localIP := b.lab.Address(hosts.Ours).String() // The backends run in this process.
+		b.site = flood.NewSite(t, localIP)
+		b.pod = newSlowPod(t, localIP)
 		if b.proxy == headgateName {
 			b.startHeadgate(t)
 		} else {
 			b.startHAProxy(t)
 		}
 		b.awaitService(t)
-		if b.proxy != haproxyName && b.protocol == b.opts.protocols[0] { // Untuned HAProxy is skipped, and one protocol is enough.
+		// The queue is measured for headgate and for the tuned HAProxy, and only with the first protocol.
+		isUntunedHAProxy := b.proxy == haproxyName
+		if !isUntunedHAProxy && b.protocol == b.opts.protocols[0] {
 			r.Queues = append(r.Queues, b.measureQueue(t))
 		}
 		runtime.GC()
@@ -177,7 +183,8 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	var requests sync.WaitGroup
 	begin := time.Now()
 	for i := range latencies {
-		product.Must(t, stage.Wait(t.Context(), time.Until(begin.Add(time.Duration(i)*neighbourInterval))))
+		due := begin.Add(time.Duration(i) * neighbourInterval)
+		product.Must(t, stage.Wait(t.Context(), time.Until(due)))
 		requests.Go(func() {
 			sent := time.Now()
 			latencies[i] = neighbourTimeout
@@ -206,7 +213,7 @@ func (b *bench) floodClients(overload string) int {
 func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string) {
 	clients := b.floodClients(overload)
 	batchSize := 1
-	partial := flood.PartialHeaders
+	partial := flood.PartialHeaders // the incomplete request that a slow client sends
 	if b.protocol == flood.HTTP2 {
 		partial = flood.PartialHTTP2
 		if overload == hungService {
@@ -229,7 +236,8 @@ func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string) {
 
 func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	b.awaitService(t)
-	webSockets, err := b.neighbour().OpenWebSockets(t.Context(), 10)
+	const webSocketCount = 10 // They stay open, to show whether the proxy cuts existing connections under overload.
+	webSockets, err := b.neighbour().OpenWebSockets(t.Context(), webSocketCount)
 	product.Must(t, err)
 	movesBefore, reloadsBefore := b.countMovesAndReloads(t)
 	runtime.GC()

@@ -11,7 +11,10 @@ import (
 )
 
 // Component returns the daemon's HTTPS listener on which Prometheus scrapes metrics from another machine. The setting
-// metrics.remote.listen turns it on.
+// metrics.remote.listen turns it on. h provides the daemon's services.
+//
+// A component's Routes are served on the local admin socket. Its Tasks run in the background: Start acquires a resource, Run serves it,
+// and the daemon reports and retries an error of either.
 func Component(h *component.Host) component.Component {
 	c := component.Component{Name: "remote-metrics", Routes: map[string]http.Handler{"GET " + TargetPath: targetHandler(h)}}
 	address := h.Config.Metrics.Remote.Listen
@@ -20,7 +23,7 @@ func Component(h *component.Host) component.Component {
 	}
 	server := &Server{
 		Settings: func() config.RemoteMetrics { return currentSettings(h) },
-		Keyring:  h.Tokens,
+		Keyring:  h.Tokens, // verifies bearer tokens
 		Metrics:  h.Metrics.ServeHostScrape,
 		Log:      h.Log.With("component", "metrics"),
 	}
@@ -34,7 +37,7 @@ func Component(h *component.Host) component.Component {
 	}
 	// The TLS files are checked in a separate task, so that a bad file is reported without keeping the port closed.
 	c.Tasks = []component.Task{{Start: start, Run: listener.Run}, {Start: server.checkFiles}}
-	c.Stop = component.StopLast
+	c.Stop = component.StopLast // Keep serving until the last stage of the daemon's shutdown.
 	return c
 }
 
@@ -48,7 +51,7 @@ func currentSettings(h *component.Host) config.RemoteMetrics {
 	return settings
 }
 
-// targetHandler serves `headgate scrape-config`.
+// targetHandler describes this host as a Prometheus target, for the command `headgate scrape-config`.
 func targetHandler(h *component.Host) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		target, err := Describe(currentSettings(h))
@@ -57,7 +60,7 @@ func targetHandler(h *component.Host) http.HandlerFunc {
 			return
 		}
 		target.Host = h.Name
-		target.IngressNginx = h.CurrentConfig().Metrics.IngressNginx
+		target.IngressNginx = h.CurrentConfig().Metrics.IngressNginx // whether metrics are also exported under ingress-nginx's names
 		socket.WriteJSON(w, http.StatusOK, target)
 	}
 }

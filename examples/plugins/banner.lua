@@ -11,7 +11,7 @@ return {
     header = function(r)
         local content_type = (r:response_header("Content-Type") or ""):lower()
         if content_type:sub(1, 9) ~= "text/html" or r:response_header("Content-Encoding") then
-            r:skip_body()
+            r:skip_body() -- The body hook does not run for this response.
         end
     end,
 
@@ -29,8 +29,9 @@ return {
         elseif is_last then
             return text
         end
-        -- The tag may be split across two chunks, so hold back the last #END_TAG - 1 bytes.
-        r.ctx.held = text:sub(1 - #END_TAG)
-        return text:sub(1, -#END_TAG)
+        -- The tag may be split across two chunks, so hold back the bytes that could be its start.
+        local send_length = math.max(0, #text - (#END_TAG - 1))
+        r.ctx.held = text:sub(send_length + 1)
+        return text:sub(1, send_length)
     end,
 }

@@ -5,10 +5,16 @@ import (
 	"reflect"
 )
 
-// Family adapts the annotations of a filter, such as CORS, so that a Reader can parse them. The members are parsed into the
-// filter's own settings type S, and the result is stored in Values.Families. The settings start as a copy of defaults, and only
-// a valid annotation changes them. A member's Scope defaults to Paths.
+// Family converts the annotations of one filter, such as enable-cors and cors-max-age, into the form that this package parses.
+//
+// Each member is an Of[S]: the declaration of an annotation whose callbacks work on the filter's own settings type S. An Annotation has
+// the same fields, but its callbacks work on Values, which holds all parsed annotations of one object. So Family copies the plain
+// fields, and wraps the callbacks so that they find the S in Values.Families.
+//
+// The settings start as a copy of defaults, and only a valid annotation changes them. Unless a member sets another Scope, it applies
+// to the paths of its Ingress.
 func Family[S any](defaults S, members []Of[S]) []Annotation {
+	// settingsOf returns a copy, so a failed Parse cannot change the stored settings.
 	settingsOf := func(v *Values) *S {
 		if s, set := Lookup[S](v); set {
 			return &s

@@ -12,6 +12,10 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file builds the output of `headgate migrate`. The input is the old gateway's objects: an Object is one of them, and a Field is
+// a value inside one. A Conversion converts the objects of one product, such as Traefik, and a run holds the state that all Conversions
+// share, such as the input (in). A Map is a generic JSON object, and ToMap makes a deep copy that has only generic JSON values.
+
 const (
 	gatewayAPI = snapshot.GatewayGroup + "/v1"
 	// copySuffix is appended to the name of an output object if the input has an object of the same kind and name.
@@ -25,8 +29,9 @@ type Manifest struct {
 	Labels, Annotations               map[string]string
 	// Body holds all other top-level fields, such as spec.
 	Body Map
-	// From is the input object that it was made from, or nil. Routes lists the input routes whose verdicts in the report depend on it.
-	From   *Object
+	// From is the input object that it was made from, or nil.
+	From *Object
+	// Routes lists the routes of the input that rely on this object. Their results in the migration report depend on it.
 	Routes []*Object
 	// WhyOwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
 	WhyOwnAddress string
@@ -70,7 +75,7 @@ func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string,
 	id.name, isNew = c.reserveName(id, body)
 	if isNew {
 		m := newManifest(from, apiVersion, id, body)
-		m.Labels = Field{value: m.Body["labels"]}.TextMap()
+		m.Labels = Field{value: m.Body["labels"]}.TextMap() // The Field only serves to convert the value to a map of strings.
 		delete(m.Body, "labels")
 		c.Manifests = append(c.Manifests, m)
 	}
@@ -126,7 +131,7 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 			m.Labels[name] = value
 		}
 	}
-	for _, name := range source.Annotations("") {
+	for _, name := range source.Annotations("") { // The empty prefix selects all annotations.
 		if source.Kind == "Ingress" && isForCertManager(name) { // cert-manager does not read it on a route
 			continue
 		}
@@ -138,7 +143,7 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 		}
 		// The annotations of any other gateway product are kept only on a Gateway.
 		if source.Kind == "Gateway" || productOf(name) == nil {
-			m.Annotations[name] = source.Annotation(name).peekText()
+			m.Annotations[name] = source.Annotation(name).peekText() // reads the value without marking it as converted
 		}
 	}
 }
@@ -159,7 +164,8 @@ func productOf(annotation string) (found *snapshot.Product) {
 	return found
 }
 
-// hideFromExternalDNS makes external-dns ignore a route until --take-over. external-dns skips objects that name another controller.
+// hideFromExternalDNS makes external-dns ignore a route, so that DNS keeps pointing to the old gateway, unless the user has passed
+// --take-over. external-dns skips objects that name another controller.
 func (c *Conversion) hideFromExternalDNS(m *Manifest) {
 	if !c.options.TakeOver {
 		m.Annotations["external-dns.alpha.kubernetes.io/controller"] = "none"
@@ -171,7 +177,7 @@ func (c *Conversion) hideFromExternalDNS(m *Manifest) {
 func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) string {
 	if p.manifest == nil {
 		id := objectID{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
-		id.name, _ = c.reserveName(id, nil)
+		id.name, _ = c.reserveName(id, nil) // nil: always reserve a new name
 		var from *Object
 		if len(p.from) > 0 {
 			from = p.from[0].object
@@ -212,7 +218,8 @@ func (m *Manifest) appendToAnnotation(annotation, entry string) {
 func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object
-		if o == nil || o.Namespace != m.Namespace { // An entry has no namespace, so it can name only objects beside m.
+		// An entry of the annotation has the form "Kind/name", so it can only name an object in m's namespace.
+		if o == nil || o.Namespace != m.Namespace {
 			continue
 		}
 		_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)

@@ -10,20 +10,24 @@ import (
 	"headgate/gateway/filter"
 )
 
-// Kind describes the filter.
+// Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "cors.handler", Skippable: true,
+		Zero:      Filter{},       // identifies the Go type of the settings
+		Access:    filter.Open,    // The filter is not an access check.
+		Module:    "cors.handler", // the Lua module that runs it
+		Skippable: true,           // The proxy's own requests to an authentication server may skip it.
+		// The settings come from the annotations of an Ingress, or from the CORS filter of an HTTPRoute rule.
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterCORS, fromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "cors-allow-origin", Test: "TestCORS", Difference: "Without a valid entry, no origin is allowed. A list adds Vary: Origin."},
-			{Names: "*", Test: "TestCORS"},
+			{Names: "*", Test: "TestCORS"}, // all other annotations
 		},
 	}
 }
 
-// Filter is the CORS policy of a route.
+// Filter is the CORS policy of a route. It is pushed to the proxy as JSON. The tag show:"plain" marks a field that needs no redaction.
 type Filter struct {
 	// Origins are in lower case: "*" alone, or any of "null", "https://shop.example:8443" and "https://*.example", where the
 	// wildcard stands for one label. An empty list allows none.
@@ -47,6 +51,8 @@ func (Filter) Kind() string { return "cors" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
+// Describe lists the settings for display to users, under their Gateway API or annotation names. Add takes a name, a value and the
+// default value.
 func (f Filter) Describe() filter.Settings {
 	origins := strings.Join(f.Origins, ", ")
 	credentials := strconv.FormatBool(f.Credentials)

@@ -16,6 +16,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A Lua plugin declares its settings in a schema. This file validates that schema, and the values that users configure for it.
+// A filter.Block collects the errors for one field: b.At selects a nested field, b.Refuse reports an error, and the field name ""
+// means the Block's own field.
+
 // schemaTypes maps each type in a plugin's configuration schema to its description in error messages.
 func schemaTypes() map[string]string {
 	return map[string]string{
@@ -59,8 +63,9 @@ func CheckField(field *snapshot.PluginField) error {
 		return nil
 	}
 	// Validate the default like a configured value, but without looking up URLs or Secrets.
-	b := filter.NewBlock(&snapshot.Meta{}, "default")
-	withoutLookups := validator(func(_ *filter.Block, _, text string) string { return text })
+	b := filter.NewBlock(&snapshot.Meta{}, "default") // Errors name the field "default", and belong to no Kubernetes object.
+	keepText := func(_ *filter.Block, _, text string) string { return text }
+	withoutLookups := validator(keepText)
 	withoutLookups.validate(b, field, field.Default)
 	if b.Invalid {
 		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
@@ -68,8 +73,9 @@ func CheckField(field *snapshot.PluginField) error {
 	return nil
 }
 
-// validator validates configuration values against a schema. The function itself is called for each value of the type url or secret,
-// and returns the string that the plugin receives in its place.
+// validator validates configuration values against a schema. Its only state is a lookup function, so the methods are declared directly
+// on the function type. They call it for each value whose kind is "url" or "secret". It returns the string that the plugin receives in
+// place of text, for example a Secret's content in place of "NAME/KEY".
 type validator func(b *filter.Block, kind, text string) string
 
 // validate validates a decoded JSON value, and returns a copy with the defaults filled in.
@@ -116,8 +122,11 @@ func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snaps
 		if set {
 			object[name] = lookUp.validate(b.At(".%s", name), field, value)
 		} else if field.Required {
-			b.Refuse("."+name, "the plugin needs this field; write %s%s",
-				schemaTypes()[field.Type], filter.Either(field.Doc == "", "", ": "+field.Doc))
+			explanation := ""
+			if field.Doc != "" {
+				explanation = ": " + field.Doc
+			}
+			b.Refuse("."+name, "the plugin needs this field; write %s%s", schemaTypes()[field.Type], explanation)
 		}
 	}
 	return object

@@ -18,6 +18,10 @@ import (
 // A profile is a combination of proxy settings that needs its own location in nginx.conf. Each one slows down reloads, so this file
 // limits the number of profiles, and shares it fairly between namespaces.
 //
+// While a Builder makes the routes of one host, requestProfile records the profiles that they need. After all hosts are built, the
+// Stage, which lasts from build to build, computes the quota in LimitProfiles. It denies the newest requests of each namespace that is
+// over the quota, and has the affected hosts built again, so that these paths return 503.
+
 // profileRequest records that an object needs a profile.
 type profileRequest struct {
 	profile   model.Profile
@@ -46,6 +50,7 @@ func newProfileRequests() profileRequests {
 	}
 }
 
+// use counts the requests of a host that has just been built.
 func (p *profileRequests) use(all []profileRequest) {
 	for _, request := range all {
 		p.changed[request.requester.Meta.Namespace] = struct{}{}
@@ -56,6 +61,7 @@ func (p *profileRequests) use(all []profileRequest) {
 	}
 }
 
+// release subtracts the requests of a host that has been removed or replaced.
 func (p *profileRequests) release(all []profileRequest) {
 	for _, request := range all {
 		p.changed[request.requester.Meta.Namespace] = struct{}{}
@@ -75,6 +81,7 @@ func (p *profileRequests) release(all []profileRequest) {
 func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	normalized := p
 	normalized.Steps = false // Steps says whether the profile runs filters.
+	// BodyClass is the body size limit that nginx enforces. It is Shared if it is one of the few sizes to which limits are rounded up.
 	if p.BodyClass.Shared() || b.isDefaultBodyLimit(p.BodyClass.Bytes()) {
 		normalized.BodyClass = b.DefaultProfile.BodyClass
 	}
@@ -105,8 +112,8 @@ func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 }
 
 // LimitProfiles decides which profiles each namespace gets, marks the units for which that has changed, and calls rebuild. A unit is
-// built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. servers is the number of additional nginx servers, each of
-// which repeats all profiles.
+// built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. servers counts the additional server blocks in nginx.conf,
+// which hosts with special TLS settings need. Each of these blocks repeats all profiles.
 func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
 	if len(st.requests.changed) == 0 {
 		return
@@ -142,6 +149,7 @@ func (st *Stage) profileQuota(servers int) int {
 		demands = append(demands, int64(min(len(profiles), st.NamespaceProfiles)))
 	}
 	// Three limits apply: the fixed limit per namespace, the size of nginx.conf, and a fair share of the total.
+	// ShareLimit returns the highest limit per namespace that fits a capacity: for the demands 90, 1 and 2 and the capacity 10, it is 7.
 	quota := min(st.NamespaceProfiles, profileQuotaForServers(st.requests.hostCounts, servers))
 	return int(min(int64(quota), fairshare.ShareLimit(demands, st.TotalProfiles)))
 }
@@ -188,7 +196,7 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 		}
 	}
 	maps.Copy(st.requests.denied, next)
-	collection.Mark(st.requests.overQuota, namespace, len(denied) > 0)
+	collection.Mark(st.requests.overQuota, namespace, len(denied) > 0) // adds the namespace to the set, or removes it
 	if len(changed) == 0 {
 		return
 	}

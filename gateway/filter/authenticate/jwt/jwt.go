@@ -33,6 +33,7 @@ type Spec struct {
 }
 
 // Conf holds the method's settings as they are pushed to the proxy. Either Header or Cookie says where the token is.
+// The tag show:"plain" marks a field that needs no redaction.
 type Conf struct {
 	Issuer    string   `json:"issuer" show:"plain"`
 	Audiences []string `json:"audiences,omitzero" show:"plain"`
@@ -69,7 +70,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	switch {
 	case isCookie:
 		c.Cookie = name
-		b.CheckToken(".from", name)
+		b.CheckToken(".from", name) // checks the syntax of the name, which must be an HTTP "token" (RFC 9110)
 	case strings.EqualFold(spec.From, "Cookie"):
 		b.Refuse(".from", "the header holds all cookies; write cookie:NAME")
 	case strings.Contains(spec.From, "_"):
@@ -87,7 +88,8 @@ func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
 	return &c, err
 }
 
-// Describe lists the settings for display to users. Add takes a name, a value and the default value.
+// Describe lists the settings for display to users. Add takes a name, a value and the default value. Secret adds a value that is
+// never shown; with HashPrefix in front, it is still compared, so that a change of the keys is reported.
 func (c Conf) Describe() filter.Settings {
 	from := c.Header
 	if c.Cookie != "" {

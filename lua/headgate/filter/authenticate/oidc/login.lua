@@ -7,6 +7,9 @@
 --
 -- `conf` is a policy's OIDC configuration, and `r` is the request. A `failure` has a message (`why`), and optionally the flag
 -- `temporary`, an HTTP `status`, and the provider's error `code` and `description`.
+--
+-- The module `clients` has plain helper functions, while `client` (in _M.new) is the object that sends requests to the provider.
+-- page.origin(r) is the request's origin, such as "https://shop.example", and page.CALLBACK is the path of the redirect URI.
 local base64url = require "headgate.filter.authenticate.base64url"
 local claims = require "headgate.pdk.claims"
 local clients = require "headgate.filter.authenticate.oidc.client"
@@ -33,7 +36,7 @@ local OUTAGE_CODES = { server_error = true, temporarily_unavailable = true }
 local FAILURE_TITLE = "Login failed"
 -- The rate limits of routes do not apply to the callback. So each client IP may send only one invalid authorization code per second,
 -- with a burst of 30.
-local BAD_CODE_LIMIT = rate.bucket(1, 1, 30)
+local BAD_CODE_LIMIT = rate.bucket(1, 1, 30) -- requests, seconds, burst
 
 -- Advice for the operator, by the provider's error code. DEFAULT_ADVICE is for all other codes.
 local DEFAULT_ADVICE = "register {client} at the provider as a web application with the authorization "
@@ -79,7 +82,8 @@ local function quote_for_log(description)
     return ' (the provider says "' .. sanitized .. '")'
 end
 
---- The scopes that an attempt requests.
+--- Return the scopes that an attempt requests, separated by spaces. conf.fallbackScopes lists alternatives that are tried in turn if the
+-- provider rejects the normal scopes, and attempt.fallback is the index of the current alternative.
 local function scopes_of(conf, provider, attempt)
     local scopes = conf.scopes
     if attempt.fallback and conf.fallbackScopes then
@@ -88,7 +92,7 @@ local function scopes_of(conf, provider, attempt)
     -- The daemon of release 0.3 pushes no scopes unless the policy lists them.
     if not scopes then
         scopes = "openid email profile"
-        if provider.offline then
+        if provider.offline then -- the provider supports this scope, which asks for a refresh token
             scopes = scopes .. " offline_access"
         end
     end
@@ -230,13 +234,15 @@ function _M.new(deps)
                 status = code == "access_denied" and 403 or nil, temporary = OUTAGE_CODES[code],
             }
         end
-        -- Test the rate limit for this client IP. Only the first 8 bytes count, because an IPv6 client controls a whole /64.
+        -- conf.failures holds the counters of the rate limit. Only failed exchanges count, so test the limit by taking a slot and
+        -- giving it back, and take the slot for good after a failure.
+        -- The limit applies per client IP. Only the first 8 bytes count, because an IPv6 client controls a whole /64.
         local rate_key = "oidc " .. conf.policy .. " " .. conf.id
             .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         if not rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
-        rate.give_back(conf.failures, rate_key, BAD_CODE_LIMIT) -- only failed exchanges count, see below
+        rate.give_back(conf.failures, rate_key, BAD_CODE_LIMIT)
         local tokens, failure = client.redeem(conf, provider, r, {
             { "grant_type", "authorization_code" }, { "code", args.code },
             { "redirect_uri", page.origin(r) .. page.CALLBACK },
@@ -287,7 +293,7 @@ function _M.new(deps)
             ": a session is not confirmed: ", failure.why, quote_for_log(failure.description))
         if session and failure.temporary then
             session.asked = nil -- no recheck is in progress any more
-            local postponed = client.schedule(session, POSTPONE_SECONDS)
+            local postponed = client.schedule(session, POSTPONE_SECONDS) -- the session, with a new time for its next check
             local cookie_updated = update_cookie(conf, r, postponed)
             if cookie_updated then
                 return page.redirect(r, page.origin(r) .. attempt.target)
@@ -320,6 +326,7 @@ function _M.new(deps)
         local tokens, failure = exchange_code(conf, provider, r, attempt, args)
         local session
         if tokens then
+            -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
             local previous = rechecked or { id = seal.random(12), began = ngx.time() }
             -- The last argument is `previous` plus the expected nonce. The metatable adds the nonce without changing `previous`.
             session, failure = client.session(conf, provider, r, tokens,
@@ -342,7 +349,8 @@ function _M.new(deps)
             count_success(conf, session)
         end
         sessions.send(conf, r, session, value)
-        -- A standard OIDC logout needs the ID token as id_token_hint, so store it in a cookie. conf.logout is a non-standard logout.
+        -- A standard OIDC logout needs the ID token as id_token_hint, so store it in a cookie.
+        -- If conf.logout is set, the provider has a logout of its own kind, which does not need it.
         if provider.endSessionURL and not conf.logout then
             sessions.send_hint(conf, r, session, value, tokens.id_token)
         end
