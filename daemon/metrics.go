@@ -15,11 +15,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// registerMetrics adds the metrics of the TCP and UDP services, the VIP process and the components.
+// registerMetrics adds the metrics of the TCP and UDP services, the VIP process and the components to the daemon's Prometheus
+// endpoint. The VIP process is the separate process that manages virtual IPs. A component is a part of the daemon, such as ACME.
 func (rp *reporter) registerMetrics() {
 	metrics := rp.telemetry.metrics
 	metrics.Include(rp.serviceMetrics)
-	// The VIP process also has its own metrics port, so its metrics are only added to a scrape of the whole host.
+	// The VIP process also has its own metrics port, so its metrics are only added to a scrape of the whole host. Otherwise a
+	// Prometheus that scrapes both processes would count them twice.
 	metrics.IncludeForHost(rp.plane.vipMetrics)
 	metrics.SetTranslator(rp.writeIngressNginxMetrics)
 	rp.components.all.RegisterMetrics(metrics)
@@ -64,7 +66,7 @@ func (rp *reporter) writeIngressNginxMetrics(w *proxymetrics.Writer, proxy proxy
 		controller.Class = c.ControllerNames[0]
 	}
 	loop := rp.syncer.loop.Status()
-	served := new(model.Model)
+	served := new(model.Model) // the served configuration; it is empty until the reconcile loop has a result
 	if loop.Result != nil {
 		served = loop.Result.Model
 	}

@@ -24,9 +24,11 @@ func main() {
 		os.Exit(runPod()) //nolint:forbidigo // main exits
 	}
 	opts := options{rate: 3000, requests: 1_000_000, replicas: 6}
-	if stage.Quick() {
+	if stage.Quick() { // the environment variable QUICK asks for a short run
 		opts.requests = 60_000
 	}
+	// Package stage is the harness of all benchmarks. Main parses the flags, including one for the path of each binary. It then calls
+	// measure, passes the results to report, and returns the exit code.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-rollout", CorePolicy: stage.ShareAllCores,
 		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},

@@ -19,7 +19,7 @@ const (
 	maxOpenOrders = 128
 )
 
-// prospect says how likely the order of a name is to succeed. Names with a better prospect, which is a lower value, go first.
+// prospect says how likely a host name's ACME order is to succeed. Names with a better prospect, which is a lower value, go first.
 type prospect int
 
 const (
@@ -32,6 +32,7 @@ const (
 	prospectCount // the number of prospects
 )
 
+// prospectOf rates a host name by its Record, which has the outcome of earlier orders, and by the latest DNS lookup of the name.
 func (s *scheduler) prospectOf(r *replica.Record) prospect {
 	if r.State.Failures > 0 && r.State.FailedCA == s.cfg.Directory() { // a failure at a previously configured CA does not count
 		return failedBefore
@@ -112,7 +113,7 @@ func (s *scheduler) admit(c candidate) bool {
 	}
 	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
 	// is not enough, because the other order may run on another host.
-	twin := twinOf(c.Name)
+	twin := twinOf(c.Name) // the other name of such a pair
 	sharesTXTRecord := next.lane.usesDNS01 && s.challengeFor(twin) == config.DNS01
 	if sharesTXTRecord && s.isBeingOrdered(s.store.Get(twin)) {
 		return false
@@ -120,6 +121,7 @@ func (s *scheduler) admit(c candidate) bool {
 	now := s.ca.now()
 	// With Let's Encrypt, retries of failing names draw from a token bucket, so that they cannot use up the account's order limit. A
 	// retry is free if the order failed only because the CA was unavailable or rate-limited (CABusy).
+	// scheduledRetries() has the bucket's size and rate. Its whole state is s.retriesFullAt, the time at which it will be full again.
 	needsRetryToken := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
 	if needsRetryToken && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
 		return false

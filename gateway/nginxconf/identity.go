@@ -10,6 +10,7 @@ import (
 )
 
 // identity holds validated TLS settings for connections to a backend: the proxy's client certificate, and how it verifies the backend.
+// The types name, path, number and literal mark text that is safe to write into nginx.conf, and value is their common interface.
 type identity struct {
 	id          name
 	certificate *path // nil: no client certificate is sent
@@ -20,7 +21,7 @@ type identity struct {
 	sendSNI     bool
 	protocols   []value
 	ciphers     name
-	files       []File
+	files       []File // the PEM files behind certificate, key and ca
 }
 
 // File is a file that nginx.conf refers to. It must exist before nginx reads the configuration.
@@ -78,7 +79,8 @@ func newIdentity(settings *model.Identity, dir path) (*identity, error) {
 	return out, nil
 }
 
-// pool returns the name of the identity's own keepalive pool.
+// pool returns the name of the identity's own keepalive pool: "headgate_PROTOCOL_ID". A connection must not be reused with other
+// TLS settings, so identities share no pool.
 func (i *identity) pool(p model.Protocol) value {
 	return join{literal("headgate_"), name(p), literal("_"), i.id}
 }

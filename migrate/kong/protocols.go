@@ -12,14 +12,16 @@ import (
 const statusFound, statusUpgradeRequired = 302, 426
 
 // shareTLS adds an HTTPS listener to each converted Ingress whose host another Ingress serves over HTTPS. Kong serves all Ingresses on
-// both protocols, so without this, the other Ingress would get the HTTPS requests. r.On lists a route's listeners, and has one entry
-// for a route with only HTTP.
+// both protocols, so without this, the other Ingress would get the HTTPS requests.
 func shareTLS(routes []*framework.Route) {
-	// Start with the converted Ingresses that have HTTPS or require it. Gateway API routes have no entries in r.On.
+	// The first listener of a converted Ingress is for HTTP, and any further one is for HTTPS. The list is empty for a route that already
+	// was a Gateway API route.
+	isHTTPOnlyIngress := func(r *framework.Route) bool { return len(r.On) == 1 }
+	// Start with the converted Ingresses that have HTTPS or require it.
 	var secure []*framework.Route
 	for _, r := range routes {
 		hasHTTPS := len(r.On) > 1
-		requiresHTTPS := len(r.On) == 1 && httpsStatus(r) != 0
+		requiresHTTPS := isHTTPOnlyIngress(r) && httpsStatus(r) != 0
 		if hasHTTPS || requiresHTTPS {
 			secure = append(secure, r)
 		}
@@ -27,7 +29,7 @@ func shareTLS(routes []*framework.Route) {
 	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
 		for _, r := range routes {
 			// Add HTTPS to an HTTP-only route on the same Gateway, if it requires HTTPS itself or shares a host with a route that has it.
-			if len(r.On) != 1 || r.On[0].Gateway != secure[i].On[0].Gateway {
+			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != secure[i].On[0].Gateway {
 				continue
 			}
 			if r == secure[i] || sharesHost(r, secure[i]) {
@@ -38,8 +40,9 @@ func shareTLS(routes []*framework.Route) {
 			}
 		}
 	}
+	// Add a warning to the migration report for each Ingress that still lacks HTTPS.
 	for _, r := range routes {
-		if len(r.On) == 1 {
+		if isHTTPOnlyIngress(r) {
 			r.Source.Get("spec.tls").Differs("it is served only over http, but Kong also serves it over https; " +
 				"if clients use https, add spec.tls with a certificate for its hosts, and convert again")
 		}
@@ -110,6 +113,7 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 			httpRule.Filters = []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(status)}
 			continue
 		}
+		// Gateway API has no filter for a fixed response, so an EdgePolicy sends the 426.
 		spec := framework.Map{"respond": jsonResponse(status, "Please use HTTPS protocol")}
 		httpRule.Policies = []*framework.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
 	}

@@ -59,7 +59,7 @@ type Config struct {
 // Copier sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
 type Copier struct {
 	Config
-	flush, tookOver, connected chan struct{}  // capacity 1; these wake up the sender
+	flush, tookOver, connected chan struct{}  // capacity 1; these wake up the sender, the loop that sends conntrack events to the hosts
 	sentFlows                  atomic.Int64   // the open flows of owned VIPs that have been sent
 	refused, overruns          atomic.Uint64  // the counters of the same names in Status
 	resendBindings             atomic.Bool    // all session affinity entries must be sent again
@@ -113,7 +113,9 @@ type HostStatus struct {
 
 // Status returns the present state.
 func (c *Copier) Status() Status {
-	s := Status{Flows: c.sentFlows.Load() + c.spreadFlows.homeFlows.Load(), Refused: c.refused.Load(), Overruns: c.overruns.Load()}
+	// Count the flows of the VIPs that this host owns, and the flows of spread VIPs whose source port it has allocated.
+	flows := c.sentFlows.Load() + c.spreadFlows.homeFlows.Load()
+	s := Status{Flows: flows, Refused: c.refused.Load(), Overruns: c.overruns.Load()}
 	c.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
 	return s
@@ -149,7 +151,7 @@ func (c *Copier) Run(ctx context.Context) error {
 	running.Go(func() { c.acceptConnections(networkCtx, listener) })
 	running.Go(func() { c.maintainLinks(networkCtx) })
 	running.Go(func() { c.copyBindings(ctx) })
-	newSender(c, table, events).run(ctx)
+	newSender(c, table, events).run(ctx)   // blocks until ctx ends
 	retry.Sleep(networkCtx, retryInterval) // give the last records time to be transmitted
 	closeConnections()
 	running.Wait()
@@ -161,6 +163,7 @@ func (c *Copier) Run(ctx context.Context) error {
 func (c *Copier) maintainLinks(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	// Run once at the start, and then after every retryInterval. Sleep returns false when ctx has ended.
 	for more := true; more; more = retry.Sleep(ctx, retryInterval) {
 		members := c.Edge.Members()
 		c.mu.Lock()

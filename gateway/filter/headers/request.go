@@ -15,7 +15,10 @@ import (
 // RequestKind registers the filter Request.
 func RequestKind() filter.Kind {
 	return filter.Kind{
-		Zero: Request{}, Access: filter.Open, Module: "headers.request", Skippable: true,
+		Zero:        Request{},         // identifies the Go type
+		Access:      filter.Open,       // the filter is not an access check
+		Module:      "headers.request", // the Lua module that runs the filter
+		Skippable:   true,              // the proxy may skip the filter when it calls an authentication server behind this gateway
 		Annotations: requestAnnotations(), Ingress: requestFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
@@ -26,8 +29,9 @@ func RequestKind() filter.Kind {
 	}
 }
 
-// Request is the filter that changes the headers of the request to the backend. nginx itself sets a few headers (see
-// model.HeaderVariable). To edit one of them, the route's nginx settings must also have Tuning.Headers.
+// Request is the filter that changes the headers of the request to the backend. nginx.conf itself sets a few headers,
+// such as X-Forwarded-For (model.HeaderVariable lists them). An edit of such a header works only if the option Tuning.Headers is set
+// in the route's nginx settings.
 type Request struct {
 	Edits // the changes from Gateway API's RequestHeaderModifier, in its field List
 	// Set holds [name, template] pairs from annotations. A template may refer to the path's capture groups, such as $1.
@@ -51,15 +55,17 @@ func (r Request) Behind(before []model.Filter) filter.Filter {
 	return Request{Edits: NewEdits(slices.Concat(earlier.List, r.List))}
 }
 
+// Describe lists the settings for display. Add takes a setting's name, value and default.
 func (r Request) Describe() filter.Settings {
 	return describe("request", r.Edits, r.Set).Add("connection-proxy-header", r.Connection, "")
 }
 
+// requestFromRule validates the RequestHeaderModifier of a Gateway API rule, and adds the filter to that rule.
 func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 	forbiddenHeaders := []string{"cdn-loop", "expect", "proxy"}
 	edits := readEdits(r, h, forbiddenHeaders...)
 	for _, edit := range edits {
-		action := edit[0]
+		action := edit[0] // "set", "add" or "remove"
 		name := edit[1]
 		value := edit[2]
 		if !strings.EqualFold(name, "host") {
@@ -76,6 +82,7 @@ func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 	}
 }
 
+// requestFromIngress adds the filter to all paths of an Ingress, if its annotations change any request header.
 func requestFromIngress(in *filter.Ingress) {
 	f := annotations.Get[Request](in.Values)
 	if in.Values.RewriteTarget.Text == "" {
@@ -89,6 +96,7 @@ func requestFromIngress(in *filter.Ingress) {
 // plainWord matches text that has no spaces and does not begin with "~".
 var plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`)
 
+// requestAnnotations declares the filter's Ingress annotations. They form a "family": all of them are parsed into one Request.
 func requestAnnotations() []annotations.Annotation {
 	connections := []string{"keep-alive", "close", "upgrade"}
 	list := annotations.Family(Request{}, []annotations.Of[Request]{{

@@ -29,7 +29,8 @@ type object struct {
 	id    objectID
 	value snapshot.Object
 	sum   checksum
-	// duplicate caches the result of asDraftOf, which is used if the object is defined twice.
+	// duplicate is set only on the second of two different definitions of an object. That definition is not served, but is treated as a
+	// draft (see parseResult). The field caches that draft.
 	duplicate *draft
 }
 
@@ -40,7 +41,8 @@ type checksum struct {
 }
 
 // parseResult is the result of parsing one version of a manifest file. An invalid object yields a fault for the user, and a draft: a
-// best-effort reading that lets its access control fail closed.
+// best-effort reading that lets its access control fail closed. For example, an edit may add a password annotation to an Ingress, and
+// also misspell a field. The draft shows that the Ingress must no longer be served without a password.
 type parseResult struct {
 	parsed                      // the objects, drafts and faults, and the counts of ignored kinds
 	hasSyntaxError bool         // none of the file's objects is then used
@@ -56,6 +58,7 @@ type parseResult struct {
 // parse parses the content of a manifest file. name is the file's name in messages.
 func parse(name string, content []byte) *parseResult { return parseIn("", name, content) }
 
+// parseIn is like parse, but puts the objects without a namespace into the given one.
 func parseIn(namespace, name string, content []byte) *parseResult {
 	r := &parseResult{defaultNamespace: namespace}
 	documents, err := parseDocuments(name, content)
@@ -66,7 +69,7 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 		if errors.As(err, &syntax) {
 			r.faults[0].Origin = formatOrigin(name, syntax.line)
 		}
-		r.readBroken(name, documents)
+		r.readBroken(name, documents) // fills r.drafts and r.unserved from the parts that can still be read
 		return r
 	}
 	for _, d := range documents {
@@ -112,9 +115,10 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 		for i := range r.faults {
 			f := &r.faults[i]
 			if f.Kind == o.id.kind && f.Key == o.id.key && !f.Warning {
-				f.Message += roleOf(o.id.kind).messageSuffix()
+				role := roleOf(o.id.kind)         // determines how an invalid object of this kind is treated
+				f.Message += role.messageSuffix() // such as "; its last good version is still served"
 				// An invalid ReferenceGrant or EdgePolicy fails closed, so its last good version has no effect.
-				f.LastGood = roleOf(o.id.kind) != roleGrant && roleOf(o.id.kind) != roleEdgePolicy
+				f.LastGood = role != roleGrant && role != roleEdgePolicy
 			}
 		}
 	}
@@ -130,7 +134,7 @@ func (r *parseResult) mayStillHave(id objectID) bool {
 
 // noteUnknownKind records a document with a missing or wrong kind or apiVersion. It could be any object with the same name.
 func (r *parseResult) noteUnknownKind(d document, h header) {
-	if h.Metadata.Name == "" || itemsOf(d) != nil {
+	if h.Metadata.Name == "" || itemsOf(d) != nil { // a document that looks like a list could contain objects of any name
 		r.nameless = true
 		return
 	}
@@ -166,7 +170,7 @@ func (r *parseResult) addDocument(fileName string, d document, outer header) {
 	if h.Kind == "" || h.APIVersion == "" {
 		r.noteUnknownKind(d, h)
 		r.addFault(fileName, d, objectID{}, finding{
-			"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress",
+			text: "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress",
 		})
 		r.addDraft(fileName, d)
 		return
@@ -176,14 +180,14 @@ func (r *parseResult) addDocument(fileName string, d document, outer header) {
 		return
 	}
 	k, problem := kindOf(h.APIVersion, h.Kind)
-	if h.Kind == "List" && itemsOf(d) != nil {
+	if h.Kind == "List" && itemsOf(d) != nil { // the objects are in another field, such as a misspelled "item"
 		problem = "the list has no field items: write its objects there"
 	}
 	switch {
 	case problem != "":
 		r.noteUnknownKind(d, h)
 		r.addFault(fileName, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}},
-			finding{"", problem})
+			finding{text: problem})
 		r.addDraft(fileName, d)
 	case k == nil: // an unsupported kind
 		r.ignored.add(kindCount{h.Kind: 1})
@@ -210,7 +214,7 @@ func withTypeMeta(raw []byte, h header) []byte {
 // boolean or a number.
 func wrongHeader(raw []byte, err error) finding {
 	if !bytes.HasPrefix(bytes.TrimSpace(raw), []byte("{")) {
-		return finding{"", "this is not a Kubernetes object: write a mapping with apiVersion, kind and metadata"}
+		return finding{text: "this is not a Kubernetes object: write a mapping with apiVersion, kind and metadata"}
 	}
 	return wrongType(err)
 }
@@ -222,13 +226,14 @@ func isList(d document) bool {
 	return kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list) == nil && list.Items != nil
 }
 
+// addListItems parses the items of a list. itemKind is "Ingress" for an IngressList, and "" for a plain List.
 func (r *parseResult) addListItems(fileName string, d document, h header, itemKind string) {
 	var list struct {
 		Items []json.RawMessage `json:"items"`
 	}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list); err != nil {
 		r.nameless = true
-		r.addFault(fileName, d, objectID{kind: h.Kind}, finding{"items", "must be a list of objects"})
+		r.addFault(fileName, d, objectID{kind: h.Kind}, finding{field: "items", text: "must be a list of objects"})
 		return
 	}
 	outer := header{}
@@ -283,7 +288,8 @@ func (r *parseResult) addObject(fileName string, d document, h header, k *kind) 
 
 func checksumOf(d document) checksum { return checksum{d.line, sha256.Sum256(d.json)} }
 
-// finding is one mistake; field is "" when it concerns the whole object.
+// finding is one mistake in a document. It becomes a fault when addFault adds the file and line. field is "" if the mistake concerns
+// the whole object.
 type finding struct {
 	field, text string
 }
@@ -326,7 +332,7 @@ func decodeStrict(raw []byte, into any) []finding {
 	for _, e := range unknown {
 		var field kjson.FieldError
 		if !errors.As(e, &field) {
-			findings = append(findings, finding{"", textfile.ValueError(e)})
+			findings = append(findings, finding{text: textfile.ValueError(e)})
 			continue
 		}
 		text := noSuchField
@@ -348,15 +354,16 @@ func decodeLenient(raw []byte, into any) []finding {
 
 var goStructName = regexp.MustCompile(`\b[A-Z]\w*\.`)
 
+// wrongType turns an error of the JSON decoder into a finding.
 func wrongType(err error) finding {
 	var mismatch *json.UnmarshalTypeError
 	if !errors.As(err, &mismatch) {
-		return finding{"", textfile.ValueError(err)}
+		return finding{text: textfile.ValueError(err)}
 	}
 	want := describeType(mismatch.Type)
 	// The decoder includes the names of embedded Go structs in the path. Remove them.
 	mismatch.Field = goStructName.ReplaceAllString(mismatch.Field, "")
-	if strings.HasPrefix(mismatch.Value, "number ") {
+	if strings.HasPrefix(mismatch.Value, "number ") { // the decoder names the number, as in "number 1.5", if the Go type cannot hold it
 		return finding{mismatch.Field + typeErrorSeparator + mismatch.Value, "the number does not fit: write " + want}
 	}
 	return finding{mismatch.Field + typeErrorSeparator + mismatch.Value, fmt.Sprintf("is of type %s: write %s", mismatch.Value, want)}
@@ -380,6 +387,7 @@ func describeType(t reflect.Type) string {
 
 func (o *object) meta() *snapshot.Meta { return o.value.Metadata() }
 
+// duplicateOf returns the fault for an object that is already defined at origin, which is a file and line.
 func (o *object) duplicateOf(origin string) snapshot.Fault {
 	return snapshot.Fault{
 		Origin: o.meta().Origin, Kind: o.id.kind, Key: o.id.key,

@@ -23,8 +23,15 @@ import (
 // placeSolvers copies the solver's route to the Gateway's HTTP listeners. competingIngress keeps the solver from taking the whole
 // hostname away from the HTTPRoute.
 //
-// A nameContest decides whether Ingresses or Gateway listeners get one hostname, c.name. It finds the virtual hosts of Ingresses in
-// c.ingresses, under sharedHostKey, and those of Gateway API routes in c.rules.
+// A nameContest decides whether Ingresses or Gateway listeners get one hostname, c.name. It reads this state:
+//
+//   - c.ingresses.Hosts has the virtual hosts of Ingresses. sharedHostKey(name) is the key of such a host on the addresses that
+//     Ingresses share with Gateways.
+//   - c.rules.Hosts has the virtual hosts of Gateway API routes, with one for each hostname and listener.
+//   - c.names has the ports and listeners of the Gateways, and their TLSRoutes.
+//   - c.Inputs.ByHost and ByAlias list the Ingresses that have a hostname in a rule or as an alias, oldest first. The Served version
+//     of each is its newest version or, if that is invalid, its last good one.
+
 const (
 	challengePort = 80
 	// The copied routes do not count towards any namespace's quota, so their number is limited for each hostname.
@@ -53,7 +60,7 @@ func (c *nameContest) placeSolvers() {
 			}
 			id := c.listenerOn(port)
 			if host := c.withSolvers(id, last[id]); host != nil {
-				collection.Store(&next, id, host)
+				collection.Store(&next, id, host) // next[id] = host, after creating the map if it is nil
 			}
 		}
 	}
@@ -68,7 +75,7 @@ func (c *nameContest) placeSolvers() {
 		key := c.name.On(id)
 		_, alreadyChanged := c.ChangedHosts[key]
 		if alreadyChanged || last[id] != next[id] {
-			c.ChangedHosts[key] = c.builtHost(key)
+			c.ChangedHosts[key] = c.builtHost(key) // the copy from c.solverHosts if there is one, and otherwise the host without solvers
 		}
 	}
 }
@@ -107,7 +114,10 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 // solverRoute returns a copy of the Ingress's route that matches exactly the challenge path, and keeps its access checks. It returns
 // nil if there is no such route, if the route rewrites the path, or if the newest version of the Ingress has removed it.
 func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.Route {
-	rewrites := func(f model.Inline) bool { _, is := f.(model.RewritePath); return is }
+	rewrites := func(f model.Inline) bool {
+		_, isRewrite := f.(model.RewritePath)
+		return isRewrite
+	}
 	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
 		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
 		// because the dot may be escaped.
@@ -140,7 +150,8 @@ func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bo
 
 // solverNamespaces returns the namespaces whose solvers may be added to a listener. These are the namespaces of the routes that serve
 // the hostname, either on this listener or on a TLS listener of the same Gateway, plus the Gateway's namespace. The result is empty if
-// there is no such route. A route's namespace is left out if the challenge path is not delegated to it.
+// there is no such route. A route's namespace is left out if it may serve only certain ("delegated") paths of the hostname, and the
+// challenge path is not among them.
 func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	if id == "" {
 		return nil
@@ -186,7 +197,9 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 
 // competingIngress returns the Ingress that competes with a listener for the hostname, ignoring the solvers that the listener permits.
 // That is the oldest other Ingress, or the alias or wildcard Ingress that the solvers have displaced. If there is no competitor, it
-// assigns the hostname to the listener and returns nil.
+// assigns the hostname to the listener and returns nil. oldest is the Ingress that would compete if solvers got no special treatment.
+//
+// For example, a solver for shop.example.com "displaces" an Ingress for *.example.com, because an exact host wins over a wildcard.
 func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
 		return oldest

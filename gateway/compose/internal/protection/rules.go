@@ -9,7 +9,7 @@ import (
 )
 
 // Rule is a route prepared for comparison with other routes. It holds the facts about the route's paths that are known without running
-// a regex.
+// a regex. The comparisons show whether a route could take requests away from a "protected" route, which has an access check.
 type Rule struct {
 	*model.Route
 	Index int // the position among the routes of its host
@@ -37,10 +37,10 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 				path.Value = model.WholeRegex(path.Value)
 			}
 			var length int
-			rule.literalPrefix, length = model.LiteralStart(path.Value)
+			rule.literalPrefix, length = model.LiteralStart(path.Value) // `/API/v\d+` gives "/api/v", which takes 6 bytes of the pattern
 			// The regex is literal if it consists only of its literal prefix, and does not turn on case-sensitive matching.
 			rule.literal = length == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
-		case model.PathExact, model.PathBeginning:
+		case model.PathExact, model.PathBeginning: // Their value already is the literal prefix.
 		}
 		rules = append(rules, rule)
 	}
@@ -64,7 +64,7 @@ func (r *Rule) overlaps(other *Rule) bool {
 	case r.hasType(model.PathPrefix):
 		return rest[0] == '/' // /a overlaps /a/b, but not /ab.
 	}
-	return !r.hasType(model.PathExact)
+	return !r.hasType(model.PathExact) // An exact path matches nothing longer, but a regex or a plain string prefix may.
 }
 
 // covers reports whether r certainly matches every request that other matches.
@@ -81,9 +81,9 @@ func (r *Rule) covers(other *Rule) bool {
 		return true
 	case r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/": // The regex "/" also matches every path.
 		return true
-	case r.hasType(model.PathRegex):
+	case r.hasType(model.PathRegex): // A regex is anchored only at the start, so the literal regex /a covers /a/b and /ab.
 		return r.literal && strings.HasPrefix(other.literalPrefix, r.literalPrefix)
-	case r.hasType(model.PathPrefix) && otherIsPlainPath:
+	case r.hasType(model.PathPrefix) && otherIsPlainPath: // The added slashes make /a cover /a and /a/b, but not /ab.
 		return strings.HasPrefix(otherPath.Value+"/", strings.TrimRight(ownPath.Value, "/")+"/")
 	}
 	return false
