@@ -16,6 +16,7 @@ import (
 
 // Gossip is the "gossip" section of headgate.yaml. It defines the group of edge hosts that share virtual IP addresses (VIPs), and that
 // track each other with a gossip protocol. The comments on the fields are published as the configuration reference.
+// Among the tags, "change" says what must be restarted after an edit, and "perHost" marks a key that may differ between the hosts.
 type Gossip struct {
 	// Name of the group of hosts that share VIPs; the same on all members. Hosts of another group are refused. Release 0.2 only knows
 	// its former name, gossip.cluster, which still works.
@@ -227,17 +228,19 @@ func ParseVIP(text string) (netip.Prefix, error) {
 		p = netip.PrefixFrom(a, a.BitLen())
 		err = nil
 	}
-	switch a := p.Addr(); {
+	a := p.Addr()
+	hasReservedAddresses := p.Bits() < a.BitLen()-1 // /31, /32, /127 and /128 reserve no address
+	switch {
 	case err != nil || a.Zone() != "":
 		return netip.Prefix{}, fmt.Errorf("%q is not an address: write one such as 192.0.2.10, 192.0.2.10/24 or 2001:db8::10", text)
 	case a.Is4In6():
 		return netip.Prefix{}, fmt.Errorf("%q mixes IPv4 and IPv6: write %s", text, a.Unmap())
 	case !a.IsGlobalUnicast() || p.Bits() == 0:
 		return netip.Prefix{}, fmt.Errorf("%q cannot be a VIP: write a unicast address that clients reach, such as 192.0.2.10", text)
-	case a == p.Masked().Addr() && p.Bits() < a.BitLen()-1: // /31, /32, /127 and /128 reserve no address
+	case a == p.Masked().Addr() && hasReservedAddresses: // the first address of the network
 		return netip.Prefix{}, fmt.Errorf("%q is the address of the network itself: write one of a host in it, such as %s/%d",
 			text, a.Next(), p.Bits())
-	case a.Is4() && p.Bits() < a.BitLen()-1 && !p.Contains(a.Next()): // the last address of an IPv4 network
+	case a.Is4() && hasReservedAddresses && !p.Contains(a.Next()): // the last address of an IPv4 network
 		return netip.Prefix{}, fmt.Errorf("%q is the broadcast address of its network: write one of a host in it, such as %s/%d",
 			text, a.Prev(), p.Bits())
 	}
@@ -256,6 +259,7 @@ const (
 )
 
 func (checker *checker) validateGossip(g *Gossip) {
+	// The last argument of requireMatch completes the error message "<value> is not ...".
 	checker.requireMatch("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
 	if g.Host != "" {
 		checker.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
@@ -395,13 +399,15 @@ func (checker *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	keyByAddress := map[netip.Addr]string{}
 	for i, g := range all {
 		// For error messages, derive the configuration key from the position: All lists addresses, groups, and then the control plane.
-		key := fmt.Sprintf("vip.addresses[%d]", i)
-		addressKey := func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
+		var key string
+		addressKey := func(int) string { return key } // the key of the VIP's j-th address; only a group has more than one
 		interfaceKey := "vip.interface"
-		if groupIndex := i - len(section.Addresses); groupIndex == len(section.Groups) {
+		switch groupIndex := i - len(section.Addresses); {
+		case groupIndex < 0:
+			key = fmt.Sprintf("vip.addresses[%d]", i)
+		case groupIndex == len(section.Groups):
 			key = "vip.controlPlane.address"
-			addressKey = func(int) string { return key }
-		} else if groupIndex >= 0 {
+		default:
 			key = fmt.Sprintf("vip.groups[%d]", groupIndex)
 			addressKey = func(j int) string { return fmt.Sprintf("%s.addresses[%d]", key, j) }
 			interfaceKey = key + ".interface"
@@ -441,7 +447,7 @@ func (c Config) SharesAddresses() bool { return len(c.VIP.All()) > 0 || c.LoadBa
 
 // OtherMembers counts the entries of gossip.members that are neither the given name of this host nor one of its addresses.
 func (g Gossip) OtherMembers(name string) int {
-	own := map[string]bool{name: true}
+	own := map[string]bool{name: true} // this host's name and IP addresses
 	if addresses, err := net.InterfaceAddrs(); err == nil {
 		for _, a := range addresses {
 			if ipNet, ok := a.(*net.IPNet); ok {

@@ -24,7 +24,7 @@ const (
 // writeTrafficEvents periodically creates Kubernetes Events that tell the owners of routes why their requests fail.
 // It runs until ctx ends.
 func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
-	if rp.inputs.source.reportTraffic == nil { // The source of the objects cannot receive Events.
+	if rp.inputs.source.reportTraffic == nil { // Events cannot be written, for example because the objects come from files.
 		return idle(ctx)
 	}
 	for {
@@ -41,14 +41,15 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 }
 
 // withFailures returns the status for display, extended by the failed requests of all gateway hosts in the group. A standby host has
-// no traffic, and would otherwise show none. Metrics use the plain status, so that a failing route only raises an alert on one host.
+// no traffic, and would otherwise show no failures. Metrics use the local status, so that a failing route raises an alert on one host only.
 func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.Context) admin.Status) admin.Status {
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
 	// Query the other hosts while the local status is computed. The temporary ("private") gateway of a command has no group.
 	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.private {
 		fetching.Go(func() {
-			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // This can only fail if a host name is given.
+			const allHosts = ""
+			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, allHosts) // Only a query for one host can fail.
 		})
 	}
 	s := localStatus(ctx)
@@ -96,9 +97,10 @@ type endpointViews struct {
 }
 
 func (tm *telemetry) endpointViews() endpointViews {
-	return endpointViews{tm.plane.control, &tm.traffic}
+	return endpointViews{proxy: tm.plane.control, meter: &tm.traffic}
 }
 
+// View lists the endpoints (peers) of one upstream, each with its most recent error.
 func (v endpointViews) View(ctx context.Context, upstream string) (luapush.UpstreamPeers, error) {
 	view, err := v.proxy.View(ctx, upstream)
 	for i := range view.Peers {
@@ -110,7 +112,7 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 // Overview lists all upstreams. For each upstream whose backend currently causes failures, it adds the reason.
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
-	// Keep only the current failures that are real faults of a backend.
+	// Keep only the current failures that a backend causes. The class Fault means that something is broken, unlike with a 404.
 	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool {
 		return s.Failed == 0 || s.Class != failure.Fault || !failure.Describe(s.Reason).AboutBackend
 	})

@@ -55,6 +55,7 @@ func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	if err := unix.Setpriority(unix.PRIO_PROCESS, 0, int(HighPriority)); err != nil {
 		return 0, fmt.Errorf("set the niceness: %w", err)
 	}
+	// The shell sets up the network, and then replaces itself with this program ($0) and its arguments ($@).
 	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...)
 	cmd.Env = append(os.Environ(), isolatedVariable+"="+strconv.Itoa(measured))
@@ -63,7 +64,8 @@ func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM, Setsid: true}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	err = cmd.Run()
-	if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() >= 0 {
+	var exit *exec.ExitError
+	if errors.As(err, &exit) && exit.ExitCode() >= 0 { // the code is -1 if a signal has killed the child
 		return exit.ExitCode(), nil
 	}
 	if err != nil {
@@ -92,7 +94,8 @@ func applyCorePolicy(policy CorePolicy) (int, error) {
 
 func coresOf(set unix.CPUSet) []int {
 	var cores []int
-	for core := range len(set) * strconv.IntSize {
+	maxCores := len(set) * strconv.IntSize // the set is an array of machine words, with one bit per core
+	for core := range maxCores {
 		if set.IsSet(core) {
 			cores = append(cores, core)
 		}
@@ -131,7 +134,8 @@ func Hardware() string {
 	model := readProcField("/proc/cpuinfo", "model name")
 	// An unknown size is shown as 0 GiB.
 	kib, _ := strconv.ParseInt(strings.TrimSuffix(readProcField("/proc/meminfo", "MemTotal"), " kB"), 10, 64)
-	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s", model, machineCoreCount(), kib>>20, readFirstWord("/proc/sys/kernel/osrelease"))
+	gib := kib / (1024 * 1024)
+	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s", model, machineCoreCount(), gib, readFirstWord("/proc/sys/kernel/osrelease"))
 }
 
 // machineCoreCount returns the number of cores, regardless of this process's affinity.

@@ -55,8 +55,9 @@ func isMissingDependency(p problem.Problem) bool {
 	switch p.Reason {
 	case problem.BackendNotFound, problem.PortNotFound, problem.SecretNotFound, problem.ClassNotFound, problem.CanaryUnmatched,
 		problem.UnresolvedExternalName, problem.GeoIPUnavailable, problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady,
-		problem.PluginNotFound, problem.MappingNotConfirmed, "RefNotPermitted",
-		"NoValidCACertificate": // This only summarizes the problems of the individual CA references.
+		problem.PluginNotFound, problem.MappingNotConfirmed,
+		"RefNotPermitted",      // Gateway API's reason for a missing ReferenceGrant.
+		"NoValidCACertificate": // This reason of Gateway API only summarizes the problems of the individual CA references.
 		return true
 	default:
 		return !p.Missing.IsZero() // Missing names a referenced object that does not exist
@@ -65,6 +66,7 @@ func isMissingDependency(p problem.Problem) bool {
 
 // relevantProblems picks the problems of a build that matter for the subject, the object under review: its own problems, and any
 // problems in its namespace that the other build does not have. A cluster may have thousands of unrelated problems.
+// A build is the configuration computed from all objects. One of the two builds includes the change under review, and the other does not.
 func relevantProblems(build, other *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem
 	// Both lists are sorted, so each search continues where the previous search ended.

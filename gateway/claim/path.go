@@ -15,7 +15,7 @@ type Host struct {
 	Paths []Path
 	// Fallback serves the requests that match no path of any object on this host. It may be nil.
 	Fallback *Path
-	// Aliases are further names of the host. A claim has each name once, as a host or as an alias.
+	// Aliases are further names of the host. Within one object, each name appears only once, as a host or as an alias.
 	Aliases []Alias
 	// Policies are the EdgePolicies of the Gateway to whose listener the host belongs.
 	Policies []PolicyRef
@@ -30,7 +30,7 @@ type Alias struct {
 	Withdrawn bool
 }
 
-// Path sends the requests that match through filters to a backend.
+// Path is one routing rule of an object. The requests that satisfy Match pass through Filters, and are then sent to Backend.
 type Path struct {
 	Position
 	Match
@@ -51,6 +51,7 @@ type Path struct {
 }
 
 // Position locates a path within its object. It orders the object's paths, and Object.PathFields turns it into a field name.
+// In an Ingress, {Rule: 0, Index: 2} is spec.rules[0].http.paths[2].
 type Position struct {
 	Rule, Index int
 }
@@ -78,7 +79,7 @@ type Match struct {
 func (m *Match) HasOnlyPlainCharacters() bool {
 	for i := range len(m.Value) {
 		c := m.Value[i]
-		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // 0x20 makes a letter lower case
+		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 		digit := c >= '0' && c <= '9'
 		harmlessPunctuation := strings.IndexByte("/.-_~%,:;@&=!", c) >= 0
 		if !letter && !digit && !harmlessPunctuation {
@@ -133,10 +134,11 @@ const (
 
 // Rewrite replaces the path of a request. The zero value leaves it as it is.
 type Rewrite struct {
-	Text string // as written
-	// Origin is set if Text is a full URL, to which clients are redirected. An example is "https://shop.example:8443". Parts hold the rest.
+	Text string // as the user wrote it, such as "/v1/$2"
+	// Origin is set if Text is a full URL, to which clients are redirected. An example is "https://shop.example:8443".
 	Origin string
-	Parts  []model.RewritePart
+	// Parts is the rest of Text, split into literal texts and references to capture groups.
+	Parts []model.RewritePart
 }
 
 // Backend is a port of a Service.

@@ -28,11 +28,14 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 	if !known || slices.Equal(before, streams) {
 		return
 	}
-	changed := diff.PortChanges(without(before, streams), without(streams, before))
+	oldVersions := without(before, streams)
+	newVersions := without(streams, before)
+	changed := diff.PortChanges(oldVersions, newVersions)
 	if len(changed) == 0 {
 		return
 	}
 	h.lastID++
+	// Pushes lists the changes that needed no reload of nginx, which includes the changes of ports.
 	entry := Entry{ID: h.lastID, Time: now, Objects: len(changed), Pushes: slices.Clone(changed[:min(len(changed), maxPorts)])}
 	for n := range entry.Pushes {
 		change := &entry.Pushes[n]
@@ -45,7 +48,8 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 			}
 		}
 	}
-	h.others.add(&record{Entry: entry}) // the list of all changes that are not only about upstreams
+	// The history has two lists: one for changes that affect only upstreams, and one for all other changes.
+	h.others.add(&record{Entry: entry})
 	h.announce(entry)
 }
 

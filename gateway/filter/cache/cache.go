@@ -18,10 +18,14 @@ import (
 	"headgate/internal/units"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "cache.handler", Skippable: true, Policy: filter.ReadsBlock("cache", readBlock),
+		Zero:      Filter{},        // identifies the Go type
+		Access:    filter.Open,     // the filter is not an access check
+		Module:    "cache.handler", // the Lua module that runs the filter
+		Skippable: true,            // an authentication subrequest to a route with a cache may bypass the cache
+		Policy:    filter.ReadsBlock("cache", readBlock),
 	}
 }
 
@@ -70,6 +74,8 @@ const (
 // cookieName matches a name such as "theme", a prefix such as "_ga*", or "*" alone.
 var cookieName = regexp.MustCompile(`^([\w.~!#$%&'+^|-]+\*?|\*)$`)
 
+// readBlock validates the block and adds the filter to the policy. b stands for a position in the policy, and b.At returns a nested
+// position. Refuse and the Check methods report errors for a field below that position, such as ".ttl", or for the position itself ("").
 func readBlock(b *filter.Block, spec *Spec) {
 	f := Filter{
 		Policy: b.Origin.Policy, Version: spec.Version, TTL: readSeconds(b, ".ttl", spec.TTL), Stale: readSeconds(b, ".stale", spec.Stale),
@@ -124,7 +130,8 @@ func (Filter) Kind() string { return "cache" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
-// Fit enables caching in the route's profile, which is its set of nginx proxy settings. It omits the filter for backends
+// Fit adapts the filter to one of the policy's routes. It enables caching in the route's profile, which is its set of nginx proxy
+// settings. It returns nil, which omits the filter, for backends
 // that do not speak HTTP/1, because nginx's proxy cache does not support them.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
@@ -133,6 +140,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		return nil, nil
 	}
 	if protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
+		// env.Claim is the route's Ingress or HTTPRoute. The warning is about that object as a whole, so it names no field.
 		env.Report(env.Claim.Warning("", problem.Unsupported, fmt.Sprintf(
 			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled",
 			f.Policy, protocol)))
@@ -144,7 +152,9 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		profile.MaxTempFile = -1 // keeps uncached responses off the disk
 	}
 	if profile.BufferKiB() < model.DefaultBufferKiB {
-		profile.BufferSize, profile.BusyBuffers = 0, 0 // use the default: the cache key shares this buffer with the response headers
+		// The cache key shares this buffer with the response headers, so a small buffer is not enough. 0 selects the default size.
+		profile.BufferSize = 0
+		profile.BusyBuffers = 0
 	}
 	profile.Cache = true
 	if when := route.Match.When; when != nil { // conditions on the method, headers or query

@@ -51,8 +51,9 @@ type storedEntry struct {
 func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	f, err := loadFirstSeen(stateDir)
 	if err != nil {
+		err = statefile.SetAside(f.path, err) // renames the file, so that it can still be inspected
 		log.Warn("first-seen times are lost: every object counts as new, and of two that conflict another one may win",
-			"err", statefile.SetAside(f.path, err), "setAside", statefile.AsidePath(f.path))
+			"err", err, "setAside", statefile.AsidePath(f.path))
 	}
 	return f
 }
@@ -72,7 +73,8 @@ func loadFirstSeen(stateDir string) (*firstSeen, error) {
 		return stored, err
 	})
 	for _, e := range stored.Objects {
-		f.entries[objectID{e.Kind, snapshot.Key{Namespace: e.Namespace, Name: e.Name}}] = seenEntry{seen: e.Seen}
+		id := objectID{kind: e.Kind, key: snapshot.Key{Namespace: e.Namespace, Name: e.Name}}
+		f.entries[id] = seenEntry{seen: e.Seen}
 	}
 	return f, err
 }
@@ -115,7 +117,7 @@ func (f *firstSeen) save() error {
 	}
 	stored := storedSeen{Version: 1}
 	for _, id := range slices.SortedFunc(maps.Keys(f.entries), compareIdentity) {
-		stored.Objects = append(stored.Objects, storedEntry{id.kind, id.key.Namespace, id.key.Name, f.entries[id].seen})
+		stored.Objects = append(stored.Objects, storedEntry{Kind: id.kind, Namespace: id.key.Namespace, Name: id.key.Name, Seen: f.entries[id].seen})
 	}
 	raw, err := json.MarshalIndent(stored, "", " ")
 	if err != nil {

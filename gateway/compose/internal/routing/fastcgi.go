@@ -13,18 +13,20 @@ import (
 )
 
 // setFastCGI gives a route its FastCGI index and parameters. It returns a reason if the route must return 503, and otherwise "".
+// path is the Ingress path from which the route is built. Its annotation fastcgi-index names the index file, such as index.php.
+// fastcgi-params-configmap names a ConfigMap with parameters such as SCRIPT_FILENAME.
 func (b *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	if route.Profile.Protocol != model.ProtocolFastCGI {
 		return ""
 	}
 	settings := path.Path.Settings
-	env := b.Env(path, route)
+	env := b.Env(path, route) // looks up referenced objects, and reports problems on the Ingress
 	setting := path.Version.Object.Setting("fastcgi-params-configmap")
 	configMap, err := env.OptionalConfigMap(settings.FastCGIParams, setting)
 	if err != nil {
 		return err.Error()
 	}
-	data := cmp.Or(configMap, &snapshot.ConfigMap{}).Data
+	data := cmp.Or(configMap, &snapshot.ConfigMap{}).Data // configMap is nil if none is named, or if its use is not allowed
 	if settings.FastCGIIndex == "" && len(data) == 0 {
 		return ""
 	}
@@ -34,7 +36,9 @@ func (b *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		param, err := model.ParseFastCGIParam(name, data[name])
 		if err != nil {
-			return env.RefuseConfigMap(configMap.Key, setting, err.Error()).Error()
+			// This reports the full error, and returns the short reason "ConfigMap ... cannot be used".
+			reason := env.RefuseConfigMap(configMap.Key, setting, err.Error())
+			return reason.Error()
 		}
 		f.Params = append(f.Params, param)
 		hashInput = fmt.Appendf(hashInput, "\n%s=%s", name, data[name])

@@ -14,6 +14,7 @@ local mt = { __index = _M }
 local MAX_KEY_ATTEMPTS = 20
 local UINT32_RANGE = 4294967296
 local NO_PEERS = {}
+local USE_KETAMA = true
 
 --- Create the affinity of an upstream.
 -- @tparam table options
@@ -43,7 +44,7 @@ end
 -- It has twenty times as many points as the normal ring, so it is only built on first use.
 local function ketama_ring(self)
     if not self.ketama then
-        self.ketama = ring.new(self.ketama_peers, NO_PEERS, self.previous_ketama, self.crc32, true)
+        self.ketama = ring.new(self.ketama_peers, NO_PEERS, self.previous_ketama, self.crc32, USE_KETAMA)
         self.previous_ketama = nil
     end
     return self.ketama
@@ -62,7 +63,7 @@ local function new_session(self, ctx)
     local session_ring = self.jar.compatible and ketama_ring(self) or self.ring
     local random = self.random
     for _ = 1, MAX_KEY_ATTEMPTS do
-        local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE)
+        local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE) -- 16 random hex digits
         local peer = session_ring:available_owner(key, ctx)
         if peer then
             self.jar:send(key)
@@ -73,7 +74,7 @@ end
 
 --- Pick the peer of the request's session, or start a new session. ctx.tried is the set of addresses that have failed this request.
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- do not pick blocked peers
+    ctx.any = false -- true would allow blocked peers, such as ejected ones, as a last resort
     local key, is_ingress_nginx_format = self.jar:read()
     local session_ring = is_ingress_nginx_format and ketama_ring(self) or self.ring
     local peer
