@@ -15,6 +15,10 @@ import (
 
 // inventoryOperations returns the API operations that list what the gateway serves: routes, Gateways, pods and certificates.
 // They also list the recent changes. A "push" is a change that was sent to nginx without a reload.
+//
+// api.Read takes an operation ID, an HTTP route, a summary and a handler. The handler's input struct is filled from the request. Lists
+// embed api.Paging, which has the search words (Q), a limit and an offset. api.Paginate filters a list by these words and cuts out the
+// page. Its last argument returns the text of an item in which to search.
 func (srv *apiServer) inventoryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("listRoutes", "GET /routes", "Hosts and paths, with their sources, filters, backends, traffic and problems.", srv.listRoutes),
@@ -50,7 +54,7 @@ func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[ro
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
 	}
-	page := api.Paginate(in.Paging, matches, nil)
+	page := api.Paginate(in.Paging, matches, nil) // nil skips the filter, because Search has already applied the words
 	page.Total = total
 	return api.MapPage(page, table.Describe), nil
 }

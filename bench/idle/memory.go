@@ -34,6 +34,7 @@ const (
 	requestsPerClient = 10
 )
 
+// hostManifests takes a name, a certificate chain and a key. It ends in "paths:", to which one pathManifest is appended per path.
 const hostManifests = `---
 apiVersion: v1
 kind: Secret
@@ -58,7 +59,9 @@ const pathManifest = "      - {path: /p%d, pathType: Prefix, backend: {service: 
 // reportMemory measures and prints the memory of each of headgate's systemd units, with 4 and with 32 nginx workers.
 func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 	var table figure.Table
-	table.Row(append(append([]string{"MiB"}, unitNames()...), "all units")...)
+	columns := append([]string{"MiB"}, unitNames()...)
+	columns = append(columns, "all units")
+	table.Row(columns...)
 	result := map[string]int64{}
 	for _, workers := range []int{4, 32} {
 		var sizes []int64
@@ -70,8 +73,9 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 		}
 		cells := []string{fmt.Sprint(workers, " workers")}
 		for i, name := range append(unitNames(), "total") {
-			result[fmt.Sprintf("%s_%d_mib", name, workers)] = sizes[i] >> 20
-			cells = append(cells, fmt.Sprint(sizes[i]>>20))
+			sizeMiB := sizes[i] >> 20
+			result[fmt.Sprintf("%s_%d_mib", name, workers)] = sizeMiB
+			cells = append(cells, fmt.Sprint(sizeMiB))
 		}
 		table.Row(cells...)
 	}
@@ -90,6 +94,7 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 // measureMemory returns the proportional set size (PSS) of each unit in bytes, followed by their sum. PSS divides a shared page among
 // all processes that map it. So only one host runs, and it uses a private copy of the binary.
 func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
+	// The lab is a virtual Ethernet of network namespaces. It has the gateway host "a", and Join adds a machine for the backend.
 	lab := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
 	servePod(t, lab.Join(t, podNumber))
 	ownBinary := product.PublicDir(t) + "/headgate"
@@ -105,6 +110,7 @@ func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHosts)) })
 	}
 	product.Must(t, clients.Wait())
+	// Scrape the metrics a few times, so that the result includes the memory that monitoring needs.
 	scraper := load.Scraper{Address: h.paths.Metrics.Listen, Dial: h.Namespace.Dial}
 	for range 5 {
 		product.Must(t, stage.Wait(t.Context(), time.Second))

@@ -124,7 +124,8 @@ type hostInHeader struct{ http.RoundTripper }
 
 func (h hostInHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
-	r.Host, r.URL.Host = r.URL.Host, "edge"
+	r.Host = r.URL.Host
+	r.URL.Host = "edge" // any fixed name works, because the transport always dials the configured address
 	return h.RoundTripper.RoundTrip(r)
 }
 
@@ -150,7 +151,7 @@ func (g *Generator) runWorker(ctx context.Context, client *http.Client) {
 
 func (g *Generator) record(response Response, due time.Time) {
 	if g.config.OnResponse != nil {
-		defer g.config.OnResponse(response)
+		defer g.config.OnResponse(response) // runs after the lock below is released
 	}
 	good := response.Err == nil && g.config.IsSuccess(response)
 	g.mu.Lock()

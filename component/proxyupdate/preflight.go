@@ -112,7 +112,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	}
 	layout = assemble.Layout(c, paths, machine)
 	layout.Private = true  // listen only on unix sockets
-	layout.ErrorQueue = "" // errors of requests must be in the log at once
+	layout.ErrorQueue = "" // do not queue error messages, because firstError reads the log right after a failure
 	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
 	if err != nil {
 		return layout, "", err
@@ -132,7 +132,7 @@ func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
 		if err != nil {
 			return fmt.Errorf("%s request: %w", scheme, err)
 		}
-		// Router is the Lua router's report, so nil means that it did not run
+		// Router is the Lua router's report, so nil means that the router did not run.
 		if response.Router == nil || response.Status == http.StatusInternalServerError {
 			return fmt.Errorf("%s request: the router has failed with status %d", scheme, response.Status)
 		}

@@ -14,6 +14,10 @@ import (
 )
 
 // portTarget is a TCP port that "headgate doctor" tests by connecting to it from another edge host.
+//
+// Target has the address, the host that serves it, and the port's Use. InProcess is a port on a virtual IP (VIP) that nginx or the TCP
+// proxy serves, and InKernel is a port that the kernel forwards. OwnListener is a listener on a host's fixed address, and BetweenHosts
+// is a port on which the hosts talk to each other.
 type portTarget struct {
 	vipclient.Target
 	service *forward.Service // nil if the kernel has no rule for the port
@@ -29,7 +33,7 @@ func (t portTarget) inboundOnly() bool {
 func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portTarget {
 	targets := map[netip.AddrPort]portTarget{}
 	group := p.groupStatus()
-	state := p.services.served.Load()
+	state := p.services.served.Load() // the current services; its map vipOf gives the VIP group of each address
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(targets, group, listeners)
 
@@ -41,7 +45,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	addVIPPort := func(addrPort netip.AddrPort, service *forward.Service) {
 		addresses := []netip.Addr{addrPort.Addr()}
 		if addrPort.Addr().IsUnspecified() {
-			addresses = state.openVIPs()
+			addresses = state.openVIPs() // all VIPs except that of the Kubernetes API
 		}
 		for _, a := range addresses {
 			owner := owners[state.vipOf[a]]
@@ -121,7 +125,9 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 		}
 		for _, l := range listeners {
 			// A listener on 0.0.0.0 or :: is also reachable on the host's own address of that family.
-			if addrPort := netip.AddrPortFrom(hostIP, l.Port()); l == model.AllAddresses(addrPort) {
+			addrPort := netip.AddrPortFrom(hostIP, l.Port())
+			wildcardOfSameFamily := model.AllAddresses(addrPort)
+			if l == wildcardOfSameFamily {
 				targets[addrPort] = portTarget{Target: vipclient.Target{Address: addrPort, Use: vipclient.OwnListener, Host: host}}
 			}
 		}

@@ -154,6 +154,7 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 		// No host with a ready proxy announces the VIP.
 		return announceAll
 	case m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly:
+		// The proxy cannot serve, but the host itself still may, so keep the addresses that the kernel forwards.
 		return announceKernelOnly
 	}
 	return announceNone
@@ -215,5 +216,10 @@ func (s *vipState) converging(now time.Time) bool {
 
 // deadlines returns the times at which the state machine must check this VIP again. The caller ignores times in the past.
 func (b *bgpState) deadlines() [4]time.Time {
-	return [...]time.Time{b.lingerUntil, b.withdrawnAt.Add(convergenceTime), b.joiningSince.Add(joinDelay), b.leavingSince.Add(leaveDelay)}
+	return [...]time.Time{
+		b.lingerUntil,                      // the announcement after a handover ends
+		b.withdrawnAt.Add(convergenceTime), // the routers have processed the withdrawal
+		b.joiningSince.Add(joinDelay),      // the other hosts have had enough notice, so this host may announce
+		b.leavingSince.Add(leaveDelay),     // better hosts have served for long enough, so this host may withdraw
+	}
 }

@@ -66,6 +66,7 @@ func (m *machine) setServers(vip *vipState, list []Server) {
 // they were announcing the VIP.
 func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	var successor uint32 // the ID of the host to which the owner is handing the VIP, or 0
+	// If this host is the owner, it knows its own offer. Otherwise take the offer from the message that the owner has published.
 	if vip.offer.to != "" {
 		successor = hostID(vip.offer.to)
 	} else if owner, ownerEntry := m.strongestLiveOwner(vip); owner != nil {
@@ -80,7 +81,8 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	case m.drainsConnections(vip, now):
 		list = append(list, Server{Host: m.Host, Role: Draining})
 	}
-	// Add the other hosts according to their published claims. For a BGP VIP, claimProbing means that the host is about to announce it.
+	// Add the other hosts (the members). Each publishes a message with one entry per VIP, whose Claim is that host's state for the VIP.
+	// For a BGP VIP, claimActive means that the host announces it, and claimProbing that it is about to.
 	for _, peer := range m.members {
 		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]

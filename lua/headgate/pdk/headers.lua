@@ -1,6 +1,6 @@
 --- Lets filters read and change the request headers that the backend receives. Most of them come from the client.
 -- Others, such as X-Forwarded-For, are set by nginx.conf from variables, so changing them means changing the variable.
--- `r` is the request object (pdk/request.lua).
+-- `r` is the request object (pdk/request.lua). r.get(name) reads an nginx variable, and r.phase.ngx is the ngx API.
 local forwarding = require "headgate.http.forwarding"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
@@ -27,7 +27,8 @@ function _M.joined(key, values)
     return values
 end
 
---- @treturn table the value, or a list of values, by name in lower case
+--- Return all request headers as the backend would receive them.
+-- @treturn table the value, or a list of values, by name in lower case
 function _M.all(r)
     -- The argument 0 lifts the limit on the number of headers. Drop nginx's metatable, which would treat "_" in a key as "-".
     local headers = setmetatable(r.phase.ngx.req.get_headers(0), nil)
@@ -51,15 +52,16 @@ end
 local function clear_lookalikes(r, key)
     local changed = r.changed_headers or {}
     r.changed_headers = changed
-    changed[key] = true -- a route may set both spellings on purpose
-    -- dashed() normalizes a name, for example x_tenant to x-tenant. The callback gets each header's normalized and actual name.
+    changed[key] = true -- never remove a header that a filter has set, because a route may set both spellings on purpose
+    -- dashed() normalizes a name, for example x_tenant to x-tenant. The callback gets each header's normalized and actual name,
+    -- and returns true to remove the header.
     local wanted = forwarding.dashed(key)
     forwarding.clear_lookalikes(ngx.req, function(name, spelling)
         return name == wanted and not changed[spelling]
     end)
 end
 
---- Set or remove a header. If nginx accepts names such as X_Tenant, the client's look-alikes of it
+--- Set or remove a header. If nginx accepts names such as X_Tenant (r.odd_headers), the client's look-alikes of it
 -- are removed, because many backends would read them as X-Tenant.
 function _M.replace(r, name, value)
     ngx.req.set_header(name, value)
@@ -85,7 +87,7 @@ function _M.change(r, action, name, value)
     elseif action == "add" then
         local before = variable and r.get(variable)
         if not before then
-            local client_values = rawget(ngx.req.get_headers(0), key)
+            local client_values = rawget(ngx.req.get_headers(0), key) -- rawget bypasses the metatable; see all()
             before = _M.joined(key, client_values)
         end
         if before and before ~= "" then
@@ -103,7 +105,8 @@ end
 function _M.apply(r, n)
     for i = (r.request_headers or 0) + 1, n do
         local edit = r.route.steps.request_headers.edits[i]
-        _M.change(r, edit[1], edit[2], edit[3])
+        local action, name, value = edit[1], edit[2], edit[3]
+        _M.change(r, action, name, value)
         r.request_headers = i
     end
 end

@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Secrets are stored under three kind names, depending on how they are read. secretKind is for the TLS Secrets, which are listed.
+// Secrets are stored under three kind names, depending on how they are read. secretKind is for TLS Secrets, which are watched in bulk.
 const (
 	secretKind = "Secret"
 	// namedKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each other.
@@ -85,6 +85,7 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 		delete(in.Object, "status")
 		in.SetManagedFields(nil)
 	}
+	// Copy the cache's entry, because it is shared and must not be modified.
 	cached := *c.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
 	cached.status = &snapshot.Observed{
 		Meta:    snapshot.Meta{Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.version, Generation: in.GetGeneration()},
@@ -93,6 +94,7 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 	return &cached, nil
 }
 
+// trim converts a Kubernetes object into headgate's own type, which has only the fields that headgate uses.
 func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
 	custom, ok := in.(*unstructured.Unstructured)
 	if !ok {

@@ -36,7 +36,8 @@ const (
 )
 
 // namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are
-// still free, so it gets at most half of the capacity that the other namespaces leave unused.
+// still free, so it gets at most half of the capacity that the other namespaces leave unused. For example, with a limit of 1000
+// and 200 connections in other namespaces, it may have 400.
 type namespaceShare struct {
 	used atomic.Int64
 	free *atomic.Int64 // shared by all namespaces

@@ -8,13 +8,17 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// Each namespace may use at most maxEntries entries of the table (the configuration of the stream process). A stream costs
-// entriesPerStream entries, and each backend, endpoint and source range costs one. Server names and certificates cost one entry per
-// bytesPerEntry bytes.
-const maxEntries, entriesPerStream, bytesPerEntry = 100_000, 20, 50
+// The "table" is the configuration of the stream process, headgate's user-space proxy for TCP, UDP and TLS routes ("streams"). A quota,
+// measured in entries, limits each namespace's part of the table. Each backend, endpoint (peer) and source range costs one entry.
+const (
+	maxEntries       = 100_000 // the quota of one namespace
+	entriesPerStream = 20      // the fixed cost of a stream
+	bytesPerEntry    = 50      // server names and certificates are charged by their size
+)
 
 // applyNamespaceQuotas returns the table without the streams that would take their namespace over its quota, and the keys of these
-// streams. A certificate or TLS identity that several streams share is charged only to the first of them.
+// streams. A certificate or TLS identity that several streams share is charged only to the first of them. An identity holds the CA and
+// the client certificate for TLS to a backend.
 func applyNamespaceQuotas(all relay.Table) (kept relay.Table, dropped []relay.Key) {
 	kept = all
 	kept.Streams = nil
@@ -23,19 +27,21 @@ func applyNamespaceQuotas(all relay.Table) (kept relay.Table, dropped []relay.Ke
 	usedByNamespace := map[string]int{}
 	for _, s := range all.Streams {
 		entries := entriesPerStream + len(s.Peers) + countClusterPeers(s.Clusters) + len(s.Sources)
-		bytes := totalBytes(s.ServerNames) + totalBytes(s.Certificates)
+		bytes := totalBytes(s.ServerNames) + totalBytes(s.Certificates) // s.Certificates has only the IDs; the contents are added below
 		certificates := map[model.CertificateID]relaytls.Certificate{}
 		identities := map[model.BackendTLSID]*relaytls.Peer{}
 		for _, id := range s.Certificates {
-			if c, found := all.Certificates[id]; found && kept.Certificates[id].Key == nil {
-				certificates[id], bytes = c, bytes+totalBytes(c.Chain)+len(c.Key)
+			alreadyCharged := kept.Certificates[id].Key != nil
+			if c, found := all.Certificates[id]; found && !alreadyCharged {
+				certificates[id] = c
+				bytes += totalBytes(c.Chain) + len(c.Key)
 			}
 		}
 		for _, b := range s.Backends {
 			entries += 1 + len(b.Peers) + countClusterPeers(b.Clusters)
 			if p := all.Identities[b.Identity]; p != nil && kept.Identities[b.Identity] == nil {
 				identities[b.Identity] = p
-				bytes = bytes + len(p.CA) + len(p.Certificate) + len(p.Key)
+				bytes += len(p.CA) + len(p.Certificate) + len(p.Key)
 			}
 		}
 		total := usedByNamespace[s.Namespace] + entries + bytes/bytesPerEntry

@@ -15,6 +15,8 @@ import (
 //
 // The suffix of an entry gives its strength, by saying for whom the route stays open. " for all" marks rate limits (claim.Limits), and
 // " for most" marks deny-lists (claim.Bans). An entry without a suffix admits only selected clients, as a login does (claim.Selects).
+// The strengths are ordered: Unchecked < Limits < Bans < Selects. So the example has a deny-list from the policy infra/blocklist, a login
+// from the policy shop/login, and the object's own checks.
 //
 // Equal strings mean equal checks. The strings never leave the daemon.
 const (
@@ -55,6 +57,7 @@ func StrengthOf(checks string) claim.Strength {
 // Includes reports whether checks has every entry of wanted.
 func Includes(checks, wanted string) bool {
 	for entry := range strings.SplitAfterSeq(wanted, separator) {
+		// The leading separator anchors the search at the start of an entry, so that "shop/login;" is not found in "myshop/login;".
 		if !strings.Contains(separator+checks, separator+entry) {
 			return false
 		}
@@ -93,7 +96,7 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 // ownChecks returns the checks of a route without the baseline.
 func (b Baseline) ownChecks(route *model.Route) string {
 	checks := strings.TrimSuffix(route.Checks, b.Checks)
-	// The default policies are the first entries, in this order.
+	// The default policies are the first entries, in the order of this list. The strength of each is not known here, so try every suffix.
 	for _, ref := range edgepolicy.Defaults(b.Policies, route.Source.Namespace) {
 		for _, mark := range []string{separator, limitsMark, bansMark} {
 			checks = strings.TrimPrefix(checks, ref.String()+mark)
