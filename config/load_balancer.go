@@ -1,14 +1,17 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
 )
+
+// The comments on the fields of LoadBalancer are published as the configuration reference, and so are the tags default, values, range
+// and example. show:"plain" marks a value that is not secret, and change:"restart" one that a reload does not apply.
 
 // LoadBalancer says which Services of type LoadBalancer are served, and at which addresses.
 type LoadBalancer struct {
@@ -38,6 +41,9 @@ type LoadBalancer struct {
 }
 
 // Pool is a pool of IP addresses for Services, as it is written in the configuration file.
+//
+// Without AutoAssign, only Services that ask for the pool or for one of its addresses use it. AvoidBuggyIPs leaves out addresses that
+// end in .0 or .255. The pool with Priority 1 is tried first, and 0 last. The last three fields restrict which Services may use the pool.
 type Pool struct {
 	Name               string   `mapstructure:"name" yaml:"name" json:"Name"`
 	Addresses          []string `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
@@ -66,8 +72,9 @@ func (l LoadBalancer) features() []snapshot.Feature {
 
 // Parsed converts the pool for the address allocator. It skips invalid ranges, which Load has already reported.
 func (p Pool) Parsed() ipam.Pool {
+	autoAssign := p.AutoAssign == nil || *p.AutoAssign
 	pool := ipam.Pool{
-		Name: p.Name, Interface: p.Interface, Manual: !*cmp.Or(p.AutoAssign, new(true)), AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
+		Name: p.Name, Interface: p.Interface, Manual: !autoAssign, AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
 		Namespaces: p.Namespaces, NamespaceSelectors: ipam.Selectors(p.NamespaceSelectors), Selectors: ipam.Selectors(p.ServiceSelectors),
 	}
 	for _, text := range p.Addresses {
@@ -82,6 +89,7 @@ var loadBalancerClass = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9][\w.-]*$`
 
 func (checker *checker) validateLoadBalancer(c *Config) {
 	lb := &c.LoadBalancer
+	// The last argument of requireMatch completes the message "<value> is not ...".
 	checker.requireMatch("loadBalancer.class", lb.Class, loadBalancerClass, "a class: write one such as headgate.io/load-balancer")
 	if name := lb.MetalLBNamespace; name != "" {
 		checker.requireMatch("loadBalancer.metallbNamespace", name, dnsLabel, "a namespace: write one such as metallb-system")
@@ -121,7 +129,7 @@ func (checker *checker) validatePool(key string, p Pool) {
 	if p.Interface != "" {
 		checker.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 	}
-	requireInRange(checker, key+".priority", p.Priority, 0, 1<<31-1)
+	requireInRange(checker, key+".priority", p.Priority, 0, math.MaxInt32)
 	checker.requireEachMatches(key+".namespaces", p.Namespaces, dnsLabel, "a namespace: write lower-case letters, digits and '-'")
 	checker.validateSelectors(key+".namespaceSelectors", p.NamespaceSelectors)
 	checker.validateSelectors(key+".serviceSelectors", p.ServiceSelectors)

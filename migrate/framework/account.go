@@ -16,6 +16,8 @@ import (
 // For example, an Ingress has an authentication annotation that no converter understands. The annotation gets a Closed finding,
 // the rules made from it are closed, and the report shows that as the verdict (the overall result) of the Ingress.
 // A finding on the field metadata.name applies to the whole object. A finding of level Alike is only a note.
+//
+// A Conversion converts the objects of one product, which is the old gateway, such as Traefik or Kong.
 
 // checkRules closes the rules that Gateway API cannot express, such as a backend without a port. It also adds the product's
 // annotations on backend Services to From.
@@ -60,7 +62,8 @@ func (c *Conversion) checkRules(r *Route) {
 
 // RestrictsAccess reports whether the policy may reject a client.
 func (p *Policy) RestrictsAccess() bool {
-	return slices.ContainsFunc(strings.Fields("clients maintenance authenticate allow plugins"), func(block string) bool {
+	accessControlBlocks := strings.Fields("clients maintenance authenticate allow plugins") // sections of an EdgePolicy's spec
+	return slices.ContainsFunc(accessControlBlocks, func(block string) bool {
 		return p.Spec[block] != nil
 	})
 }
@@ -103,7 +106,7 @@ func (c *Conversion) assignVerdicts() {
 		r.From = slices.Concat(r.From, c.affectsAllRoutes)
 		c.checkRules(r)
 		if c.options.InPlace == nil { // An in-place migration does this later, only for the objects that it copies.
-			warnIfManaged(r.Source)
+			warnIfManaged(r.Source) // The copy of an object that Helm or a controller manages will not follow its changes.
 		}
 		c.owners[r.Source] = c // Record that this product serves the object.
 		routesOf[r.Source] = append(routesOf[r.Source], r)
@@ -112,10 +115,10 @@ func (c *Conversion) assignVerdicts() {
 	c.reviewInput(used)
 	for _, r := range c.routes {
 		c.closeRules(r, routesOf[r.Source])
-		c.reviewNetworkPolicies(r)
+		c.reviewNetworkPolicies(r) // reports the NetworkPolicies that would block headgate from the backends
 	}
-	c.closeOpenDuplicates()
-	c.expandStringPrefixes()
+	c.closeOpenDuplicates()  // an unprotected rule must not win against a protected rule with the same match
+	c.expandStringPrefixes() // adds regexes for products whose prefix /admin also matches /admin.php
 	c.reportSourcesWithoutRoutes(used)
 }
 
@@ -132,7 +135,7 @@ func (c *Conversion) usedObjects() map[*Object]bool {
 		}
 	}
 	for _, in := range c.installations {
-		for _, check := range in.Checks {
+		for _, check := range in.Checks { // access control for all routes of one installation of the product
 			used[check.From.object] = true
 		}
 	}
@@ -241,6 +244,7 @@ func (r *run) addToVerdict(source *Object, findings []*finding) {
 }
 
 // toReport converts a finding for the report. The subject names the finding's object, unless the finding is listed under that object.
+// withCause adds the ID by which the user can accept the finding with --accept.
 func (f *finding) toReport(under *Object) report.Finding {
 	at := f.at
 	if at.path == "metadata.name" {

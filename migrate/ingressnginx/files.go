@@ -13,13 +13,16 @@ import (
 	"headgate/sync/source/manifests"
 )
 
+// This file reads an ingress-nginx installation from a GitOps repository instead of a cluster. Each finding becomes a line in the
+// migration report. Its level is Alike for a mere note, Different if the behavior may change, and NotServed if something is left out.
+
 // product describes ingress-nginx to the shared migration framework: its Helm chart, its images, and the Kubernetes kinds that must be
 // read in addition to the common ones.
 func product() framework.Product {
 	p := framework.Product{
 		Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", controllerBinary},
 	}
-	common := append(framework.Kinds(nil), framework.SecretKind())
+	common := append(framework.Kinds(nil), framework.SecretKind()) // Without products, Kinds lists only the common kinds.
 	for _, kind := range allKinds() {
 		if !slices.ContainsFunc(common, func(k framework.Kind) bool { return k.Kind == kind.Kind }) {
 			p.Kinds = append(p.Kinds, kind)
@@ -34,8 +37,9 @@ func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	files.KeepVariables = true // without Flux, ${NAME} may be a variable of nginx
 	files.ReportAllSyntaxErrors = true
 	frameworkInput := framework.NewInput([]framework.Product{product()})
+	// Read replaces variables such as ${DOMAIN} with placeholders, and returns the replacer that undoes this.
 	in.restore = files.Read(frameworkInput)
-	files.InlineValues(frameworkInput)
+	files.InlineValues(frameworkInput) // merges referenced Helm values into their releases
 	for _, document := range files.Documents() {
 		in.addDocument(document)
 	}
@@ -58,7 +62,7 @@ func (in *Input) addDocument(document gitops.Document) {
 	if document.Unreliable != "" && affectsRouting {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.Unreliable})
 	}
-	for i := range in.faults[ref] {
+	for i := range in.faults[ref] { // the errors that were found in the object
 		// In a generated document, such as Kustomize's output, an error's line number matches no file. Point to the document's source instead.
 		if document.Built {
 			in.faults[ref][i].Origin = document.Origin
@@ -99,9 +103,10 @@ func (in *Input) AddReleases(releases []framework.Release) {
 // restoreVariables puts variables such as ${DOMAIN} back into the report and the generated files. They were replaced with placeholders
 // when the input files were read.
 func (in *Input) restoreVariables(r *Report) (*Report, error) {
-	restore := cmp.Or(in.restore, strings.NewReplacer()).Replace
+	restore := cmp.Or(in.restore, strings.NewReplacer()).Replace // If no files were read, nothing is replaced.
 	r.Config = []byte(restore(string(r.Config)))
 	r.Roles = []byte(restore(string(r.Roles)))
+	// To reach every other text of the report at once, replace in its JSON form.
 	if text := report.Compact(r); restore(text) != text {
 		// Decoding into the same report keeps the fields that its JSON form lacks.
 		if err := json.Unmarshal([]byte(restore(text)), r); err != nil {

@@ -27,6 +27,9 @@ type Setting struct {
 
 // Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
 // too. The conditions may be in redacted or in plain form.
+//
+// A Hit holds the virtual host, the route, and the route's variants. A rule that splits its traffic has one variant per backend. The
+// first variant is always the route itself.
 func (t Table) Find(want Route) (hit Hit, found bool) {
 	at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class})
 	if !known {
@@ -58,8 +61,8 @@ func (t Table) Detail(hit Hit) Detail {
 // Settings lists the non-default settings of a route. It encodes the route as the daemon does for nginx, and then describes the
 // encoded form with the code of `headgate diff`.
 //
-// t.Model must be complete. A model from luastate.Outline lacks the filter settings. defaultMaxBodyBytes is the request body limit
-// that applies without an annotation.
+// t.Model must be complete. The reduced model that luastate.Outline returns lacks the filter settings.
+// defaultMaxBodyBytes is the request body limit that applies without an annotation.
 func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	singleRouteModel := &model.Model{
 		Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}},
@@ -71,7 +74,7 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 		host.Listener = hit.host.Listener
 		host.Routes = hit.variants
 	}
-	// The small model must be self-contained, so copy in the access checks and the IP allow-list (Clients) that the route refers to.
+	// The small model must be self-contained, so copy in the access checks and the IP allow-list that the route refers to.
 	host.Routes = luastate.WithChecksInlined(host.Routes)
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		singleRouteModel.Clients = t.Model.Clients[at : at+1]
@@ -81,7 +84,7 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	for _, o := range luastate.NewEncoder().Encode(singleRouteModel).Objects() {
 		bodies[o.Pointer] = luastate.RedactedBody(o.Pointer, o.Body)
 	}
-	// The encoded route refers to proxy settings and TLS identities by ID. The glossary resolves these IDs.
+	// The encoded route refers to its proxy settings (its profile) and to TLS identities by ID. The glossary resolves these IDs.
 	glossary := diff.Glossary{
 		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultMaxBodyBytes,
 		Identities: diff.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
@@ -102,7 +105,8 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 			if len(hit.variants) > 1 {
 				s.Name = fmt.Sprintf("backend %d: %s", i+1, s.Name)
 			}
-			settings = append(settings, Setting{s.Name, redact.WithoutDigests(s.Value)})
+			// A secret within a value was replaced by its hash, which only a diff needs. Hide the hash too.
+			settings = append(settings, Setting{Name: s.Name, Value: redact.WithoutDigests(s.Value)})
 		}
 	}
 	return settings

@@ -16,7 +16,7 @@ func ReachOptions(c config.Config) reach.Options {
 		// SNAT says whether forwarded connections use the virtual IP as their source. Health probes must use the same source.
 		SNAT: reach.SNAT{AlwaysVIP: c.VIP.SNAT == config.SNATVIP, NeverVIP: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
 	}
-	// The planner needs the name servers, because no route to pods may cover them.
+	// The planner must not add a route to a pod network that contains a name server's address, because it would divert the DNS queries.
 	for _, server := range c.DNS.Servers {
 		options.Resolvers = append(options.Resolvers, server.Addr())
 	}

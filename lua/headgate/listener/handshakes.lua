@@ -8,7 +8,8 @@
 --   stream  true if it has stream listeners
 --
 -- A `listener` has these fields:
---   certificates  a list of {certificate (the ID), names, algorithm, only}
+--   certificates  a list of tables with `certificate` (its ID), `names`, `algorithm` (the key type) and `only`, which is set if the daemon
+--                 has assigned the certificate to just those names
 --   authorities   the ID of the CAs that verify client certificates, or nil
 --   optional      true if clients without a valid certificate are accepted too
 --   closed        true if the listener is invalid; it serves nothing, but still reserves its hostname
@@ -22,7 +23,10 @@ local _M = {}
 
 -- The maximum number of intermediate certificates between a client certificate and its CA.
 local VERIFY_DEPTH = 8
+-- A connection that is handed over with this listener ID is closed.
+local CLOSE_CONNECTION = ""
 
+-- "shop.example.com" gives "*.example.com".
 local function wildcard_of(name)
     return (gsub(name, "^[^.]+", "*"))
 end
@@ -72,10 +76,11 @@ local function awaits_acme_certificate(listener, name)
     return false
 end
 
---- @tparam table deps
+--- Create the handlers for the two TLS phases: hello runs on the ClientHello, and certificate runs after it.
+-- @tparam table deps
 --   ssl: ngx.ssl
 --   listeners: looks up ports and listeners (listeners.lua)
---   state: this worker's view of the configuration
+--   state: this worker's view of the configuration; stamp() returns its version
 --   connection: low-level access to the client connection (ffi/connection.lua)
 --   reject: function(reason), fails the handshake
 --   parsed: function(id, stamp), returns a parsed certificate
@@ -86,17 +91,18 @@ function _M.new(deps)
     local ssl, listeners, connection = deps.ssl, deps.listeners, deps.connection
 
     --- Find the port and the listener of the current handshake.
+    -- @tparam function read_server_name returns the SNI; each TLS phase has its own function for that
     -- @treturn table|nil the port, or nil if it belongs neither to a Gateway nor to an Ingress class
     -- @treturn table|false the listener
     -- @treturn string the normalized server name
     -- @treturn boolean whether the connection comes from `headgate explain`
-    local function find_listener(server_name)
+    local function find_listener(read_server_name)
         if not listeners:in_use(deps.state:stamp()) then
             return nil
         end
         local address, number, explaining = connection.destination()
         local port = listeners:port(address, number)
-        local name = normalize_name(server_name())
+        local name = normalize_name(read_server_name())
         if not port then
             return nil
         elseif port.class then
@@ -112,6 +118,7 @@ function _M.new(deps)
     end
 
     --- Set one certificate for each key type, such as RSA and ECDSA. OpenSSL picks a type that the client supports.
+    -- @treturn boolean whether any certificate was set
     local function set_certificates(listener, name)
         local set_by_algorithm = {}
         for _, candidate in ipairs(select_certificates(listener.certificates, name)) do
@@ -135,6 +142,7 @@ function _M.new(deps)
         return authorities and ssl.verify_client(authorities, VERIFY_DEPTH)
     end
 
+    --- Return the handler of the certificate phase. It sets the server certificate, and asks for a client certificate if needed.
     local function certificate(ingress_handler)
         return function()
             local port, listener, name, explaining = find_listener(ssl.server_name)
@@ -147,7 +155,8 @@ function _M.new(deps)
                 return
             end
             -- The ClientHello handler has labelled the TLS session with the listener's client CAs. If the configuration has changed since,
-            -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it.
+            -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it. A resumed session
+            -- skips the verification, so only the label says which CAs it has passed. connection.authorities() returns the label.
             local client_cas = has_certificate and listener.authorities or nil
             local must_check_label = client_cas or deps.sees_hellos
             if must_check_label and connection.authorities() ~= client_cas then
@@ -170,7 +179,8 @@ function _M.new(deps)
         end
     end
 
-    --- @tparam function hand_over function(listener ID), passes the connection to the stream process. The empty ID closes the connection.
+    --- Return the handler of the ClientHello phase. It decides whether nginx or the stream process serves the connection.
+    -- @tparam function hand_over function(listener ID), passes the connection to the stream process
     local function hello(ingress_handler, hand_over)
         local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
         return function()
@@ -178,9 +188,12 @@ function _M.new(deps)
             if not port or port.class then
                 return ingress_handler(port)
             elseif listener and listener.stream then
-                return hand_over(not listener.closed and listener.id or "")
+                if listener.closed then
+                    return hand_over(CLOSE_CONNECTION)
+                end
+                return hand_over(listener.id or CLOSE_CONNECTION)
             elseif not listener and port.stream then
-                return hand_over("")
+                return hand_over(CLOSE_CONNECTION)
             end
             connection.keep() -- this connection stays in nginx
             if listener and listener.authorities then

@@ -34,8 +34,9 @@ local function check_openssl(ok, what)
     end
 end
 
---- @treturn cdata the EVP_MD of a name
-function _M.named(digest)
+--- Look up a hash algorithm such as "sha256", and cache the result.
+-- @treturn cdata OpenSSL's handle for the algorithm, an EVP_MD pointer
+function _M.digest_by_name(digest)
     if not digests[digest] then
         local found = C.EVP_get_digestbyname(digest)
         check_openssl(found ~= nil, digest)
@@ -61,7 +62,7 @@ function _M.digest(digest, text)
     if digest == "sha256" and has_sha256 then
         return sha256(text)
     end
-    check_openssl(C.EVP_Digest(text, #text, out, size, _M.named(digest), nil) == 1, digest)
+    check_openssl(C.EVP_Digest(text, #text, out, size, _M.digest_by_name(digest), nil) == 1, digest)
     return (ffi.string(out, size[0]))
 end
 
@@ -88,7 +89,7 @@ function _M.begin_hmac(digest, key)
     local context = C.HMAC_CTX_new()
     check_openssl(context ~= nil, "an HMAC")
     context = ffi.gc(context, C.HMAC_CTX_free)
-    check_openssl(C.HMAC_Init_ex(context, key, #key, _M.named(digest), nil) == 1, "an HMAC")
+    check_openssl(C.HMAC_Init_ex(context, key, #key, _M.digest_by_name(digest), nil) == 1, "an HMAC")
     return setmetatable({ context = context }, hmac)
 end
 

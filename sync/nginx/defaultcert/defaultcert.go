@@ -52,7 +52,7 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 			}
 			// SetAside renames the file, and returns the given error with a note about the new name. So the notes on both files accumulate.
 			files.SetAsideErr = statefile.SetAside(path, cmp.Or(files.SetAsideErr, cause))
-			if errors.Is(files.SetAsideErr, statefile.ErrStillThere) {
+			if errors.Is(files.SetAsideErr, statefile.ErrStillThere) { // The file could not be renamed, and must not be overwritten.
 				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.SetAsideErr, files.Certificate, files.Key)
 			}
 		}
@@ -70,7 +70,8 @@ func generate(files Files, now time.Time) (Files, error) {
 	if err != nil {
 		return Files{}, fmt.Errorf("make the key of the default certificate: %w", err)
 	}
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
+	serialLimit := new(big.Int).Lsh(big.NewInt(1), 127) // 2^127
+	serial, err := rand.Int(rand.Reader, serialLimit)
 	if err != nil {
 		return Files{}, fmt.Errorf("make the serial number of the default certificate: %w", err)
 	}

@@ -42,7 +42,8 @@ type Config struct {
 	// Controllers are the controller names of headgate's GatewayClasses. With the feature GatewayClasses, the other Gateway API kinds are
 	// watched as soon as such a class exists.
 	Controllers []string
-	Adoption    Adoption
+	// Adoption selects further kinds to watch if headgate also serves the objects of another controller, such as Traefik.
+	Adoption Adoption
 	// GatewayDir is the folder in which Gateway API objects are saved across restarts, or "" to save none.
 	GatewayDir string
 	// ServersFile holds the API servers that were learned before a restart; "" means none. It is written only if SaveServers is set.
@@ -60,7 +61,8 @@ type Config struct {
 	MetalLBNamespace string
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
-	// Lease is the leader-election Lease of the headgate hosts, from which Snapshot.Classless is read. The zero value disables that.
+	// Lease is the leader-election Lease of the headgate hosts. On it, they record which Ingresses without a class they serve, and that
+	// record becomes Snapshot.Classless. With the zero value, the Lease is not read.
 	Lease snapshot.Key
 	// Writes are the permissions that users of Client need. They are checked periodically, together with the permissions to watch.
 	Writes []Permission
@@ -74,16 +76,18 @@ type Config struct {
 type Source struct {
 	config           Config
 	log              *slog.Logger
-	changed          chan struct{} // has capacity 1, so that several changes merge into one signal
-	objects          *objectCache  // caches converted objects across sessions; owned by Run
-	callbacks        *callbacks
+	changed          chan struct{}           // has capacity 1, so that several changes merge into one signal
+	objects          *objectCache            // caches converted objects across sessions; owned by Run
+	callbacks        *callbacks              // lets the sessions report changes and connection faults
 	store            *store                  // saves Gateway API objects on disk
 	servers          *knownServers           // the cluster's API servers, for failover
 	tokenFingerprint fingerprint             // the tokenFile's content when the last session began; owned by Run
 	current          atomic.Pointer[session] // nil until the first session has synced
 
-	rejectedKubeconfig fingerprint                 // it names another cluster; owned by Run
-	confirmed          atomic.Pointer[fingerprint] // see ConfirmKubeconfig
+	// A replaced kubeconfig that leads to another cluster is rejected while the previous cluster is healthy, unless the administrator
+	// confirms it with `headgate reload`. A fingerprint is a hash that identifies the content.
+	rejectedKubeconfig fingerprint                 // owned by Run
+	confirmed          atomic.Pointer[fingerprint] // set by ConfirmKubeconfig
 
 	// searchMetUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
 	searchMetUnknownCA atomic.Bool
@@ -99,7 +103,7 @@ type Source struct {
 	promotedAt          time.Time      // when the current session took over
 	renewing            bool           // candidate has the same credentials as the current session
 	plannedRelist       bool           // candidate was started by Relist, not by a fault
-	wantedSecrets       []snapshot.Key // the Secrets that were passed to Want
+	wantedSecrets       []snapshot.Key // the Secrets that the daemon has asked for by name
 	wantedConfigMaps    []snapshot.Key
 	controllers         []string
 	adoption            Adoption
@@ -182,7 +186,7 @@ type Health struct {
 	LastContact time.Time
 	// Forbidden has a message for each denied list or watch of a required kind, with the RBAC rule to add.
 	Forbidden []string
-	// MissingPermissions are in use, but were not granted at the last review. Open watches still work without them.
+	// MissingPermissions are needed, but the last periodic access review found them denied. Open watches still work without them.
 	MissingPermissions []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
@@ -298,6 +302,7 @@ func (s *Source) Run(ctx context.Context) error {
 	// lastTried identifies the kubeconfig of the newest session. Clearing it forces a new session.
 	var lastTried fingerprint
 	for {
+		// Each event of the select below leads back here, where the kubeconfig is read again.
 		if changed := s.applyKubeconfigPath(); changed {
 			lastTried = fingerprint{}
 		}
@@ -308,12 +313,12 @@ func (s *Source) Run(ctx context.Context) error {
 		case <-rescan.C:
 		case <-s.reloadKubeconfig:
 		case <-fileWatch.Changed():
-			if !fileWatch.Settle(ctx) {
+			if !fileWatch.Settle(ctx) { // waits until the writes have stopped; false if ctx has ended
 				return nil
 			}
 		case <-s.candidateSynced():
 			refused := s.refuseOtherCluster(ctx)
-			if refused {
+			if refused { // The candidate has read another cluster, and was discarded. The current session stays.
 				lastTried = s.current.Load().kubeconfig.identity
 			} else {
 				s.promoteCandidate()
@@ -376,17 +381,20 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 
 // connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
 func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, server netip.AddrPort) error {
+	// The session also trusts the CAs that the cluster has published, so that it survives a rotation of the CA.
 	candidate, err := newSession(s.config, s.servers.withAuthorities(kubeconfig), server, s.objects, s.log, s.callbacks)
 	if err != nil {
 		return err
 	}
 	candidate.health.onPollFailure = func() { wakeup.Send(s.serverFailed) }
+	// While the session runs, it keeps those CAs and the list of API servers up to date.
 	candidate.trackServers = func(ctx context.Context) {
 		candidate.running.Go(func() { s.followAuthorities(ctx, candidate) })
 		s.servers.refreshLoop(ctx, candidate, s.config.Recheck)
 	}
 	current := s.current.Load()
-	// If Secrets are readable only in some namespaces, the candidate must read these before it takes over.
+	// If Secrets are readable only in some namespaces, the candidate must read the namespaces of the known Secrets before it takes over.
+	// A session's tables hold the objects that it has read.
 	if current != nil {
 		for _, secret := range current.tables.snapshot().Secrets {
 			candidate.previousSecrets = append(candidate.previousSecrets, namespaceScope(secret.Key))
@@ -438,7 +446,8 @@ func (s *Source) setKubeconfigError(message string) {
 	s.mu.Lock()
 	before := s.kubeconfigError
 	s.kubeconfigError = message
-	if (before == "") != (message == "") {
+	wasUsable, isUsable := before == "", message == ""
+	if wasUsable != isUsable {
 		s.kubeconfigChangedAt = time.Now()
 	}
 	s.mu.Unlock()
@@ -495,7 +504,8 @@ func (s *Source) promoteCandidate() {
 	if old := s.current.Load(); old != nil && old.host == candidate.host {
 		candidate.configMaps.inherit(old.tables.snapshot())
 	}
-	previous := s.previousState(candidate, func(kind string) bool { return candidate.tables.unreadCause(kind) != "" })
+	isUnreadable := func(kind string) bool { return candidate.tables.unreadCause(kind) != "" }
+	previous := s.previousState(candidate, isUnreadable)
 	if candidate.tables.usesGateways(previous.lists) {
 		candidate.enableGatewayWatches()
 	}
@@ -506,7 +516,7 @@ func (s *Source) promoteCandidate() {
 	old := s.current.Swap(candidate)
 	s.promotedAt = time.Now()
 	s.mu.Unlock()
-	close(candidate.inUse)
+	close(candidate.inUse) // tells the session that snapshots now come from it
 	s.searchMetUnknownCA.Store(false)
 	candidate.startNeededWatches()
 	if s.config.StatusChanged != nil {

@@ -221,7 +221,7 @@ local function verify_public(key, algorithm, text, signature)
         signature = der_element(SEQUENCE,
             der_integer(signature:sub(1, half)) .. der_integer(signature:sub(half + 1)))
     end
-    local digest = algorithm.digest and crypto.named(algorithm.digest) -- OpenSSL's EVP_MD; nil for Ed25519, whose hash is built in
+    local digest = algorithm.digest and crypto.digest_by_name(algorithm.digest) -- OpenSSL's EVP_MD; nil for Ed25519, whose hash is built in
     local context = C.EVP_MD_CTX_new()
     -- Each step must succeed: load the key, initialize the context, select PSS padding if needed, and verify.
     local valid = context ~= nil and load_key(key)

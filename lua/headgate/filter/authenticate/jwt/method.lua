@@ -13,8 +13,8 @@ local _M = { title = "a JSON Web Token" }
 -- key was withdrawn. The cache holds about 4,000 tokens of 800 bytes.
 local CACHE_TTL = 60
 local CACHE_BYTES = 8 * 1024 * 1024
--- The cache key uses only the last 24 characters of the token. On a hit, the whole token is compared.
-local SUFFIX_START = -24
+-- The cache key uses only the last 24 characters of the token, which belong to its signature. On a hit, the whole token is compared.
+local SUFFIX_START = -24 -- for sub(), which counts a negative index from the end
 -- The cache normally drops its entries when the configuration version changes. Passing a constant version turns that off. This is safe
 -- because the cache key already includes the version of the signing keys.
 local FIXED_VERSION = 0
@@ -50,9 +50,12 @@ function _M.new(pdk)
     local ngx = ngx
     local providers = provider.new(pdk)
     local cache = memory.new(pdk.now, CACHE_BYTES)
-    -- `early` says that this method may run on the router's fast path. `remembers` declares that requests with the same token get the
-    -- same claims table.
-    local hooks = { early = function() return true end, remembers = true }
+    local hooks = {
+        -- The router may run this method itself, which saves the internal redirect to the nginx location that runs filters.
+        early = function() return true end,
+        -- Requests with the same token get the very same claims table.
+        remembers = true,
+    }
 
     -- Prepare the configuration once. conf.header or conf.cookie names the place of the token, and entry.policy names the EdgePolicy.
     function hooks.build(conf, route, entry)
@@ -95,7 +98,7 @@ function _M.new(pdk)
         local token = text:sub((scheme_end or 0) + 1)
         local claims, why, status = providers.verify(issuer, token, conf.audiences, r, conf)
         if claims then
-            if conf.trustEmail then
+            if conf.trustEmail then -- the policy treats every email address from this provider as verified
                 claims.email_verified = true
             end
             local expires = claims.exp or math.huge
