@@ -17,6 +17,9 @@ import (
 const writeOperationTimeout = 30 * time.Second
 
 // Server routes API requests to their operations. It checks roles, but leaves authentication to the code that calls Serve.
+//
+// An Operation describes one endpoint, such as GET /api/v1/overview: its method and path, the required role, the type of its input
+// struct, and its handler (call). An Operation can also describe a type of server-sent event. All events share one endpoint, Stream.
 type Server struct {
 	mux   *http.ServeMux
 	trail *audit.Trail
@@ -77,7 +80,7 @@ func (s *Server) runAndAudit(w http.ResponseWriter, r *http.Request, o Operation
 		entry := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.formatForAudit(in)}
 		if err != nil {
 			entry.Error = asError(err).Message // without Details, which may quote a manifest with secrets
-		} else if response, ok := out.(interface{ Outcome() string }); ok {
+		} else if response, ok := out.(interface{ Outcome() string }); ok { // A response may summarize its result for the audit trail.
 			entry.Detail = strings.TrimSpace(entry.Detail + " " + response.Outcome())
 		}
 		s.trail.Record(r.Context(), entry)

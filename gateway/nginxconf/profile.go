@@ -10,6 +10,11 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file writes the location blocks of nginx.conf that proxy requests to backends ("peers"). conf holds all inputs of nginx.conf,
+// and writer collects its text. The arguments of a directive have types that keep unchecked text out: a literal is a constant, a name
+// is a validated word, quoted is escaped text, and join concatenates values, so join{number(8), literal("k")} gives "8k".
+// A parameter called module is the prefix of the directives: "proxy", "grpc" or "fastcgi".
+
 // profile is a validated model.Profile with its references resolved. A profile is a combination of proxy directives,
 // such as buffer sizes and the backend protocol. It becomes one named location, which all routes with those settings share.
 type profile struct {
@@ -18,10 +23,9 @@ type profile struct {
 	fastcgi  fastcgi
 	firewall *firewall // nil: requests are not inspected
 	// Some requests use a copy of the location with slightly different directives. The following fields are set only in such a copy.
-	limited bool // the copy is for upstreams with concurrency limits
-	// A copy for uploads has a kind, and the name of the original profile.
-	uploadCopy uploadCopy
-	copyOf     string
+	limited    bool       // the copy is for upstreams with concurrency limits
+	uploadCopy uploadCopy // in a copy for uploads: which of the upload variants it is
+	copyOf     string     // in a copy for uploads: the name of the original profile
 }
 
 // compareProfiles orders by name.
@@ -32,7 +36,7 @@ type profileResolver struct {
 	identities             map[model.IdentityID]*model.Identity
 	fastcgi                map[model.FastCGIID]*model.FastCGI
 	tlsDir                 path
-	modSecurity, coreRules string // see Layout
+	modSecurity, coreRules string // the path of the ModSecurity module, and its rule files
 }
 
 // newProfileResolver indexes the model, and the entries that are kept from the running configuration. The model takes precedence.
@@ -140,9 +144,9 @@ func (c conf) writeProfileLocation(w *writer, p profile) {
 	}
 	w.block(func() {
 		c.writeFilterPhases(w, p)
-		c.writeFullDiskPage(w, p)
+		c.writeFullDiskPage(w, p) // an error_page that detects a 500 caused by a full disk
 		c.enableFirewall(w, p)
-		c.writeTuning(w, p) // directives for the snippets of Ingresses
+		c.writeTuning(w, p) // the directives that were taken from an Ingress's nginx snippet
 		c.writeLocationBody(w, p)
 	}, "location", p.location())
 	c.writeRetryLocation(w, p)
@@ -168,7 +172,9 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 		w.lines("proxy_http_version 1.0;")
 	}
 	if p.Cache {
-		setHeaders(w, withUpgrade(c.peerHeadersOf(p))) // nginx builds these only on a cache miss, so Lua does not prepare them
+		// Normally, Lua prepares the request headers for the backend. With a cache, plain directives are cheaper, because nginx evaluates
+		// them only on a cache miss.
+		setHeaders(w, withUpgrade(c.peerHeadersOf(p)))
 	} else if p.setsOwnHeaders() {
 		c.writeRequestHeaders(w, c.peerHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
@@ -186,7 +192,8 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 		w.lines("proxy_pass $headgate_auto;")
 		return
 	}
-	w.lines("proxy_pass https://$hg_pool;") // Lua appends the request target if nginx would otherwise change it
+	// If nginx would change the request's path, Lua appends the exact path and query to $hg_pool.
+	w.lines("proxy_pass https://$hg_pool;")
 }
 
 // setsOwnHeaders reports whether the profile's location sets request headers itself, and so inherits none from the server.
@@ -201,7 +208,8 @@ func (p profile) setsOwnHeaders() bool {
 	return overridesHost || hasLuaFilters
 }
 
-// pool returns the name of the profile's upstream block. A dedicated pool is a constant, which saves nginx a lookup per request.
+// pool returns the name of the profile's upstream block. A TLS identity and FastCGI each have a block of their own. Its name is
+// written as a constant, which saves nginx a lookup per request. In all other cases, Lua chooses the block.
 func (p profile) pool() value {
 	switch {
 	case p.identity != nil:
@@ -328,6 +336,7 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	}
 }
 
+// writeMaxBodySize writes a size limit, in MiB if possible. c.Bytes is 0 both for BodyUnlimited and for a class that cannot be parsed.
 func writeMaxBodySize(w *writer, c model.BodyClass) {
 	const mib = 1 << 20
 	var size value
@@ -413,7 +422,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	}
 	scheme := literal("$scheme")
 	https := literal("$https")
-	if c.trustsProxies() {
+	if c.trustsProxies() { // A trusted proxy in front may report the client's scheme.
 		scheme = "$headgate_scheme"
 		https = "$headgate_https"
 	}

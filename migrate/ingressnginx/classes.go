@@ -19,11 +19,14 @@ import (
 // controller becomes a class: an entry of ingressClasses in headgate.yaml, with its own addresses.
 //
 // The findings in the report have a level: Alike is a mere note, Different needs a review, and NotServed means that requests would fail.
+// addFinding takes the level, a subject, a message, and optionally shell commands that resolve the finding. setKey takes a key of
+// headgate.yaml, an explanation for the user, and the values.
 type groupMigration struct {
 	// The embedded migration holds the merged configuration and the report. It belongs to the primary controller, whose ConfigMap all
 	// classes share.
 	*migration
-	// parts has one migration for each controller.
+	// parts has one migration for each controller. In each, class is the controller's entry of ingressClasses, and exposure says how
+	// clients reach the controller today, usually through a Service.
 	parts []*migration
 }
 
@@ -46,7 +49,7 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 	}
 	for _, part := range g.parts {
 		part.file = g.file // file is the generated headgate.yaml
-		part.review()
+		part.review()      // reports how the controller's behaviour differs under that file
 		g.mergeReport(part)
 	}
 	g.planGroup()
@@ -153,7 +156,8 @@ func (g *groupMigration) mergeKey(key string) {
 	switch {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
-	case key == "sharedConfigMaps", key == "proxy.workerProcesses": // these keys take the union of the values
+	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
+		// Take the union of the values. The only value that is ever derived for proxy.workerProcesses is "0", one worker per core.
 		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
 		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
@@ -275,7 +279,7 @@ func (g *groupMigration) mergeReport(part *migration) {
 	}
 	merged.Controllers = append(merged.Controllers, part.describeController())
 	merged.Summary = report.Summarize(merged.Ingresses)
-	merged.Summary.Others = max(0, len(g.objects.Ingresses)-len(merged.Ingresses))
+	merged.Summary.Others = max(0, len(g.objects.Ingresses)-len(merged.Ingresses)) // the Ingresses of none of these controllers
 	if part.controller == g.controller {
 		g.effective = part.effective // the configuration including the primary controller's ConfigMap
 	}
@@ -327,8 +331,10 @@ func (m *migration) setClass() {
 			class.Aliases = append(class.Aliases, other.Name)
 		}
 	}
-	// Add the value of --ingress-class as an alias, unless an IngressClass has that name: an alias also matches spec.ingressClassName, so
-	// it could capture the Ingresses of another controller. Add the flag's default value only if an Ingress uses it.
+	// The controller also serves the Ingresses whose annotation kubernetes.io/ingress.class equals its flag --ingress-class. Add that
+	// value as an alias, with two exceptions:
+	//   - The flag has its default value, and no Ingress uses it.
+	//   - An IngressClass has that name. An alias also matches spec.ingressClassName, so it could capture another controller's Ingresses.
 	annotationClass := m.controller.class()
 	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
 	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
@@ -347,6 +353,7 @@ func (m *migration) setClass() {
 // restrictClass turns the source ranges of the controller's Service into an EdgePolicy for its class. The key block.cidrs is no
 // alternative, because it applies to all classes. reason becomes the beginning of the finding's message.
 func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
+	// The policy goes into headgate's own namespace, which is the namespace of its Lease.
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-source-ranges"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
 	spec := jsonObject{"clients": jsonObject{"allow": allowed}}

@@ -26,7 +26,7 @@ const (
 
 var (
 	errPattern = errors.New("the regular expression is invalid")
-	// templateVariable matches {name} or {name:pattern} in a Traefik 2 rule.
+	// templateVariable matches {name} or {name:pattern} in a Traefik 2 rule. The pattern may contain one level of braces, as in [0-9]{3}.
 	templateVariable = regexp.MustCompile(`\{[A-Za-z_]\w*(?::((?:[^{}]|\{[^{}]*\})*))?\}`)
 	// hostName matches a lower-case DNS name or wildcard, such as shop.example.com or *.example.com.
 	hostName = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
@@ -44,10 +44,12 @@ func templateToRegex(text, defaultPattern string) (pattern string) {
 			return pattern + regexp.QuoteMeta(text)
 		}
 		inner := defaultPattern
-		if indexes[2] >= 0 { // The variable has a pattern of its own (group 1).
-			inner = text[indexes[2]:indexes[3]]
+		variableStart, variableEnd := indexes[0], indexes[1]
+		patternStart, patternEnd := indexes[2], indexes[3] // capture group 1; -1 if the variable has no pattern
+		if patternStart >= 0 {
+			inner = text[patternStart:patternEnd]
 		}
-		before, after := text[:indexes[0]], text[indexes[1]:]
+		before, after := text[:variableStart], text[variableEnd:]
 		pattern += regexp.QuoteMeta(before) + "(?:" + inner + ")"
 		text = after
 	}
@@ -159,7 +161,9 @@ func parseHost(name string) []Match {
 		host := Host{traefikPattern: regexp.MustCompile("^" + pattern + "$")}
 		return []Match{{Host: host, Headers: []Condition{{Name: "Host", Value: pattern, Regex: true}}}}
 	case strings.HasPrefix(name, "*."): // In Traefik, the wildcard stands for exactly one label.
-		return []Match{{Host: Host{name, regexp.MustCompile(`^[^.]+` + regexp.QuoteMeta(name[1:]) + "$")}}}
+		suffix := strings.TrimPrefix(name, "*")
+		oneLabel := regexp.MustCompile(`^[^.]+` + regexp.QuoteMeta(suffix) + "$")
+		return []Match{{Host: Host{Name: name, traefikPattern: oneLabel}}}
 	}
 	return []Match{{Host: Host{Name: name}}}
 }
@@ -188,11 +192,11 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if name != "" && !hostName.MatchString(name) {
+		if name != "" && !hostName.MatchString(name) { // One alternative that is no hostname makes the whole pattern complex.
 			all = nil
 			break
 		}
-		all = append(all, Match{Host: Host{name, re}})
+		all = append(all, Match{Host: Host{Name: name, traefikPattern: re}})
 	}
 	if all == nil {
 		return []Match{{Host: Host{traefikPattern: re}, complexHost: true}}, nil
@@ -223,9 +227,9 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 		for !strings.HasPrefix(literal, commonPrefix) {
 			commonPrefix = commonPrefix[:len(commonPrefix)-1]
 		}
+		isOnlyDotStar := strings.Trim(text, markDotStar+markEnd) == "" && strings.Contains(text, markDotStar)
 		switch {
-		// .* matches all paths.
-		case literal == "" && strings.Trim(text, markDotStar+markEnd) == "" && strings.Contains(text, markDotStar):
+		case literal == "" && isOnlyDotStar: // such as .* or ^.*$, which match all paths
 			all = append(all, Match{})
 		case !strings.HasPrefix(literal, "/"): // This alternative needs a regular expression.
 		case rest == markEnd: // such as ^/api$
@@ -234,7 +238,9 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 			all = append(all, Match{Path: NewPath(StringPrefix, literal)})
 		}
 	}
-	if len(all) == len(alternatives) && len(all) > 0 && len(all) <= 8 {
+	const maxPlainPaths = 8
+	allConverted := len(all) == len(alternatives) && len(all) > 0
+	if allConverted && len(all) <= maxPlainPaths {
 		return all, nil
 	}
 	matcher := pathMatcher{kind: Pattern, text: toFullMatch(pattern), literalPrefix: commonPrefix, re: re}
@@ -265,7 +271,7 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool
 		} else if host != "" {
 			anyHost = false
 		}
-		if strings.ContainsAny(path, allMarks+"?") {
+		if strings.ContainsAny(path, allMarks+"?") { // The path has a wildcard in its middle, or the pattern tests the query.
 			return nil, nil, false, false
 		}
 		paths = append(paths, path)

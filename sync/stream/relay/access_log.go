@@ -56,7 +56,8 @@ func (a *accessLog) add(conn *connState, result outcome, bytesIn, bytesOut uint6
 	a.counts[conn.service.Namespace]++
 	if a.counts[conn.service.Namespace] <= maxEntries {
 		a.entries = append(a.entries, accessLogEntry{
-			now, conn.service.Key, conn.Client, conn.Tried, result, bytesIn, bytesOut, now.Sub(conn.Started).Round(time.Millisecond).Seconds(),
+			Time: now, Key: conn.service.Key, Client: conn.Client, Peers: conn.Tried, Result: result, BytesIn: bytesIn, BytesOut: bytesOut,
+			Seconds: now.Sub(conn.Started).Round(time.Millisecond).Seconds(),
 		})
 	}
 }

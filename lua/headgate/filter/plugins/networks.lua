@@ -1,4 +1,6 @@
 --- Parses and matches IP addresses and CIDR networks. Lua plugins use it through their global `net`.
+-- Addresses are binary strings. unmap_ipv4 shortens the 16 bytes of ::ffff:a.b.c.d to 4 bytes, and leaves other addresses unchanged.
+-- Parentheses around a returned call avoid a tail call, which hinders LuaJIT's compiler.
 local bit = require "bit"
 local budget = require "headgate.filter.plugins.budget"
 local ffi = require "ffi"
@@ -70,7 +72,7 @@ function _M.prefix(address, bits)
     if extra_bits == 0 then
         return (sub(address, 1, whole_bytes))
     end
-    local mask = 256 - 2 ^ (8 - extra_bits) -- the top extra_bits bits of a byte
+    local mask = 256 - 2 ^ (8 - extra_bits) -- the top extra_bits bits of a byte; 3 gives binary 11100000
     return sub(address, 1, whole_bytes) .. char(bit.band(byte(address, whole_bytes + 1), mask))
 end
 
