@@ -56,7 +56,8 @@ const (
 // Annotation declares an annotation that is parsed directly into Values.
 type Annotation = Of[Values]
 
-// Of declares an annotation that is parsed into a value of type S.
+// Of declares an annotation that is parsed into a value of type S. Other packages read it as "annotations.Of[S]": a filter such as
+// CORS uses its own settings type as S.
 type Of[S any] struct {
 	Name    string // without the prefix
 	Doc     string // what it does, in sentences
@@ -191,7 +192,9 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 	return v.PeerTLS
 }
 
-// Reader reads the annotations of one kind of object under one prefix.
+// Reader reads the annotations of one kind of object under one prefix. For example, it turns the Ingress annotation
+// nginx.ingress.kubernetes.io/use-regex: "true" into Values.UseRegex. It reports a problem with an annotation as a Fault, whose kind is
+// Invalid, Unknown, NoEffect, or Defaulted if a bad value was ignored.
 type Reader struct {
 	prefix             string                // with "/"
 	known              map[string]Annotation // by name, without the prefix
@@ -203,7 +206,7 @@ type Reader struct {
 	headgateReader *Reader
 }
 
-// NewReader makes a Reader of the annotations of an Ingress; "" means DefaultPrefix. It is safe for concurrent use.
+// NewReader makes a Reader of the annotations of an Ingress. An empty prefix means DefaultPrefix. The Reader is safe for concurrent use.
 func NewReader(prefix string, list []Annotation) *Reader {
 	r := newReader(cmp.Or(prefix, DefaultPrefix), list)
 	r.unknownConsequence = "the Ingress is served without it"
@@ -214,7 +217,7 @@ func NewReader(prefix string, list []Annotation) *Reader {
 	return r
 }
 
-// NewServiceReader makes a Reader of OfService. It is safe for concurrent use.
+// NewServiceReader makes a Reader of the annotations of a Service. It is safe for concurrent use.
 func NewServiceReader() *Reader {
 	r := newReader(ServicePrefix, OfService())
 	r.unknownConsequence = "the Service is served without it"
@@ -256,8 +259,10 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	return values, faults
 }
 
-// isParsedElsewhere reports whether Read must skip an annotation. That applies to the "typed" replacements for nginx snippets
-// (such as headgate.io/deny-paths), to ignore-foreign-access-control and, on an Ingress, to the annotations for ACME and for policies.
+// isParsedElsewhere reports whether Read must skip an annotation. That applies to:
+//   - the "typed" annotations, such as headgate.io/deny-paths, which headgate offers in place of raw nginx snippets;
+//   - ignore-foreign-access-control;
+//   - on an Ingress, the annotations for ACME and for policies.
 func (r *Reader) isParsedElsewhere(fullName string) bool {
 	if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign {
 		return true
@@ -302,7 +307,8 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 	if annotation.Needs == "" {
 		return ""
 	}
-	if _, set := annotations[r.prefix+annotation.Needs]; !set && r.preset.values[annotation.Needs] == "" {
+	_, setOnObject := annotations[r.prefix+annotation.Needs]
+	if !setOnObject && r.preset.values[annotation.Needs] == "" { // The administrator's defaults do not set it either.
 		if annotation.RestrictsAccess {
 			return annotation.Needs + " is not set, so this one keeps nobody out; add it"
 		}
@@ -345,8 +351,9 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 	return faults
 }
 
-// AccessFingerprint returns a fingerprint of the annotations that restrict access, or "" if there are none. It leaves out the lists of
-// client IPs, because the lists of two versions of an Ingress can be intersected instead of compared.
+// AccessFingerprint returns a fingerprint of the annotations that restrict access, or "" if there are none.
+// After an invalid edit, the last good version of an Ingress is served only if it has the same fingerprint. The lists of client IPs
+// are left out, because the lists of the two versions can be intersected instead.
 func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {

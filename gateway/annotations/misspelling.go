@@ -11,11 +11,12 @@ import (
 // closestName returns the known annotation name with the smallest edit distance to name, or "" if none is similar enough.
 // It allows one edit for every three characters, up to three edits. Ties go to the name that sorts first.
 func (r *Reader) closestName(name string) string {
-	if len(name) > 2*maxNameBytes {
+	if len(name) > 2*maxNameBytes { // far too long to be a typo
 		return ""
 	}
 	best := ""
-	bestDistance := 1 + min(3, len(name)/3)
+	maxEdits := min(3, len(name)/3)
+	bestDistance := maxEdits + 1
 	for candidate := range r.known {
 		d := spelling.Distance(name, candidate)
 		winsTie := best != "" && d == bestDistance && candidate < best
@@ -32,6 +33,7 @@ const maxNameBytes = 63
 
 // unknownFault returns the fault for an annotation that the reader does not know, or false if the annotation belongs to another product.
 // A misspelled access restriction makes the paths fail closed, because ignoring it would open them to everybody.
+// fullName includes the prefix, as in "nginx.ingress.kubernetes.io/auth-ur". annotations holds all annotations of the object.
 func (r *Reader) unknownFault(fullName string, annotations map[string]string) (Fault, bool) {
 	if _, misplaced := r.misplaced[fullName]; misplaced {
 		return Fault{Name: fullName, Kind: NoEffect,
@@ -94,8 +96,9 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	return ""
 }
 
-// resemblesOwnPrefix reports whether a prefix, including its slash, is correct, misspelled or missing. DefaultPrefix never counts as
-// a misspelling: if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
+// resemblesOwnPrefix reports whether a prefix, including its slash, is correct, misspelled or missing.
+// DefaultPrefix, the prefix of ingress-nginx, never counts as a misspelling:
+// if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
 func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 	if prefix == r.prefix {
 		return true

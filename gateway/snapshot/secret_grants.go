@@ -22,7 +22,9 @@ func (g *SecretGrants) Forbids(namespace string) bool {
 	return found
 }
 
-// GrantSecretsCommand returns the command that lets a ServiceAccount read the Secrets of one namespace.
+// GrantSecretsCommand returns the command that lets a ServiceAccount read the Secrets of one namespace. For example:
+//
+//	kubectl -n shop create rolebinding headgate-secrets --clusterrole=headgate-secrets --serviceaccount=headgate-system:headgate
 func GrantSecretsCommand(account Key, namespace string) string {
 	return fmt.Sprintf("kubectl -n %s create rolebinding %[2]s-secrets --clusterrole=%[2]s-secrets --serviceaccount=%[3]s:%[2]s",
 		namespace, account.Name, account.Namespace)

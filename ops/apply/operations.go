@@ -60,6 +60,8 @@ type diffInput struct {
 type versionPage = api.Page[manifeststore.Version]
 
 // Operations returns the API endpoints for manifests. It may be called on a zero Service, because only the handlers use its fields.
+// A manifest is a named and versioned set of Kubernetes objects that the daemon stores in s.Manifests.
+// api.Read and api.Write each declare an endpoint by its operation ID, its route, its description and its handler.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
 		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.",
@@ -74,6 +76,7 @@ func (s *Service) Operations() []api.Operation {
 	}
 }
 
+// whatIf compares what is served now with what would be served if the request's objects were applied. Previews run one at a time.
 func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, error) {
 	if err := s.previewLock.acquire(ctx); err != nil {
 		return diffreport.Report{}, err
@@ -88,23 +91,26 @@ func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, 
 }
 
 func (s *Service) list(_ context.Context, in api.Paging) (versionPage, error) {
-	return api.Paginate(in, s.Manifests.List(), func(v manifeststore.Version) string { return v.Name }), nil
+	searchText := func(v manifeststore.Version) string { return v.Name } // A search in the list is matched against this text.
+	return api.Paginate(in, s.Manifests.List(), searchText), nil
 }
 
 func (s *Service) get(ctx context.Context, in getInput) (manifeststore.Manifest, error) {
 	m, err := s.Manifests.Get(in.Name, in.Version)
 	if err == nil {
-		api.ExchangeOf(ctx).Header.Set("Etag", m.ETag())
+		api.ExchangeOf(ctx).Header.Set("Etag", m.ETag()) // a header of the response
 	}
 	return m, err
 }
 
 func (s *Service) history(_ context.Context, in historyInput) (versionPage, error) {
 	list, err := s.Manifests.History(in.Name)
-	// The function gives the text that a search in the list is matched against.
-	return api.Paginate(in.Paging, list, func(v manifeststore.Version) string { return v.By }), err
+	searchText := func(v manifeststore.Version) string { return v.By } // the version's author
+	return api.Paginate(in.Paging, list, searchText), err
 }
 
+// put creates or replaces a manifest. As in remove and rollback, the callback only prepares the change as a draft. applyChange then
+// validates and stores the draft, and waits until the proxy serves it.
 func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
 	return s.applyChange(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) {
 		r.Plugin = in.Plugin
@@ -115,6 +121,7 @@ func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
 func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
 	result, err := s.applyChange(ctx, in.changeInput, s.Manifests.Delete)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound && in.IgnoreNotFound {
+		// Report a completed deletion. Served means that the proxy is up to date.
 		return Result{Version: manifeststore.Version{Name: in.Name, Deleted: true}, DryRun: in.DryRun, Served: true}, nil
 	}
 	if err == nil && in.Purge && !in.DryRun {

@@ -18,8 +18,8 @@ import (
 // EffectiveSettings are the settings that the daemon would use after an edit to its ingress-nginx-style ConfigMap. That ConfigMap
 // holds global settings, so a diff must apply it before it builds the other manifests.
 type EffectiveSettings struct {
-	Options  Options           `json:"options"`
-	Layout   nginxconf.Layout  `json:"layout"`
+	Options  Options           `json:"options"` // for building the routing model
+	Layout   nginxconf.Layout  `json:"layout"`  // for rendering nginx.conf
 	Problems []problem.Problem `json:"problems"`
 	// Changed are the keys of the configuration whose values would change.
 	Changed []string `json:"changed"`
@@ -34,7 +34,7 @@ func (s PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const maxBodyBytes = 16 << 20
 	var request struct {
 		ConfigMaps []snapshot.ConfigMap `json:"ConfigMaps"`
-		Faults     []snapshot.Fault     `json:"Faults"`
+		Faults     []snapshot.Fault     `json:"Faults"` // errors from parsing the manifests
 	}
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&request); err != nil {
 		http.Error(w, "decode the ConfigMaps: "+err.Error(), http.StatusBadRequest)
@@ -70,13 +70,14 @@ func remotePreview(runtimeDir string) PreviewSettings {
 // useConfigMap replaces the comparison's build options and nginx layout with the ones that result from the ConfigMaps in s. It returns
 // the problems found in those ConfigMaps.
 func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []problem.Problem {
-	current := &c.current
+	current := &c.current // what the running daemon has applied, and the settings with which it builds
+	// Rebuild the two sections of headgate.yaml that say which ConfigMaps hold settings.
 	file := config.Config{Compat: config.Compat{IngressNginx: current.IngressNginx}, IngressClasses: current.IngressClasses}
 	names := strings.Join(file.SettingsConfigMaps(), " or ")
 	if names == "" || current.PreviewSettings == nil {
 		return nil
 	}
-	inputs, _ := configmap.Inputs(file, s)
+	inputs, _ := configmap.Inputs(file, s) // the part of s that affects the settings
 	settings, err := current.PreviewSettings(ctx, inputs)
 	if err != nil {
 		c.addNote("ConfigMap %s is not compared: %v", names, err)

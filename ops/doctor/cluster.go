@@ -37,6 +37,9 @@ const oldestMinor = 21
 
 // checkCluster checks the API server's version and clock, the permissions of the credentials, and the settings in ConfigMaps. For
 // `headgate doctor`, it also checks the token and the connectivity to pods.
+//
+// r.ok, r.warn and r.fail each add a line to the report, labeled with r.area. The first argument of r.warn and r.fail is the suggested
+// fix, and the other arguments format the message.
 func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	config = rest.CopyConfig(config)
 	config.Timeout = apiTimeout
@@ -61,11 +64,12 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	r.area = "rbac"
 	r.checkPermissions(ctx, clientset, config)
 	r.checkExcessPermissions(ctx, clientset)
-	r.checkCompanionPolicy(ctx, clientset)
+	r.checkCompanionPolicy(ctx, clientset) // warns if headgate may create any Service, and not only its own NodePort Services
 	if r.isDoctor {
 		r.checkTokenExposure(ctx, clientset, config)
 	}
-	if r.endpointsCluster != "" { // An additional cluster only supplies endpoints, so the rest does not apply.
+	// endpointsCluster is set while an additional cluster is checked. Such a cluster only supplies endpoints, so the rest does not apply.
+	if r.endpointsCluster != "" {
 		return
 	}
 	r.checkConfigMaps(ctx, r.readConfigMaps(ctx, clientset))
@@ -98,7 +102,8 @@ func (r *checker) checkAPIServer(ctx context.Context, config *rest.Config, clien
 	}
 	defer func() { _ = res.Body.Close() }() // a close error does not affect the result
 	r.checkClockSkew(res.Header.Get("Date"), sent, r.Host.Now())
-	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
+	const maxBodyBytes = 1 << 20
+	body, err := io.ReadAll(io.LimitReader(res.Body, maxBodyBytes))
 	switch {
 	case res.StatusCode == http.StatusUnauthorized:
 		r.fail(r.fixForUnauthorized(config.Host), "the API server refuses our credentials (401)")
@@ -118,7 +123,7 @@ func (r *checker) checkKubernetesVersion(body []byte) {
 		r.warn("check whether the URL in the kubeconfig is that of an API server", "the server does not report its version: %v", err)
 		return
 	}
-	minor, err := strconv.Atoi(strings.TrimRight(info.Minor, "+"))
+	minor, err := strconv.Atoi(strings.TrimRight(info.Minor, "+")) // Some distributions report "28+".
 	if err == nil && info.Major == "1" && minor < oldestMinor {
 		r.fail(fmt.Sprintf("upgrade the cluster to 1.%d or newer", oldestMinor), "Kubernetes %s does not serve discovery.k8s.io/v1",
 			info.GitVersion)
@@ -199,12 +204,13 @@ func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.
 func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
 	options := r.neededRoles(ctx, client)
 	options.Account = rbac.Account(kubewatch.AccountOf(config))
+	// With GrantedSecrets, headgate reads Secrets only in namespaces that the administrator has opened to it, instead of everywhere.
 	options.GrantedSecrets = !options.EndpointsOnly && r.grantsSecretsByNamespace(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)
 		return !kubewatch.Installed(ctx, client, kind)
 	})
-	var flags []string
+	var flags []string // for the `headgate rbac` command that is suggested as the fix
 	if options.GatewayAPI {
 		flags = []string{"--gateway-api"}
 	}

@@ -7,18 +7,18 @@ import (
 )
 
 // Doctor implements `headgate doctor`. Its report starts with the health conditions of the running host, followed by the checks of
-// Run. It then checks the host's environment: capabilities, the other gateway hosts and the network path to them, the virtual IP
+// `headgate check`. It then checks the host's environment: capabilities, the other gateway hosts and the network path to them, the virtual IP
 // addresses (VIPs), the pods, and conflicting services.
 //
 // These checks send a few packets: probes for the VIPs, a handshake and pings to the other hosts, connections to some pods, and
-// connections between the hosts to each port that they serve.
+// connections between the hosts to each port that they serve. s describes the host and its configuration.
 func Doctor(ctx context.Context, s Subject) Report {
 	r := newChecker(s)
 	r.isDoctor = true
 	r.fetchDaemonStatus(ctx)
 	r.reportConditions()
 	// The other hosts are contacted first, so that the kernel knows their hardware addresses, which identify the owner of a VIP.
-	for _, p := range append(basicChecks(), []areaCheck{
+	environmentChecks := []areaCheck{
 		{"privileges", (*checker).checkCapabilities},
 		{"gossip", (*checker).checkGossip},
 		{"ports", (*checker).checkPortsBetweenHosts},
@@ -30,9 +30,10 @@ func Doctor(ctx context.Context, s Subject) Report {
 		{"streams", (*checker).checkStreamProcess},
 		{"forwarding", (*checker).checkForwarding},
 		{"services", (*checker).checkConflictingServices},
-	}...) {
-		r.area = p.area
-		p.check(r, ctx)
+	}
+	for _, step := range append(basicChecks(), environmentChecks...) {
+		r.area = step.area // labels the report lines that the check adds
+		step.check(r, ctx)
 	}
 	return Report{Lines: r.lines}
 }

@@ -16,6 +16,12 @@ import (
 	"headgate/sync/assemble"
 )
 
+// `headgate explain` sends a probe request through the proxy, and tells the user how it was routed. This file adds the details for
+// Gateway API. The explainer e combines three things:
+//   - e.probeResult is the proxy's report about the probe.
+//   - e.Snapshot holds the daemon's Kubernetes objects, and e.Result holds the routing model and statuses built from them.
+//   - e.Gateway, e.Source, e.Reason, e.Why and e.Status belong to the explanation that is being written.
+
 // These reasons for a failed request only occur on the listeners of Gateway API Gateways.
 const (
 	Misdirected      Reason = "Misdirected"      // the Host header and the TLS server name select different listeners
@@ -84,9 +90,10 @@ func (e *explainer) addRule() {
 	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
 	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
-		version = " of " + gatewayapi.ServedRules(s.Fallback)
+		version = " of " + gatewayapi.ServedRules(s.Fallback) // " of the last valid rules (generation 3)"
 	}
-	if name := gatewayapi.RuleName(routeObject, int(matched.Rule)-1); name != "" {
+	ruleIndex := int(matched.Rule) - 1
+	if name := gatewayapi.RuleName(routeObject, ruleIndex); name != "" {
 		e.Source.Rule += " (" + name + ")"
 	}
 	e.Source.Rule += version
@@ -116,7 +123,7 @@ func (e *explainer) explainListenerRefusal() {
 	e.Why = r.Refusal
 	switch {
 	case r.Closed:
-		e.Status = 0
+		e.Status = 0 // There is no response.
 		e.Reason = ConnectionClosed
 		e.Why = "the connection is closed: " + r.Refusal
 	case e.Status == http.StatusMisdirectedRequest:
@@ -141,7 +148,7 @@ func (e *explainer) explainNoMatchingRule() {
 	var matches []string
 	for _, h := range e.hostsOn(id, e.Request.Host) {
 		for _, r := range h.Routes {
-			if !r.Variant.Follows() { // list a rule with a traffic split only once
+			if !r.Variant.Follows() { // Skip all variants but the first, to list a rule with a traffic split only once.
 				// Hide the values of conditions that may be secret.
 				conditions := redact.Hider(redact.Blank).Conditions(r.Match.When)
 				matches = append(matches, model.Match{Path: r.Match.Path, When: conditions}.String())

@@ -3,7 +3,10 @@
 -- A request advances that time with one atomic incr, and the key expires when the time is reached.
 --
 -- Amounts are measured in microseconds of draining time. `step` is the amount that one request adds,
--- `depth` is the bucket's capacity, and `level` is its current content.
+-- `depth` is the bucket's capacity, and `level` is its current content. For example, 10 requests per second with a burst of 4 give a
+-- step of 100,000 and a depth of 500,000. Five requests at once fill the bucket, and 0.1 s later there is room for one more.
+--
+-- `store` has the interface of an nginx shared dict, and `key` identifies the client.
 local floor, max = math.floor, math.max
 
 local _M = {}
@@ -12,11 +15,13 @@ local MICROSECONDS = 1e6
 -- The store's TTLs have millisecond resolution, and a TTL of 0 would mean "never expire".
 local MIN_TTL = 0.001
 local OVERDUE = 0.01 * MICROSECONDS -- a key that outlives its empty time by more than this is reset
--- Suffixes of two extra keys for limits that several edge hosts share. The first key exists after the hosts together have overfilled
--- a bucket, and holds the number of hosts. The second key is an extra bucket that slows the client down on this host.
-local OVERFILLED_SUFFIX, PACE_SUFFIX = "!", "/"
--- How long the first key outlives the overfill, and the burst that the extra bucket allows.
-local OVERFILLED_SECONDS, PACE_BURST = 2, 0.05 * MICROSECONDS
+
+-- If several edge hosts share a limit, they can together overfill a bucket. A key with this suffix then holds the number of hosts.
+local OVERFILLED_SUFFIX = "!"
+local OVERFILLED_SECONDS = 2 -- how long that key outlives the overfill
+-- A key with this suffix is a second bucket, which slows such a client down on this host.
+local PACE_SUFFIX = "/"
+local PACE_BURST = 0.05 * MICROSECONDS -- the burst that the second bucket allows
 
 --- Make a bucket.
 -- @tparam number requests the number of requests allowed per period
@@ -37,7 +42,8 @@ function _M.give_back(store, key, bucket)
     end
 end
 
---- Move the time at which a bucket is empty.
+--- Add `step` to a bucket, which postpones the time at which it is empty. `level` is the level before, and is negative if that time
+-- has already passed.
 -- @treturn number|nil the new level; nil if the store has no room
 local function fill(store, key, step, level, now)
     -- Keys expire by the wall clock, so they live too long if it is set back. Reset such a key, or idle time would become extra allowance.
@@ -53,7 +59,7 @@ local function expire_when_empty(store, key, level)
     store:expire(key, max(0, level) / MICROSECONDS + MIN_TTL)
 end
 
--- Add one request to a bucket if it fits. The results are the same as for take().
+-- Add one request to a bucket if it fits. Return whether it fits and, if known, how many requests are ahead of it.
 local function try_take(store, key, step, depth, now)
     -- Check before writing, so that a flood of rejected requests cannot crowd out a request that is within the limit.
     local level = (store:get(key) or now) - now
@@ -77,11 +83,12 @@ end
 -- pauses in between. So after a client has overfilled its bucket, it gets at most twice this host's share of the rate
 -- while the bucket is more than half full.
 local function within_host_share(store, key, bucket, requests_ahead, now)
-    local hosts = 2 * requests_ahead * bucket.step >= bucket.depth and store:get(key .. OVERFILLED_SUFFIX)
+    local is_half_full = 2 * requests_ahead * bucket.step >= bucket.depth
+    local hosts = is_half_full and store:get(key .. OVERFILLED_SUFFIX)
     if not hosts then
         return true
     end
-    local step = bucket.step * hosts / 2
+    local step = bucket.step * hosts / 2 -- with 4 hosts, a request costs twice as much, so this host allows half the rate
     return (try_take(store, key .. PACE_SUFFIX, step, step + PACE_BURST, now))
 end
 
@@ -91,7 +98,8 @@ end
 -- @tparam number hosts the number of hosts that are currently counting
 function _M.charge(store, key, taken, seconds, hosts)
     local now = floor(seconds * MICROSECONDS)
-    local level = fill(store, key, taken.step, (store:get(key) or now) - now, now)
+    local level_before = (store:get(key) or now) - now
+    local level = fill(store, key, taken.step, level_before, now)
     if not level then
         return
     end

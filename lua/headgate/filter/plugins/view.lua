@@ -1,11 +1,15 @@
 --- The request API that Lua plugins get. This "view" wraps the internal request object and validates all arguments. It is a stable
 -- interface (docs/reference/plugins.md), even if the internal object changes.
 --
--- A view holds only a `state` with these fields:
+-- A plugin's hooks are access (before the request is forwarded), header and body (for the response), log, and task (in the background).
+-- Plugins call their view `r`. For example, r:header("Accept") runs the function that is registered as "header" below.
+-- `pdk` is the API that headgate offers to all filters. budget.blame(why) raises an error that points to the plugin's line.
+--
+-- A view is the table { state }, and the state has these fields:
 --   r      the internal request; in a background task, a stand-in from pdk.background()
---   entry  the plugin's entry in the route's configuration
+--   entry  the plugin's entry in the route's configuration; entry.title is, for example, "plugin geo of policy shop/web"
 --   use    the configuration that the policy gives to the plugin
---   hook   the name of the running hook, or false
+--   hook   the name of the running hook, or false between hooks
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
@@ -19,7 +23,9 @@ local whole_body = require("headgate.pdk.body").whole
 local _M = {}
 
 local MAX_BODY = 1024 * 1024
-local MAX_CACHED_NAMES, MAX_KEY_BYTES = 1000, 64
+local MAX_CACHED_NAMES = 1000 -- header names
+local MAX_KEY_BYTES = 64 -- a longer key of a counter is hashed
+local NO_LIMIT = 0 -- makes ngx.req.get_headers and get_uri_args return all entries
 local LEVELS = { error = "ERR", warn = "WARN", info = "NOTICE" }
 
 local function set_of(words)
@@ -32,7 +38,7 @@ end
 
 local REQUEST_HOOKS = "access header body log"
 local ALL_HOOKS = REQUEST_HOOKS .. " task"
-local TASK_FIELDS = set_of "policy ctx"
+local TASK_FIELDS = set_of "policy ctx" -- the only fields that a task may read, because it has no request
 
 -- Plugins may not set the following headers, because the gateway controls them.
 local FRAMING = "connection content-length keep-alive te trailer transfer-encoding upgrade "
@@ -112,7 +118,8 @@ function FIELDS.ctx(state)
     return state.ctx
 end
 
---- Other requests and checks share the claims, so each use of a plugin gets its own copy.
+--- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and checks share that table,
+-- so the plugin gets a copy, which is cached per plugin configuration.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
     local copies = state.use.claims
@@ -152,22 +159,22 @@ local function add_request_getters(register_method)
         local key = header_key(name)
         local value, count = state.r:header(key)
         if not value then
-            -- r.withheld holds the credentials that were removed from the request. A plugin sees one only if it belongs to a more
-            -- specific policy: a Gateway's plugin may read a route's API key, but not the other way round.
+            -- r.withheld holds the credentials that were removed from the request. A plugin sees such a credential only if it is for a
+            -- more specific policy. A Gateway's plugin may read a route's API key, but a route's plugin may not read the Gateway's.
             local disclosed = state.hook == "access" and state.r.withheld
                 and credentials.may_disclose(state.r, key)
             return disclosed and headers.joined(key, state.r.withheld[key]) or nil
         end
         add_to_cache_key(state, key)
         if count > 1 then
-            return headers.joined(key, ngx.req.get_headers(0)[key])
+            return headers.joined(key, ngx.req.get_headers(NO_LIMIT)[key])
         end
         return value
     end)
 
     register_method("headers", REQUEST_HOOKS, function(state)
         local all, keys = {}, {}
-        for key, values in pairs((ngx.req.get_headers(0))) do
+        for key, values in pairs((ngx.req.get_headers(NO_LIMIT))) do
             all[key] = headers.joined(key, values)
             if state.r.cache then -- the route has a response cache
                 keys[#keys + 1] = key
@@ -181,7 +188,7 @@ local function add_request_getters(register_method)
     end)
 
     register_method("arg", REQUEST_HOOKS, function(_, name)
-        local value = ngx.req.get_uri_args(0)[name]
+        local value = ngx.req.get_uri_args(NO_LIMIT)[name]
         -- nginx returns a list for a repeated parameter, and true for a parameter without "=".
         value = type(value) == "table" and value[1] or value
         return value == true and "" or value
@@ -202,8 +209,8 @@ end
 local function add_request_setters(register_method, pdk)
     register_method("set_header", "access", function(state, name, value)
         headers.set(state.r, name, checked_value(name, value, FIXED_IN_REQUEST))
-        -- Some names are reserved for proxies. The router's fast path would drop such a header, so set needs_profile to leave that
-        -- path. The result of the test is cached with the validated name.
+        -- Some names are reserved for proxies. The router's fast path would drop such a header, so needs_profile sends the request
+        -- through the route's own nginx location (its profile) instead. checked_value has just put the name into the cache `names`.
         local header = names[name]
         if header.reserved == nil then
             header.reserved = pdk.reserved(header.key) or false
@@ -214,11 +221,12 @@ local function add_request_setters(register_method, pdk)
     end)
 
     register_method("set_path", "access", function(state, path)
-        must(type(path) == "string" and path:find("^/[^%c]*$")
-            and not (path .. "/"):find("/%.%.?[/;]"),
+        local is_well_formed = type(path) == "string" and path:find("^/[^%c]*$")
+        local has_dot_segment = is_well_formed and (path .. "/"):find("/%.%.?[/;]") -- "/." or "/..", followed by "/" or ";"
+        must(is_well_formed and not has_dot_segment,
             "the path must begin with /, and have neither control characters nor dot segments")
         state.r:set_path(path)
-        state.r.path_set_by_plugin = true -- the checks of the new path do not apply
+        state.r.path_set_by_plugin = true -- the access checks of the route that matches the new path do not apply
     end)
 
     register_method("set_query", "access", function(state, query)
@@ -318,6 +326,7 @@ local function add_shared(register_method, pdk)
         return shared_of(state, key):set(key, value, seconds)
     end)
 
+    -- A `set` is the name of a collection that maps IP networks, such as "192.0.2.0/24", to values.
     register_method("get_network", ALL_HOOKS, function(state, set, network)
         return shared_of(state, set):get_network(set, network)
     end)
@@ -345,6 +354,7 @@ local function add_services(register_method, pdk)
     register_method("each_item", "task", http.each_item)
     register_method("each_line", "task", http.each_line)
 
+    -- Add an amount to a counter, and return its new value. Without an amount, only read it. A new counter starts at 0.
     register_method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
         -- The prefix separates the counters of different plugins and policies. Long keys are hashed.
@@ -357,7 +367,8 @@ local function add_services(register_method, pdk)
         if amount == nil then
             return counters:get(key) or 0
         end
-        must(type(amount) == "number" and amount - amount == 0, "the amount is not a number") -- also rejects NaN and infinity
+        local is_finite = type(amount) == "number" and amount - amount == 0 -- for NaN and infinity, the difference is NaN
+        must(is_finite, "the amount is not a number")
         check_lifetime(seconds, "counter")
         local value, err = counters:incr(key, amount, 0, seconds)
         must(value, err)
@@ -409,7 +420,7 @@ function _M.metatable(pdk)
                 return methods[name]
             elseif not FIELDS[name] then
                 error(("there is no r.%s; see docs/reference/plugins.md"):format(tostring(name)), 2)
-            elseif not view[1].hook then -- nginx may have given its memory to another request
+            elseif not view[1].hook then -- the plugin has kept a view past its hook; nginx may have reused that request's memory
                 error(("r.%s cannot be used in another request"):format(name), 2)
             elseif view[1].hook == "task" and not TASK_FIELDS[name] then
                 error(("r.%s cannot be used in the hook task"):format(name), 2)
