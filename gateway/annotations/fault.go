@@ -36,7 +36,7 @@ func (k FaultKind) Reason() problem.Reason {
 		return problem.InvalidAnnotation
 	case NoEffect:
 		return problem.UnusedAnnotation
-	case Unknown:
+	case Unknown: // handled below
 	}
 	return problem.UnknownAnnotation
 }

@@ -12,6 +12,7 @@ import (
 
 // plainPath matches the leading segments of a path, up to the first segment that an EdgePolicy's `delegate` block would reject: one
 // with a special character, or with only dots. For example, it matches "/shop/" in "/shop/*/cart".
+// In the pattern, a segment is a slash, any number of dots, one allowed character that is not a dot, and then any allowed characters.
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
 // maxHostsPerPolicy is how many hosts one policy may have.
@@ -20,6 +21,9 @@ const maxHostsPerPolicy = 256
 // delegatePaths preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
 // includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
 // too, because the shared HTTP listener would otherwise let any team attach routes to them.
+//
+// For example, the root HTTPProxy of shop.test is in the namespace web, and includes an HTTPProxy of the namespace team at /cart. Its
+// entry is then {host: shop.test, paths: {/: [web], /cart: [team, web]}}.
 func (c *converter) delegatePaths(hosts []*host) {
 	entries := map[string][]framework.Map{} // the entries of the `delegate` block, by Gateway
 	add := func(h *host) {
@@ -40,7 +44,9 @@ func (c *converter) delegatePaths(hosts []*host) {
 	for _, h := range hosts {
 		// Then add the other HTTP hosts of the same Gateways. Skip wildcard hosts, because their entry would also restrict the Ingresses of
 		// all matching hostnames.
-		if entries[h.gateway] != nil && !strings.HasPrefix(h.name, "*") && !h.root.Get("spec.tcpproxy").Exists() {
+		gatewayHasDelegation := entries[h.gateway] != nil
+		isWildcard := strings.HasPrefix(h.name, "*")
+		if gatewayHasDelegation && !isWildcard && !h.root.Get("spec.tcpproxy").Exists() {
 			add(h)
 		}
 	}
@@ -67,8 +73,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	for _, m := range h.members {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
-		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself, which is
-		// the last one in the chain m.via.
+		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself.
+		// m.via lists the includes that lead from the root to this HTTPProxy.
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			m.via[len(m.via)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
@@ -96,16 +102,17 @@ func (h *host) delegatedPaths() map[string][]string {
 // namespacesSharingHost returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or
 // from wildcards.
 func (h *host) namespacesSharingHost() (namespaces []string) {
-	for _, r := range h.Routes() {
+	for _, r := range h.Routes() { // the routes of the whole migration, not only those of this host
 		covers := func(name string) bool {
 			if name == h.name {
+				// An included HTTPProxy does not count, because it gets only its own prefix.
 				isIncludedProxy := r.Source.Kind == kindProxy && !r.Source.Get("spec.virtualhost").Exists()
 				return !isIncludedProxy
 			}
 			suffix, isWildcard := strings.CutPrefix(name, "*")
 			return isWildcard && strings.HasSuffix(h.name, suffix)
 		}
-		if r.On == nil { // This is a copied Gateway API route, which keeps its own Gateway.
+		if r.On == nil { // A route without listeners is a copied Gateway API route, which keeps its own Gateway.
 			continue
 		}
 		// A route without hostnames matches every host.

@@ -79,10 +79,11 @@ type Input struct {
 	findings        []Finding
 	// firstManifests holds the first manifest of each object in the files, to detect duplicates.
 	firstManifests map[Ref]manifests.Raw
-	// restore turns the placeholders of variables back into the variables, such as ${DOMAIN}, for the report. It may be nil.
+	// While the files are read, a variable such as ${DOMAIN} may be replaced by a placeholder. This replacer puts the variables back
+	// into the report. It may be nil.
 	restore *strings.Replacer
 
-	controllers     []*controller
+	controllers     []*controller // the Deployments and DaemonSets that run ingress-nginx
 	services        map[snapshot.Key]*corev1.Service
 	networkPolicies *netpol.Policies
 	webhooks        []*admissionregistrationv1.ValidatingWebhookConfiguration
@@ -101,7 +102,8 @@ func NewInput() *Input {
 func (in *Input) AddFile(name string, content []byte, namespace string) {
 	files := &gitops.Files{Namespace: namespace}
 	files.Add(name, content)
-	in.AddReleases(in.AddFiles(files))
+	helmReleases := in.AddFiles(files)
+	in.AddReleases(helmReleases) // adds the objects that ingress-nginx's chart would create
 }
 
 // addRaw adds an object of a file, and reports whether it is new and of a kind that the migration reads.
@@ -218,6 +220,7 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 }
 
 // decode unmarshals content into a new T, gives it the namespace of ref, and passes it to store.
+// P is always *T. The second type parameter is only needed to call a method that has a pointer receiver.
 func decode[T any, P interface {
 	*T
 	SetNamespace(string)
@@ -235,7 +238,7 @@ func decode[T any, P interface {
 func (in *Input) snapshot() *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	for _, kind := range snapshot.Kinds() {
-		kind.Patch(s, in.objects[kind.Name])
+		kind.Patch(s, in.objects[kind.Name]) // inserts the objects into the snapshot's list of this kind
 	}
 	return s
 }

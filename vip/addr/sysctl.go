@@ -92,17 +92,20 @@ func (r sysctlRule) hasStricterValue() bool {
 	return err == nil && value != r.want && slices.Contains(r.acceptable, value)
 }
 
-// sysctlRules returns the required settings. The columns are path, globalPath, want, acceptable and why.
+// sysctlRules returns the required settings.
 func sysctlRules(iface string) []sysctlRule {
 	return []sysctlRule{
 		arpIgnoreRule(iface),
-		{confDir + iface + "/arp_announce", globalConfDir + "arp_announce", "2", []string{"2"}, "else a VIP becomes the sender of ARP requests"},
 		{
-			confDir + iface + "/promote_secondaries", globalConfDir + "promote_secondaries", "1", []string{"1"},
-			"else a VIP that goes takes other addresses of its network along",
+			path: confDir + iface + "/arp_announce", globalPath: globalConfDir + "arp_announce", want: "2", acceptable: []string{"2"},
+			why: "else a VIP becomes the sender of ARP requests",
 		},
-		{"net/ipv4/ip_nonlocal_bind", "", "1", []string{"1"}, "else the proxy cannot listen on a VIP of another host"},
-		{"net/ipv6/ip_nonlocal_bind", "", "1", []string{"1"}, "else the proxy cannot listen on a VIP of another host"},
+		{
+			path: confDir + iface + "/promote_secondaries", globalPath: globalConfDir + "promote_secondaries", want: "1", acceptable: []string{"1"},
+			why: "else a VIP that goes takes other addresses of its network along",
+		},
+		{path: "net/ipv4/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, why: "else the proxy cannot listen on a VIP of another host"},
+		{path: "net/ipv6/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, why: "else the proxy cannot listen on a VIP of another host"},
 	}
 }
 

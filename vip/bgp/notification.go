@@ -68,7 +68,8 @@ func prefixLimit(data []byte) string {
 // shutdownMessage formats the text that the router's administrator may give: one byte of length, and UTF-8 (RFC 9003).
 // The text is quoted, so that it cannot put control characters into a terminal or a log.
 func shutdownMessage(data []byte) string {
-	text, _, ok := cutLengthPrefixed(data, 1)
+	const lengthBytes = 1
+	text, _, ok := cutLengthPrefixed(data, lengthBytes)
 	if !ok || len(text) == 0 || !utf8.Valid(text) {
 		return ""
 	}

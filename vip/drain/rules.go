@@ -13,8 +13,12 @@ import (
 
 // The nftables rules in this file keep TCP connections alive while a virtual IP address (VIP) moves. For example, a VIP moves from host A
 // to B, and then to C. A client that is still connected to A now sends its packets to C. C forwards them to B, and B to A.
+//
+// The hosts form either a chain of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host
+// knows only its next host, the "target". A family holds the header offsets of IPv4 or IPv6. The comment of addRules shows the rules in
+// nft syntax, and each function after it builds one match or statement.
 
-// MaxHops limits how many hosts may forward a packet along the chain of a virtual IP address's (VIP's) previous owners, in search of
+// MaxHops limits how many hosts may forward a packet along the chain of a VIP's previous owners, in search of
 // the host that has the packet's TCP connection.
 const MaxHops = 4
 
@@ -25,8 +29,11 @@ const MaxHosts = 5
 // no host has processed yet. A value of 9 to 15 is a copy: one host has already processed the packet, and another host must process it
 // only if it has the connection.
 //
-// A client's packet arrives with a higher value, unless the client is about fifty hops away. Such a client may get no reset for an
-// unknown connection.
+// For example, in a ring of three hosts, the first host sets the hop limit to 4. The packet arrives at the second host with 3, at the
+// third with 2, and back at the first with 1. A copy starts with 12 instead, and arrives with 11 and then 10.
+//
+// A client's packet usually starts with 64, so it arrives with more than 15 unless the client is about fifty hops away. Such a client
+// may get no reset for an unknown connection.
 const (
 	// maxForwardedHops is the highest hop limit of a forwarded packet. At 1 the packet is back at the first host, which processes it.
 	maxForwardedHops = 7
@@ -183,20 +190,25 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	drop := drop()
 	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
 	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
+	const (
+		minHopsToForward = 2                                 // a packet with 1 has reached its last host
+		minHopsToCopy    = lastCopyHops - copyHopsOffset + 1 // 3: a forwarded packet that has another host ahead of it, besides the first
+	)
 	// "away" hands a packet to the next host, by sending a duplicate and dropping the original.
 	add(away, fam.lowerHopLimit())
-	add(away, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
+	add(away, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
 	// "copy" does the same but keeps the original. It is used for ICMP errors, which may concern a connection of any host.
 	add(duplicate, fam.lowerHopLimit())
-	add(duplicate, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
+	add(duplicate, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
 	// "remembered" handles packets whose local socket is in its handshake or in TIME_WAIT.
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(),
 		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, away.Name))
+	// A packet that comes straight from the client starts a copy on its way around the ring.
 	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn,
 		fam.copyWith(fam.regCopies()))
 	// A forwarded packet is copied only if there is another host to visit before it would return to the first host.
-	add(remembered, fam.hopLimitBetween(lastCopyHops-copyHopsOffset+1, maxForwardedHops), fam.lookupTarget(),
+	add(remembered, fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(),
 		copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
 	add(remembered, accept)
 	// "copied" handles a copy from another host. A copy that matches no connection is dropped, so that it causes no reset.
@@ -322,7 +334,7 @@ func firstSYN(op expr.CmpOp) []expr.Any {
 // isICMPError matches ICMP errors. Routers address them to the VIP even if they concern a packet that the old owner has sent.
 func (fam family) isICMPError() []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1},
+		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1}, // the ICMP type
 		compare(expr.CmpOpGte, fam.minICMPErrorType),
 		compare(expr.CmpOpLte, fam.maxICMPErrorType),
 	}
@@ -339,7 +351,7 @@ func connectedSocket() []expr.Any {
 }
 
 // anySocket matches if the lookup finds any socket. It reads the key "transparent", which is also defined during a handshake and in
-// TIME_WAIT, unlike the other keys.
+// TIME_WAIT, unlike the other keys. Its value is 0 or 1, so the comparison holds for every socket. Without a socket, the rule ends.
 func anySocket() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regValue}, compare(expr.CmpOpLte, 1)}
 }

@@ -13,17 +13,26 @@ import (
 	"headgate/vip/drain"
 )
 
-// directHooks returns the base chains for direct server return (DSR), which exist only while some port uses DSR. known is the fast
-// path for known flows, and runs after the reassembly of fragments. errors passes ICMP errors to the right node. copies cleans up the
-// duplicates of client packets that are sent to the nodes.
+// With direct server return (DSR, "direct" in names), this host passes a client's packets on to a Kubernetes node, and the node responds
+// straight to the client. nftables passes a packet on by sending a duplicate of it. Each DSR port has its own chains. This file writes
+// the base chains, which are attached to netfilter's hooks and lead to the ports' chains.
+//
+// A table collects the changes to the nftables table of one IP family. Its field unspecified, 0.0.0.0 or ::, tells which family that is.
+// A rule consists of parts, which are matches and statements. A part that loads a value leaves it in the register regFirst for the next
+// part. For example, compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp) is "meta l4proto != icmp".
+
+// directHooks returns the base chains, which exist only while some port uses DSR:
+//   - known is the fast path for known flows, and runs after the reassembly of fragments.
+//   - errors passes ICMP errors to the right node.
+//   - copies cleans up the duplicates of client packets that are sent to the nodes.
 func directHooks() (known, errors, copies *nftables.Chain) {
-	hook := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
+	baseChain := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
 	// known runs just before the chains that pass draining connections to other hosts. copies runs before all other output chains.
-	known = hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
-	errors = hook("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
-	copies = hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
+	known = baseChain("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
+	errors = baseChain("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
+	copies = baseChain("direct_copies", nftables.ChainHookOutput, math.MinInt16)
 	return known, errors, copies
 }
 
@@ -64,32 +73,35 @@ func (t *table) writeDirectHooks() {
 	t.writeErrorHook(t.resetChain(errors))
 
 	addRule := t.resetChain(copies)
-	// Let all packets pass except for the duplicates, which are labelled with one of two priorities. The kernel has set the DF flag in
-	// each duplicate, so clear it if the original did not have it (mayFragmentPriority). Finally clear the mark and the priority, which
-	// the rules used as variables.
+	// The ports' chains label each duplicate through its "meta priority", which has nothing to do with the priority of a chain. The label
+	// is mayFragmentPriority if the original lacked the "don't fragment" (DF) flag, and otherwise duplicatePriority.
+	// The first rule skips all packets without a label.
 	priority := meta(expr.MetaKeyPRIORITY, regFirst)
 	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...),
 		compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
 	if t.unspecified.Is4() {
 		const checksumOffset = 10
+		// The kernel sets DF in every duplicate. Undo that by writing two zero bytes over the flags and the fragment offset.
 		// The newest kernels skip this rule, because they do not allow writing the IP flags.
 		addRule(compare(priority, expr.CmpOpEq, nativeEndian(mayFragmentPriority)...), constant(0, 0), part{&expr.Payload{
 			OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
 			CsumType: expr.CsumTypeInet, CsumOffset: checksumOffset,
 		}})
 	}
+	// Finally clear the packet's mark and priority, which the ports' chains have used as variables.
 	addRule(setMeta(expr.MetaKeyMARK, constant(nativeEndian(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(0)...)))
 }
 
-// writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path. addRule appends a rule, which
-// consists of parts (nftables matches and statements).
+// writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path.
 func (t *table) writeKnownHook(addRule func(...part)) {
 	addRule(dispatch(t.loadServiceKey(destination), directMap))
 	// Drop the SYN-ACK with which a node responds to this host's probe. vip/pathprobe has already read it. Its source is the service
 	// address, so the host that has this address would drop it later anyway, but would log it if log_martians is on.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
-	addRule(synAck, inSet(t.loadServiceKey(source), kernelSet), notLoopback, isLocal(source, expr.CmpOpEq), drop())
+	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet)
+	fromOwnAddress := isLocal(source, expr.CmpOpEq)
+	addRule(synAck, fromForwardedService, notLoopback, fromOwnAddress, drop())
 }
 
 // loopbackIndex is the index of the interface lo in every network namespace.
@@ -100,7 +112,7 @@ const loopbackIndex = 1
 func (t *table) writeErrorHook(addRule func(...part)) {
 	lowest, highest := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
 	if t.unspecified.Is6() {
-		lowest, highest = 1, 2 // "packet too big" is a type of its own
+		lowest, highest = 1, 2 // "destination unreachable" and "packet too big"
 	}
 	icmpType := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Len: 1}}
 	// Skip everything but ICMP messages of these types.
@@ -114,6 +126,7 @@ func (t *table) writeErrorHook(addRule func(...part)) {
 		elements = append(elements, nftables.SetElement{
 			Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")},
 		})
+		// An ICMP error belongs to this port if it is addressed to the service, and quotes a packet that the port has sent.
 		for _, q := range t.quotedPackets(k) {
 			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches,
 				goTo(serviceObjectName(k, "error")))
@@ -138,6 +151,7 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 		fragmentBytes = 8 // the size of IPv6's fragment header
 		protocol4At   = 9 // the offset of the protocol number in the IPv4 header
 		protocol6At   = 6 // the same in the IPv6 header
+		portBytes     = 2
 	)
 	// load reads bytes of the quoted packet, which follows the ICMP header.
 	load := func(offset, length, register uint32) part {
@@ -147,9 +161,9 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	// and loads the destination address and port.
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
 		hasProtocol := compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k))
-		isFromServicePort := compare(load(portsAt, 2, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)
+		isFromServicePort := compare(load(portsAt, portBytes, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)
 		clientAddress := load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst)
-		clientPort := load(portsAt+2, 2, f.regAfterAddress())
+		clientPort := load(portsAt+portBytes, portBytes, f.regAfterAddress())
 		return quotedPacket{
 			matches:  slices.Concat(precondition, hasProtocol, isFromServicePort),
 			receiver: clientFields{clientAddress, clientPort},

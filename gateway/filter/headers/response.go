@@ -17,10 +17,14 @@ import (
 // ResponseKind registers the filter Response.
 func ResponseKind() filter.Kind {
 	return filter.Kind{
-		Zero: Response{}, Access: filter.Open, Module: "headers.response", Skippable: true,
+		Zero:        Response{},
+		Access:      filter.Open,        // it does not restrict access
+		Module:      "headers.response", // the Lua module that runs the filter
+		Skippable:   true,               // it may be skipped in the gateway's own calls to an authentication server
 		Annotations: responseAnnotations(), Ingress: responseFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
+		// "*" stands for all annotations of this filter.
 		Proofs: []filter.Proof{
 			{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."},
 		},
@@ -29,17 +33,17 @@ func ResponseKind() filter.Kind {
 
 // Response changes the headers of every response.
 type Response struct {
-	Edits
-	// Set holds names and literal values. An empty value removes the header.
+	Edits // the changes from Gateway API's ResponseHeaderModifier, in its field List
+	// Set holds the names and literal values from the annotation custom-headers. An empty value removes the header.
 	Set [][2]string `json:"set" show:"headers"`
 }
 
 // configMapHeaders is the unresolved filter of the annotation custom-headers. Resolve turns it into a Response with the entries
-// of a ConfigMap. It is a separate type so that Response itself is not a Resolver, and routes can share it without copying.
+// of a ConfigMap. It is a separate type so that Response itself has no Resolve method, and routes can share it without copying.
 type configMapHeaders struct {
 	Response
 	ConfigMap claim.Ref     `json:"-"`
-	Setting   claim.Setting `json:"-"`
+	Setting   claim.Setting `json:"-"` // the annotation's name and field path, for error messages
 }
 
 func (Response) Kind() string { return "response_headers" }

@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/failure"
 )
 
-// In each logPeriod, the number of log lines is limited per route and failure reason, and per class of reasons. One broken route
-// therefore cannot hide another, and a scanner's 404s cannot hide an outage.
+// In each logPeriod, the number of log lines is limited per route and failure reason, and per class of reasons (fault, refusal or
+// routine). One broken route therefore cannot hide another, and a scanner's 404s cannot hide an outage.
 const (
 	logPeriod              = 10 * time.Second
 	linesPerRouteAndReason = 3
@@ -38,7 +38,9 @@ func (l *failureLog) write(now time.Time, groups []failureGroup) {
 	for _, group := range groups {
 		// A group counts the failures of one route and reason, and holds a few of these requests as samples.
 		key := routeAndReason{group.Route, group.Reason}
-		lines := min(len(group.Samples), linesPerRouteAndReason-l.byRoute[key], linesPerClass-l.byClass[group.class])
+		remainingForRoute := linesPerRouteAndReason - l.byRoute[key]
+		remainingForClass := linesPerClass - l.byClass[group.class]
+		lines := min(len(group.Samples), remainingForRoute, remainingForClass)
 		l.leftOut += int(group.Count) - lines
 		route := ParseLabel(group.Route)
 		for _, sample := range group.Samples[:lines] {

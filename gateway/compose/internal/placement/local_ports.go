@@ -11,12 +11,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A Gateway listener may ask for a port that another program on this host uses, such as port 22. A build cannot see that, because it
+// does no I/O. So it lists the ports that it wants (ForwardedTCP and UDP), the daemon checks them, and the next build gets the conflicts
+// (refusedPorts and TakenUDP). A gatewayBuild is the state of one such build, and a VIP is a virtual IP address that moves between hosts.
+
 // checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records the
 // port, so that the daemon can check whether another program uses it.
 func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	servedByNginx := schemeOf(l.Protocol) != ""
-	// Check only the sockets of nginx, and the TCP ports that are forwarded on the hosts' addresses. No other program uses an address
-	// from a pool, and checkUDP handles UDP.
+	// Check only the sockets of nginx, and the TCP ports that are forwarded on the hosts' addresses. A pooled listener has an address
+	// from an address pool, which no other program uses. checkUDP handles UDP.
 	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.pooled
 	if !servedByNginx && !forwardsTCPOnHost {
 		return ""
@@ -99,11 +103,14 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 	var fullConflict, partialConflict string
 	onVIP := false
 	for _, a := range l.Addresses {
+		// An address overlaps a VIP if it is that VIP, or a wildcard such as 0.0.0.0.
 		onVIP = onVIP || slices.ContainsFunc(g.Options.VIPs, func(vip netip.Addr) bool { return Overlapping(a.Addr(), vip) })
-		if slices.Contains(g.Options.VIPs, a.Addr()) || a.Addr().IsLoopback() { // the stream process serves loopback, and reports on it
+		// Loopback addresses are served by headgate's TCP and UDP proxy (the stream process), which reports their conflicts itself.
+		if slices.Contains(g.Options.VIPs, a.Addr()) || a.Addr().IsLoopback() {
 			continue
 		}
 		g.UDP = append(g.UDP, a)
+		// Keep the first conflict of each kind. For a free port, Why is "".
 		if taken := g.TakenUDP[a]; taken.InPart {
 			partialConflict = cmp.Or(partialConflict, taken.Why)
 		} else {

@@ -13,9 +13,10 @@ local function claim_mismatch(rule, client_claims)
         return "the client is not authenticated"
     end
     for _, condition in ipairs(rule.claims) do
-        -- The matcher registers the claims that it reads in its second argument, normally the route. The route already lists these
-        -- claims, so pass a throwaway table.
-        if not claims.matcher({ condition }, {})(client_claims) then
+        -- Build a test for this condition alone. claims.matcher() also records the claim's name in its second argument, which is
+        -- normally the route. The route already has that name, so pass a throwaway table.
+        local meets_condition = claims.matcher({ condition }, {})
+        if not meets_condition(client_claims) then
             local name = condition[1]
             if claims.find(client_claims, name) == nil then
                 return "the claim " .. name .. " is missing"
