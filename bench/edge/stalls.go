@@ -28,12 +28,14 @@ func (s *Stalls) Watch(ctx context.Context, g *Gateway, work func() error) error
 		watchers.Go(func() {
 			for length := firstWindow; watchCtx.Err() == nil; {
 				var seen Stalls
-				if g.QueryProxy(ctx, fmt.Sprintf("/v1/stalls?ms=%d", length.Milliseconds()), &seen) != nil {
+				// Use ctx instead of watchCtx, so that the last window still completes after work has ended.
+				if err := g.QueryProxy(ctx, fmt.Sprintf("/v1/stalls?ms=%d", length.Milliseconds()), &seen); err != nil {
 					_ = stage.Wait(watchCtx, retryDelay) // The loop condition handles cancellation.
 					continue
 				}
 				mu.Lock()
-				*s = Stalls{max(s.CPUMs, seen.CPUMs), s.Turns + seen.Turns}
+				s.CPUMs = max(s.CPUMs, seen.CPUMs)
+				s.Turns += seen.Turns
 				mu.Unlock()
 				length = window
 			}

@@ -68,6 +68,7 @@ func (m *Manager) drainOperation() api.Operation {
 		"What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call.", m.drain)
 }
 
+// drain collects the remaining traffic to a cluster from all hosts. It only reports, and moves no traffic.
 func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 	if !isListed(m.state.Load().clusters, in.Name) {
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
@@ -108,7 +109,8 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 	// the cluster "", and their upstreams have no Clusters.
 	homeOnly := map[string]bool{}
 	for b := range r.Backends.All() {
-		if c.Home && b.Cluster == "" && len(b.Endpoints) > 0 && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
+		hasEndpointsInHome := b.Cluster == "" && len(b.Endpoints) > 0
+		if c.Home && hasEndpointsInHome && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
 			homeOnly[b.Service.String()] = true
 		}
 	}
@@ -123,6 +125,7 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 // Service over. The Service may have no traffic now, but would fail without the cluster.
 func whyStillNeeded(applied *component.Sync, c *snapshot.Cluster) string {
 	others := slices.DeleteFunc(slices.Clone(applied.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
+	// List the Services that could no longer be served if only the other clusters remained.
 	if lost := newCoverage(applied).servicesLostWith(others); len(lost) > 0 {
 		return fmt.Sprintf("cluster %s is the only one that can serve %s: deploy them in another cluster first", c.Name, firstFew(lost))
 	}
@@ -142,7 +145,7 @@ func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDra
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	results, err := group.CallAll(ctx, m.channel, group.NewCall[HostDrain](m.host.Channel(drainTopic), cluster))
-	if err != nil {
+	if err != nil { // No host could be asked. Report that under the placeholder name "(group)".
 		results = []group.Result[HostDrain]{{Host: wholeGroup, Err: err}}
 	}
 	for _, result := range results {
@@ -162,7 +165,7 @@ func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 	}
 	status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(m.host.Config))
 	if err != nil {
-		return map[string]HostDrain{"(group)": {Name: "(group)", Error: err.Error()}}
+		return map[string]HostDrain{wholeGroup: {Name: wholeGroup, Error: err.Error()}}
 	}
 	for _, member := range status.Members {
 		if name := string(member.Host); !member.Alive && name != m.host.Name {

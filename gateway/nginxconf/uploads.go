@@ -27,12 +27,13 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 		return nil
 	}
 	var copies []uploadCopy
-	if !p.Streams() {
+	if !p.Streams() { // the profile normally buffers request bodies
 		if c.settings.BodySpaceBytes == 0 { // without a disk budget, bodies are always buffered
 			return nil
 		}
 		copies = append(copies, streamedCopy)
 	}
+	// BodyClass is the profile's size limit for request bodies.
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
 	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters), headgate has set the size itself.
 	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
@@ -43,7 +44,8 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	return copies
 }
 
-// asCopy returns the settings of a copy. Do not call Name on the result, because it would hash the changed settings.
+// asCopy returns the settings of a copy. A profile's Name is a hash of its settings, so do not call Name on the result.
+// The copy's location is named after the original, whose name is kept in copyOf.
 func (p profile) asCopy(kind uploadCopy) profile {
 	p.copyOf = p.Name()
 	p.uploadCopy = kind

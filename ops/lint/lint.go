@@ -93,11 +93,14 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	objects := parseFiles(files, options.Namespace, now)
 	// Load the installed plugins, but ignore errors in the plugin folder.
 	objects.Plugins = pluginfolder.Read(ctx, options.Config.PluginDir, options.Config.StateDir, &snapshot.Snapshot{}).Plugins
-	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it.
+	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. There are no last good values to fall back on (Kept),
+	// and no function that verifies the settings with nginx (nil).
 	effective := configmap.Apply(options.Config, objects, configmap.Kept{}, nil)
 	cfg := effective.Config
-	cfg.WatchIngressWithoutClass = true    // the default class of the cluster is not known
-	invalidValues := checkSchemas(objects) // must run before addAssumedObjects rewrites the references to missing parents
+	cfg.WatchIngressWithoutClass = true // the default class of the cluster is not known
+	// Find the values that the API server would refuse. This must run before addAssumedObjects rewrites references to missing parents.
+	invalidValues := checkSchemas(objects)
+	// Add placeholders for the objects that a chart expects in the cluster: the IngressClass, the GatewayClass and parent Gateways.
 	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
 	settings := admission.Config{Options: assemble.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
 	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
@@ -114,6 +117,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	report := Report{Findings: []Finding{}, Notes: []string{}}
 	report.countObjects(objects, built)
 	report.Notes = append(report.Notes, verdict.Unchecked...)
+	// Some errors may exist only because lint cannot see the cluster. Drop them, or turn them into warnings.
 	problems := assumed.adjustProblems(verdict.Problems)
 	problems = addSchemaProblems(problems, invalidValues, built)
 	report.addFindings(files, problems)
@@ -154,7 +158,7 @@ func parseFiles(files []File, namespace string, now time.Time) *snapshot.Snapsho
 		}
 	}
 	for _, kind := range snapshot.Kinds() {
-		kind.Patch(s, byKind[kind.Name])
+		kind.Patch(s, byKind[kind.Name]) // adds the objects to s
 	}
 	return s
 }
@@ -198,8 +202,9 @@ func (r *Report) addFindings(files []File, problems []problem.Problem) {
 		if _, indexed := lines[file.Name]; !indexed {
 			lines[file.Name] = manifests.LinesOf(file.Name, file.Content)
 		}
+		fieldLine := lines[file.Name].Of(objectLine, p.Field)
 		f := Finding{
-			File: file.Name, Line: lines[file.Name].Of(objectLine, p.Field), Template: templateAt(file.Content, objectLine), Severity: Error,
+			File: file.Name, Line: fieldLine, Template: templateAt(file.Content, objectLine), Severity: Error,
 			Field: p.Field, Reason: string(p.Reason), Message: p.Message, Missing: p.Missing,
 		}
 		if p.Object.Name != "" {

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxTunnelHosts limits the size of the ring. The remaining hosts are counted in a packet's hop limit, in a range of 32 values.
+// MaxTunnelHosts limits the size of the ring of hosts that is described below. A packet's hop limit (TTL) counts the hosts that it
+// has yet to visit, and only 32 values are available for that count.
 const MaxTunnelHosts = 31
 
 // Routers may send a connection's packet to a gateway host that does not have the connection. That host then starts a "search": it
@@ -22,9 +23,9 @@ const MaxTunnelHosts = 31
 const (
 	// searchHops+n marks a search with n hosts still to visit, including the host that started it.
 	searchHops = 64
-	// copiedHops+n marks a copy of a searched packet that one host has already processed. Another host must process it only if it has the
-	// connection. That may be the host that started the search, because it cannot distinguish its own handshakes from sockets in
-	// TIME_WAIT.
+	// copiedHops+n marks a copy of a searched packet. nftables cannot tell a socket in its handshake from one in TIME_WAIT, so a host
+	// with such a socket accepts the packet, and also passes a copy on. Each later host accepts the copy only if it has the connection.
+	// That includes the host that started the search, whose own socket may be the one in its handshake.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
@@ -73,6 +74,9 @@ type ringRules struct {
 	conn    *nftables.Conn
 }
 
+// addRuleFunc appends one rule to a chain. The parts run from left to right, and a match that fails ends the rule. For example,
+// add(fromTunnel(), drop()) drops the packets from the tunnel. To move a packet to another host, a rule sends a duplicate and drops
+// the original. setMark(0) clears the packet's classification.
 type addRuleFunc = func(parts ...[]expr.Any)
 
 // addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it.
@@ -166,6 +170,8 @@ func (r ringRules) writeSending() {
 
 // writeArriving adds the chains that run before connection tracking.
 func (r ringRules) writeArriving() {
+	opensConnection := firstSYN(expr.CmpOpEq) // matches the SYN that opens a TCP connection
+
 	// "learn" handles a notice: it records which host has the flow.
 	add := r.addRegularChain("learn")
 	add(protocol(r.icmp), drop()) // an ICMP error has no ports, and so no flow to record
@@ -192,7 +198,7 @@ func (r ringRules) writeArriving() {
 	// that this host has.
 	add = r.addRegularChain("tunneled")
 	add(r.hopLimitBetween(noticeHops, noticeHops), goTo("learn"))
-	add(protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), drop())
+	add(protocol(unix.IPPROTO_TCP), opensConnection, drop())
 	toLocalVIP := slices.Concat(r.loadDestination(), inSet(routedSet), toLocal())
 	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo("unclaimed"))
 	add(toLocalVIP, goTo("sort"))
@@ -208,7 +214,7 @@ func (r ringRules) writeArriving() {
 	add = r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
 	add(fromTunnel(), goTo("tunneled"))
 	add(r.loadDestination(), notInSet(routedSet), accept())
-	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), goTo("opening"))
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), opensConnection, goTo("opening"))
 	add(notFromLoopback(), goTo("sort"))
 }
 
@@ -284,7 +290,8 @@ func (r ringRules) writeKnown() {
 	add(rehashIsRecent(), r.loadFlow(), notInSet(openedName), withinAmbiguousRate(), goTo("search"))
 	add(accept())
 
-	// "sockets" classifies a packet by the local socket that it matches.
+	// "sockets" classifies a packet by the local socket that it matches. A packet that matches only a listening socket returns to
+	// "late", which treats it as unknown.
 	add = r.addRegularChain("sockets")
 	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo("known"))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
@@ -323,7 +330,7 @@ func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()}
 
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
-	words := r.destination.length / wordBytes
+	words := r.destination.length / wordBytes // registers have 4 bytes, so an IPv4 address takes one, and an IPv6 address four
 	return []expr.Any{
 		&expr.Payload{
 			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
@@ -381,6 +388,7 @@ func sentBy(id hostID) []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue},
 		compare(expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
+		// In the Ethernet header, the source MAC address follows the destination MAC address.
 		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseLLHeader, Offset: hardwareBytes, Len: hardwareBytes},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: id.macAddress()},
 	}
@@ -395,7 +403,7 @@ func toLocal() []expr.Any {
 }
 
 // markIs matches if the two classification bits of the packet mark equal bits. setMark sets these two bits. Unclassified has both bits
-// set, so it also serves as their mask.
+// set, so it also serves as their mask. maskedMark(mask, xor) loads (packet mark & mask) ^ xor into regValue.
 func markIs(bits uint32) []expr.Any {
 	return append(maskedMark(Unclassified, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
 }

@@ -167,6 +167,7 @@ func (s *inheritedSockets) close() {
 // to start a worker, the orphans keep serving. Only the previously known orphans are stopped, so the new workers also keep serving if
 // the new master dies at this moment. logs has nginx's messages since the new master was started.
 func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
+	// Poll until the callback returns true: when the new master has a worker, has exited, or has logged a fatal error.
 	var failed error
 	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool {
 		switch {
@@ -185,8 +186,8 @@ func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster pr
 	orphans := inherited.workers
 	// If the old master is still alive, kill it first, because it would restart the workers.
 	if old := inherited.master; old.pid != 0 {
-		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since
-		if err := old.kill(ctx, maxRestartDelay); err != nil {
+		orphans = append(orphans, children(old.pid)...)        // the old master may have started another worker since
+		if err := old.kill(ctx, maxRestartDelay); err != nil { // sends SIGKILL, and waits at most this long for the exit
 			return err
 		}
 	}

@@ -15,8 +15,11 @@ import (
 // ("foreign") access-control objects. The administrator confirms each replacement with a fingerprint of the foreign objects. If they
 // change later, the fingerprint no longer matches, and the affected routes fail closed.
 //
-// This file verifies the fingerprints, and attaches such policies to Services. For Ingresses, routes and Gateways, the packages that
-// translate those objects attach them.
+// This file verifies the fingerprints, and attaches such policies to Services. Policies for Ingresses, routes and Gateways are attached
+// by the packages that translate those objects.
+//
+// Stage is the step of a configuration build that attaches policies. st.Options.Mappings has the replacements from headgate.yaml.
+// An object that is added to one of the Dirty sets in st.Inputs is evaluated again. An attacher does the work for one object.
 
 // updateForeignObjects reads the foreign objects of a snapshot. In the rare case that a fingerprint starts or stops matching, it marks
 // all objects for re-evaluation.
@@ -57,6 +60,7 @@ func (st *Stage) followEdits(s *snapshot.Snapshot) {
 		st.reevaluateAllObjects()
 	}
 	st.edits = edits
+	// Problems are stored under a step and a name within that step. This step has only one list, which the call replaces.
 	st.AllProblems.Set("old gateway", "", edits.Problems)
 }
 
@@ -76,7 +80,7 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	why, known := st.policies.mismatches[ref.Replaces]
 	if !known {
 		why = st.Inputs.Foreign.Verify(ref.Replaces)
-		collection.Store(&st.policies.mismatches, ref.Replaces, why)
+		collection.Store(&st.policies.mismatches, ref.Replaces, why) // sets the key, and creates the map if it is nil
 	}
 	return why
 }
@@ -114,7 +118,8 @@ func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot
 	return byService
 }
 
-// withBackendPolicies adds the policies of a path's Service to its filters. They come last, because they are nearest to the backend.
+// withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, because they are
+// nearest to the backend. a.backendPolicies is the result of policiesOfBackends.
 func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
 	refs := a.backendPolicies[a.version.ServiceOf(p.Backend)]
 	if refs == nil {

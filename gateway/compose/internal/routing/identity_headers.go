@@ -27,6 +27,10 @@ import (
 //
 // For example, shop/app is served with `forward: {X-User: sub}`, so it trusts X-User. A route in namespace blog that leads to
 // app.shop.svc has no such policy. Without this file it would pass on an X-User that a client, or the route's author, has made up.
+//
+// To "withhold" a header means to remove it from the route's requests. Below, r is the proxy route that is being built, and c is the
+// path of an Ingress or Gateway API route from which it comes. b.SeenServices records what r depends on, so that r is rebuilt after
+// a change. Besides Services, it takes special keys for DNS names, ReferenceGrants and a Service's trusted headers.
 
 // maxWithheldHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
 const maxWithheldHeaders = 64
@@ -45,7 +49,7 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 			for _, entry := range f.List {
 				for _, header := range entry.Headers {
 					headerName, claimName := header[0], header[1]
-					if claimName != forward.NoClaim {
+					if claimName != forward.NoClaim { // a header without a claim is only removed
 						add(entry.Policy, headerName)
 					}
 				}
@@ -78,7 +82,8 @@ func (b *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 		return forgeableHeaders{}
 	}
 	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target)) // Rebuild when the trusted headers change.
-	// trustedBySource counts the objects that send the target each pair of header and source. isTrusted has only the header names.
+	// The keys of trustedBySource are pairs such as {"x-user", "shop/login"}. Each value is the number of objects that send the target
+	// that header from that source. isTrusted has only the header names.
 	trustedBySource := b.Inputs.TrustedHeaders[target]
 	isTrusted := map[string]bool{}
 	for _, name := range b.trustedNames(target) {
@@ -116,14 +121,16 @@ func normalizeHeaderName(name string) string {
 	return strings.ReplaceAll(strings.ToLower(name), "_", "-")
 }
 
-// headerRulesOf lists the request headers that the author of a route sets. Only the rules of snippets come with their values.
+// headerRulesOf lists the request headers that the author of a route sets. The result has the value only for a header from an nginx
+// snippet annotation, and just the name for one from a RequestHeaderModifier.
 func headerRulesOf(r *model.Route) []model.HeaderRule {
 	program, _ := model.FilterOf[snippet.Filter](r.Filters)
 	rules := slices.Clone(program.RequestHeaders)
 	modifier, _ := model.FilterOf[headers.Request](r.Filters)
-	for _, edit := range modifier.List { // Each edit is {operation, name, value}.
-		if edit[0] != headers.Remove {
-			rules = append(rules, model.HeaderRule{Name: edit[1]})
+	for _, edit := range modifier.List {
+		operation, name := edit[0], edit[1]
+		if operation != headers.Remove {
+			rules = append(rules, model.HeaderRule{Name: name})
 		}
 	}
 	return rules
@@ -227,6 +234,8 @@ func (b *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHe
 	return ""
 }
 
+// warnOfForgeries warns the route's author about the identity headers that the route sets, and names the ReferenceGrant that would
+// allow them.
 func (b *Builder) warnOfForgeries(c *ClaimedPath, forgeable forgeableHeaders, consequence string) {
 	advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
 	b.Problems = append(b.Problems, c.Version.Warning(c.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
@@ -247,7 +256,6 @@ func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungran
 		if alias == nil || alias.Type != snapshot.ServiceExternalName {
 			break
 		}
-		// SeenServices records what the route depends on. It also takes special keys for DNS names and ReferenceGrants.
 		b.SeenServices = append(b.SeenServices, core.KeyOfName(alias.ExternalHost()))
 		next, isService := b.upstreams.ServiceMeantBy(alias.ExternalHost())
 		if !isService {

@@ -1,5 +1,5 @@
-// Package basic implements the EdgePolicy authentication method "basic". Package basicauth does the work, as it does for the
-// annotations. It does no I/O.
+// Package basic implements the EdgePolicy authentication method "basic". It is a thin layer over package basicauth,
+// which also implements the Ingress annotations for basic authentication. It does no I/O.
 package basic
 
 import (
@@ -18,13 +18,14 @@ type Spec struct {
 
 // Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
+	// Password has the realm, the reference to the Secret, and the name under which the proxy gets the user list (Users).
 	basicauth.Password
-	// Issuer is the Secret as "namespace/name".
+	// Issuer is the Secret as "namespace/name". It becomes the claim "iss" in the identity of an authenticated user.
 	Issuer          string `json:"issuer" show:"plain"`
 	ForwardPassword bool   `json:"forwardPassword,omitzero"`
 }
 
-// Read validates the spec, reports its problems to b, and returns the unresolved settings.
+// Read validates the spec, reports its problems to b, and returns the settings. They have no users until Resolve is called.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	realm, err := basicauth.ParseRealm(spec.Realm)
 	if err != nil {
@@ -38,6 +39,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 
 // Resolve reads the users from the Secret. It detects whether the Secret holds one htpasswd file (Key), or one entry per user (Map).
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	// If the Secret is missing, the error names the policy's field (c.Setting), and says what the Secret should contain.
 	secret, err := env.Secret(c.Secret, c.Setting, "the users")
 	if err != nil {
 		return nil, err
@@ -53,11 +55,12 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
-// The value of "users" is never shown. It only has to change whenever the users do.
 func (c Conf) Describe() filter.Settings {
+	// This text is never shown. It only has to change whenever the users do. HashPrefix marks it as a stand-in for secret data.
+	usersFingerprint := filter.HashPrefix + filter.OnOff(c.Digest) + c.Namespace + c.Users
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").
 		Add("realm", c.Realm, "Restricted").
 		Add("forwardPassword", filter.OnOff(c.ForwardPassword), "off").
-		Secret("users", filter.HashPrefix+filter.OnOff(c.Digest)+c.Namespace+c.Users)
+		Secret("users", usersFingerprint)
 }
