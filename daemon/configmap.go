@@ -26,12 +26,13 @@ import (
 // configMapState describes how the ingress-nginx ConfigMap contributes to the active configuration.
 // For compatibility, headgate can read settings from that ConfigMap in addition to headgate.yaml.
 type configMapState struct {
+	// Result has the merged configuration (Config), the mistakes in the ConfigMap (Problems), and its last good values (Kept).
 	configmap.Result
 	// file is the configuration from headgate.yaml alone.
 	file config.Config
 	// inputs holds the ConfigMaps that were read. It is nil if the values were restored from disk.
-	// wanted lists the ConfigMaps to watch, whether or not they exist.
 	inputs *snapshot.Snapshot
+	// wanted lists the ConfigMaps to watch, whether or not they exist.
 	wanted []snapshot.Key
 	// lost is set while the ConfigMap's values are unknown, because the copy on disk is damaged.
 	lost bool
@@ -49,7 +50,8 @@ func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
 	return &out
 }
 
-// restore combines headgate.yaml with the last known values of the ConfigMap.
+// restore combines headgate.yaml with the last known values of the ConfigMap. includeFiles holds the administrator's custom nginx
+// directives. An activeConfig is a configuration together with the build options and the nginx layout that translate derives from it.
 func (ct *configTranslator) restore(file config.Config, lastKnown configmap.Kept, includeFiles includedFiles) *activeConfig {
 	restored := configmap.Restore(file, lastKnown)
 	active := ct.translate(restored.Config, includeFiles)
@@ -70,6 +72,7 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 
 // followConfigMap returns the hook that the reconcile loop calls before each build, or nil if no ConfigMap is configured.
 // The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
+// It returns the snapshot to build from. A hook belongs to one configuration: after a change, sy.configure installs a new hook in c.
 func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
@@ -80,7 +83,7 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		// Nothing has changed, neither the ConfigMaps nor the errors from reading them.
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
 			sy.env.active.Store(active) // The loop may have reverted to this configuration after a failed reload.
-			// Kept holds the last good values. Complete substitutes them for unreadable ConfigMaps of TCP or UDP ports.
+			// If a ConfigMap of TCP or UDP services is unreadable, Complete puts its last good version into the snapshot.
 			return last.Kept.Complete(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, active, inputs)

@@ -72,8 +72,9 @@ func (a Attributes) merge(other Attributes) Attributes {
 // Routes returns the routes that a host announces to a peer while it serves the given addresses.
 // An aggregate, such as a /28, is announced as long as the host serves any address in it.
 //
-// If the owner of an address announces it in addition to answering ARP (mode ARPOwner), the addresses of an aggregate may belong to
-// different hosts, and only the owner accepts the packets. So each owner also announces a host route (/32 or /128).
+// In the mode ARPOwner, each address has one owner, which answers ARP for it and is the only host that accepts its packets.
+// Suppose that host A owns 192.0.2.1, host B owns 192.0.2.2, and both announce 192.0.2.0/28. The router could then send A's packets
+// to B. So each owner also announces a host route (/32 or /128).
 // The community no-export keeps that route inside the router's AS.
 func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix]Attributes {
 	routes := make(map[netip.Prefix]Attributes, len(addresses))

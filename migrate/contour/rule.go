@@ -16,6 +16,9 @@ import (
 
 // convertRoute converts one route of an HTTPProxy into a Gateway API rule. Reading a framework.Field marks it as converted.
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
+//
+// h is a root HTTPProxy with all HTTPProxies that it includes, and proxy is the one that has the route r. r.path is the route's full
+// path, and r.kind says how it matches. r.originalPrefix is set if the conversion has turned a prefix match into an exact match.
 func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
@@ -58,10 +61,10 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 		h.applyProxySettings(rule, field)
 	}
 	// Apply Contour's global header policies first, so that the route's own policies override them.
-	variables := variablesOf(r.namespace, rule.BackendRefs)
+	variables := variablesOf(r.namespace, rule.BackendRefs) // expands Contour's variables, such as the namespace, in header values
 	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
-	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders)
+	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders) // From lists the input fields that the rule was made from
 	// The backend trusts this header, so remove the client's value.
 	if h.virtualHost.Get("tls.clientValidation.forwardClientCertificate").Exists() {
 		framework.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
@@ -71,8 +74,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 // newPath returns a path modifier that replaces the route's original prefix.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
-		// An exact match cannot replace a prefix, so compute the whole new path. r.originalPrefix is set if the route was a prefix match in
-		// Contour.
+		// An exact match cannot replace a prefix, so compute the whole new path.
 		replaced := cmp.Or(r.originalPrefix, r.path)
 		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, replaced))
 	}
@@ -118,6 +120,7 @@ func (r *route) redirectFilter(field framework.Field) gatewayv1.HTTPRouteFilter 
 	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
 }
 
+// applyProxySettings converts the timeouts and retries of a route. h.Policy creates an EdgePolicy from a source field, a name and a spec.
 func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 	h.noteAffinityCookie(field)
 	setRequestTimeout(rule, field.Get("timeoutPolicy.response"))
@@ -133,7 +136,7 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 		on := policy.Get("retryOn")
 		conditions := on.Texts()
 		if conditions == nil {
-			conditions = []string{"5xx"}
+			conditions = []string{"5xx"} // Contour's default
 		}
 		var statuses []int
 		for _, status := range policy.Get("retriableStatusCodes").Items() {
@@ -205,7 +208,7 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 	if d, set := parseTimeout(perTry); set && d > 0 {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		if whole := rule.Timeouts.Request; whole != nil {
-			limit, _ := time.ParseDuration(string(*whole)) // framework.Duration wrote it
+			limit, _ := time.ParseDuration(string(*whole)) // cannot fail, because setRequestTimeout has written the value
 			if limit != 0 {                                // 0 means no timeout
 				d = min(d, limit)
 			}

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	group, annotationPrefix = "configuration.konghq.com", "konghq.com/"
-	defaultClass            = "kong"
+	group            = "configuration.konghq.com"
+	annotationPrefix = "konghq.com/"
+	defaultClass     = "kong"
 
 	controllerImage = "kong/kubernetes-ingress-controller"
 
@@ -66,11 +67,14 @@ type converter struct {
 	classes []string
 	// sourceRanges holds the policy for loadBalancerSourceRanges, if there is one.
 	sourceRanges []*framework.Policy
-	// Kong may get client IPs from a proxy in front of it. trustsProxy means that this setting was converted. seesOnlyProxy means that it
-	// was not, so headgate would see the proxy's IP.
-	trustsProxy, seesOnlyProxy bool
+	// trustsProxy is set if Kong gets client IPs from a proxy in front of it, and that setting was converted.
+	trustsProxy bool
+	// seesOnlyProxy is set if that setting could not be converted, so that headgate would see the proxy's IP instead of the client's.
+	seesOnlyProxy bool
 }
 
+// convert runs the whole conversion. The framework reports each input field that is not marked as converted, which Use and AcceptText
+// do. An "installation" is one Kong controller with its ingress classes.
 func convert(conversion *framework.Conversion) {
 	c := &converter{
 		Conversion: conversion, attached: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
@@ -85,8 +89,8 @@ func convert(conversion *framework.Conversion) {
 	for _, o := range c.Ingresses() {
 		ingresses.Convert(c.Conversion, o, matchIngress)
 	}
-	c.readControllers()
-	c.readInstallations()
+	c.readControllers()   // finds the class and the namespaces of each controller
+	c.readInstallations() // finds the restrictions that apply to all routes
 	c.findClasses()
 	// Create all rules before converting any, because a consumer's plugin depends on which routes reference it.
 	routes := c.Routes()
@@ -99,10 +103,10 @@ func convert(conversion *framework.Conversion) {
 		r.convert()
 	}
 	// Then handle the effects that routes have on each other.
-	keepPrecedence(rules)
-	shareTLS(routes)
+	keepPrecedence(rules) // closes a rule that would get requests which Kong sends to a rule with other access checks
+	shareTLS(routes)      // serves an Ingress over HTTPS if another Ingress does so for the same host
 	for _, r := range routes {
-		c.requireHTTPS(r)
+		c.requireHTTPS(r) // takes an HTTPS-only route off its HTTP listeners
 	}
 	c.Assign(c.classOf) // links each route to the installation of its class
 	c.addGatewayWideChecks(rules)
@@ -133,12 +137,14 @@ func (c *converter) classOf(r *framework.Route) string {
 	if own := framework.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
 		return own
 	}
-	return cmp.Or(cmp.Or(c.classes...), defaultClass) // the only known class, or the default
+	onlyClass := cmp.Or(c.classes...) // "" if no class is known
+	return cmp.Or(onlyClass, defaultClass)
 }
 
 // prepareRoute converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.
 func (c *converter) prepareRoute(r *framework.Route) {
-	class, label := c.classOf(r), ""
+	class := c.classOf(r)
+	label := "" // identifies one of the generated Gateways; "" is the main Gateway
 	if len(c.classes) > 1 && class != defaultClass {
 		label = cmp.Or(class, "default")
 	}
@@ -146,7 +152,7 @@ func (c *converter) prepareRoute(r *framework.Route) {
 		r.On[i].Gateway = c.SeparateGateway(r.Source, class, label)
 	}
 	if r.Source.Kind == "HTTPRoute" {
-		widenPatterns(r)
+		widenPatterns(r) // headgate anchors a regex at both ends, and Kong does not
 	}
 	if r.IsHTTP() {
 		addAliases(r)
@@ -172,7 +178,7 @@ func noteIgnored(o *framework.Object, names string) {
 func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 // conversionTable returns the rows of the manual's table of conversions. "Listed" means that the migration report mentions a setting
-// instead of converting it.
+// instead of converting it. A setting "closes" if it makes its routes fail closed.
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{

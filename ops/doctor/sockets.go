@@ -13,8 +13,8 @@ import (
 	"headgate/internal/process"
 )
 
-// This file reads /proc to find out which process uses a port.
-//
+// This file reads /proc to find out which process uses a port. r.path puts a path below the root folder of the checked host.
+
 // socket is an entry of a table such as /proc/net/tcp.
 type socket struct {
 	address netip.AddrPort
@@ -162,7 +162,8 @@ func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(command
 }
 
 // addressesConflict reports whether an existing socket on have prevents binding to want. An IPv6 wildcard is assumed to cover IPv4
-// too, because /proc does not show IPV6_V6ONLY. nginx sets that option, but headgate's own sockets are never reported as conflicts.
+// too, because /proc does not show IPV6_V6ONLY. That assumption is wrong for nginx, which sets the option. It does no harm there,
+// because headgate's own sockets are never reported as conflicts.
 func addressesConflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false

@@ -67,7 +67,8 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 		switch f := decodeFlow(m); {
 		case m.Type == msgDelete:
 			handle(Destroyed, f)
-		case m.Port != 0: // the sender's netlink port: ignore changes that a program has made, rather than a packet
+		case m.Port != 0:
+			// Ignore changes that a program has made. Port is the sender's netlink port ID, which is 0 if a packet has caused the event.
 		case f.State == finWait:
 			handle(HalfClosed, f)
 		case f.Open():
@@ -80,39 +81,60 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 
 // eventFilter returns a classic BPF program that discards irrelevant events in the kernel: events of unmarked connections such as
 // nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
+//
+// K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf if it is false. So instruction 3 reaches
+// drop by skipping drop - 4 instructions.
 func eventFilter() []unix.SockFilter {
 	const (
-		setA, loadWordAtX, loadByteAtX = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND,
-			unix.BPF_LD | unix.BPF_B | unix.BPF_IND
-		setX, callExtension   = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-		jumpIfEqual, copyAToX = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
+		setA          = unix.BPF_LD | unix.BPF_IMM
+		setX          = unix.BPF_LDX | unix.BPF_IMM
+		copyAToX      = unix.BPF_MISC | unix.BPF_TAX
+		loadWordAtX   = unix.BPF_LD | unix.BPF_W | unix.BPF_IND // A = the 32 bits at offset X + K
+		loadByteAtX   = unix.BPF_LD | unix.BPF_B | unix.BPF_IND // A = the byte at offset X + K
+		loadHalfWord  = unix.BPF_LD | unix.BPF_H | unix.BPF_ABS // A = the 16 bits at offset K
+		callExtension = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		jumpIfEqual   = unix.BPF_JMP | unix.BPF_JEQ
+		jumpIfAtLeast = unix.BPF_JMP | unix.BPF_JGE
+		jumpIfBitSet  = unix.BPF_JMP | unix.BPF_JSET
+
 		// The extensions SKF_AD_NLATTR and SKF_AD_NLATTR_NEST search for the netlink attribute of type X, and put its offset into A (0 if it
 		// is missing). The first searches from offset A onwards, and the second inside the attribute at A.
 		findAttr, findNestedAttr = 0xfffff000 + 12, 0xfffff000 + 16
-		pass, drop               = 22, 23 // indexes of the last two instructions; jumps count from the next instruction
+		pass, drop               = 22, 23 // indexes of the last two instructions
 		typeOffset               = 4      // nlmsg_type
 	)
 	// The message type is stored in host byte order, but BPF loads it in network byte order.
 	deletion := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
 	return []unix.SockFilter{
 		// Drop the event unless it has a conntrack mark with the bit Mark.
-		{Code: setA, K: nfnetlink.HeaderBytes}, {Code: setX, K: ctaMark}, {Code: callExtension, K: findAttr},
-		3: {Code: jumpIfEqual, Jt: drop - 4},
-		{Code: copyAToX}, {Code: loadWordAtX, K: unix.NLA_HDRLEN},
-		6: {Code: unix.BPF_JMP | unix.BPF_JSET, K: Mark, Jf: drop - 7},
+		0: {Code: setA, K: nfnetlink.HeaderBytes},
+		1: {Code: setX, K: ctaMark},
+		2: {Code: callExtension, K: findAttr},
+		3: {Code: jumpIfEqual, K: 0, Jt: drop - 4},
+		4: {Code: copyAToX},
+		5: {Code: loadWordAtX, K: unix.NLA_HDRLEN}, // the value follows the attribute's header
+		6: {Code: jumpIfBitSet, K: Mark, Jf: drop - 7},
 		// Pass events without protocol information, such as those of UDP.
-		{Code: setA, K: nfnetlink.HeaderBytes}, {Code: setX, K: ctaProtoInfo}, {Code: callExtension, K: findAttr},
-		10: {Code: jumpIfEqual, Jt: pass - 11},
-		// Load the TCP state. Pass Established. Drop closeWait and the states of the opening handshake.
-		{Code: setX, K: infoTCP}, {Code: callExtension, K: findNestedAttr}, {Code: setX, K: tcpState}, {Code: callExtension, K: findNestedAttr},
-		{Code: copyAToX}, {Code: loadByteAtX, K: unix.NLA_HDRLEN},
+		7:  {Code: setA, K: nfnetlink.HeaderBytes},
+		8:  {Code: setX, K: ctaProtoInfo},
+		9:  {Code: callExtension, K: findAttr},
+		10: {Code: jumpIfEqual, K: 0, Jt: pass - 11},
+		// Load the TCP state, which is nested two levels deep in the protocol information.
+		11: {Code: setX, K: infoTCP},
+		12: {Code: callExtension, K: findNestedAttr},
+		13: {Code: setX, K: tcpState},
+		14: {Code: callExtension, K: findNestedAttr},
+		15: {Code: copyAToX},
+		16: {Code: loadByteAtX, K: unix.NLA_HDRLEN},
+		// Pass Established. Drop closeWait, and the states of the opening handshake, which have lower numbers than finWait.
 		17: {Code: jumpIfEqual, K: Established, Jt: pass - 18},
 		18: {Code: jumpIfEqual, K: closeWait, Jt: drop - 19},
-		19: {Code: unix.BPF_JMP | unix.BPF_JGE, K: finWait, Jf: drop - 20},
+		19: {Code: jumpIfAtLeast, K: finWait, Jf: drop - 20},
 		// Pass the remaining closing states, unless the event is the deletion of the entry.
-		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeOffset},
-		21:   {Code: jumpIfEqual, K: uint32(deletion), Jt: drop - 22},
+		20: {Code: loadHalfWord, K: typeOffset},
+		21: {Code: jumpIfEqual, K: uint32(deletion), Jt: drop - 22},
+		// The program returns the number of bytes to keep.
 		pass: {Code: unix.BPF_RET, K: 1 << 16},
-		drop: {Code: unix.BPF_RET},
+		drop: {Code: unix.BPF_RET, K: 0},
 	}
 }

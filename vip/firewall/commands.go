@@ -112,10 +112,13 @@ func (t *table) iptablesCommand() string {
 
 // OpenCommand returns a command line that opens the ports in every input chain that might block them, or "" if there is no such chain.
 // The command may be followed by advice that starts with ", and ".
+//
+// all holds the base chains of the host's firewall, and chain.table.program is the tool that manages a chain. For example, with ufw the
+// result for the TCP ports 80 and 443 is "ufw allow 80/tcp && ufw allow 443/tcp".
 func (all Chains) OpenCommand(openings []Opening) string {
 	var s script
 	for _, o := range mergeIntoRanges(openings) {
-		for _, c := range all.Suspects(Input, o.From) {
+		for _, c := range all.Suspects(Input, o.From) { // the input chains of the client's IP family that might drop the traffic
 			s.addOpenCommand(c, o)
 		}
 	}
@@ -133,7 +136,7 @@ func (s *script) addOpenCommand(chain Chain, opening portRange) {
 	}
 	nftMatch := opening.Protocol + " dport " + opening.ports("-")
 	iptablesMatch := "-p " + opening.Protocol + " --dport " + opening.ports(":")
-	zone := ""
+	zone := "" // firewalld's option for the interface's zone; empty for the default zone
 	if name := chain.table.zones[opening.Interface]; name != "" {
 		zone = " --zone=" + shell.Quote(name)
 	}
@@ -166,6 +169,7 @@ func (all Chains) AllowForwardingCommand() string {
 		switch c.table.program {
 		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
 			familySuffix := strings.TrimPrefix(c.table.family, ipv4) // "" for the family "ip", and "6" for "ip6", as in after6.rules
+			// sed appends the rule below the line that declares the chain ufw-after-forward.
 			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules",
 				familySuffix, iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")

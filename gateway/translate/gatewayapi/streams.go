@@ -20,13 +20,20 @@ const (
 
 // routeStreams translates a TCPRoute, UDPRoute or TLSRoute into one stream (a layer 4 forwarding rule) for each attached listener.
 // A route without a usable backend still occupies its port or server names, and rejects connections.
+//
+// ctx holds the route and collects its problems. rules has the backendRefs of each rule. An attachment is a listener, with the hostnames
+// that it shares with the route. "Foreign" refers to the access rules of other gateway products, which headgate cannot enforce.
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) []claim.Stream {
 	plain, secured := streamBackends(ctx, rules, attachments)
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	closedReason := ctx.faults.recordFailClosed(foreign.FirstFailClosed(ctx.foreign, ""), ctx.claim)
+	// Otherwise closedReason is "", for which failClosedBackends changes nothing.
+	const wholeRoute = "" // in place of the name of a rule
+	foreignRule := foreign.FirstFailClosed(ctx.foreign, wholeRoute)
+	closedReason := ctx.faults.recordFailClosed(foreignRule, ctx.claim) // also sets the condition ResolvedRefs to false
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields("spec.rules[0]"))
 	var streams []claim.Stream
 	for _, a := range attachments {
+		// Field is the part of the manifest on which problems of the stream are reported.
 		stream := claim.Stream{
 			Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain,
 			Policies: a.listener.policies,
@@ -70,6 +77,7 @@ func (a attachment) mayEncrypt() bool {
 func lacksBackends(rules [][]gatewayv1.BackendRef) bool { return len(rules) == 0 || len(rules[0]) == 0 }
 
 // streamBackends returns the backends with a weight above 0 twice: plain ignores their BackendTLSPolicies, and secured applies them.
+// An unusable backend stays in both lists with the reason in its field Invalid, so that its share of the connections is rejected.
 func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) (plain, secured []claim.StreamBackend) {
 	for i := 1; i < len(rules); i++ {
 		ctx.reportUnsupported(fmt.Sprintf("spec.rules[%d]", i),

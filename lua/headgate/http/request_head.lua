@@ -33,6 +33,7 @@ function _M.new(variables, list_headers)
     local append, is_non_empty, set = variables.append, variables.filled, variables.set
     local out = buffer.new()
 
+    -- Append the prefix, and then the value of an nginx variable, to `out`. out:put and out:reset return the buffer itself.
     local function add_header(prefix, variable)
         append(out:put(prefix), variable, ANY_LENGTH)
     end
@@ -59,7 +60,8 @@ function _M.new(variables, list_headers)
         end
         append(out:reset(), "headgate_host", ANY_LENGTH)
         local connection_is_set = r and r.connection
-        if not no_special_headers or connection_is_set then
+        local has_special_headers = not no_special_headers
+        if has_special_headers or connection_is_set then
             add_header_if_set("\r\nUpgrade: ", "headgate_upgrade")
             add_header_if_set("\r\nConnection: ", "headgate_connection")
         end
@@ -68,7 +70,7 @@ function _M.new(variables, list_headers)
         add_header("\r\nX-Real-IP: ", "remote_addr")
         add_header("\r\nX-Forwarded-For: ", "remote_addr")
         add_header("\r\nX-Forwarded-Host: ", "headgate_host")
-        if not no_special_headers then
+        if has_special_headers then
             add_header_if_set("\r\nX-Original-Forwarded-For: ", "http_x_forwarded_for")
             add_header_if_set("\r\nX-Original-Forwarded-Host: ", "http_x_forwarded_host")
         end

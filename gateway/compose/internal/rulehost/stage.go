@@ -12,14 +12,18 @@ import (
 )
 
 // Stage is the build stage that turns HTTPRoutes and GRPCRoutes into the virtual hosts of Gateway listeners.
+//
+// It works in two steps. For example, two HTTPRoutes have rules for shop.example.com on the same listener. The rules of each route
+// become one Part, and the two parts are then merged into one Host. When one route changes, only its own part is built again.
 type Stage struct {
-	*core.State
-	routing *routing.Stage
+	*core.State // the data that all stages share, including the changed objects in Inputs
+	routing     *routing.Stage
 
 	Hosts map[model.HostKey]*Host
-	// ruleParts holds the rules that each route object contributes to each of its hosts. Outputs holds each object's dependencies.
+	// ruleParts holds the rules that each route object contributes to each of its hosts.
 	ruleParts map[versions.ObjectName][]*Part
-	Outputs   map[versions.ObjectName]*routing.Output
+	// Outputs holds each route object's dependencies, such as its backends.
+	Outputs map[versions.ObjectName]*routing.Output
 }
 
 // New returns the stage as it is before the first build.

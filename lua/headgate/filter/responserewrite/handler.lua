@@ -21,6 +21,7 @@ local function replace_prefix(rule, r, text)
 end
 
 --- Rewrite a cookie's path. The replacement may add cookie attributes, as in "/; Secure", so the rest of the path is inserted before them.
+-- For example, the rule from "/app/" to "/; Secure" turns "/app/cart" into "/cart; Secure". Return nil if the rule does not apply.
 local function replace_path(rule, r, path)
     local from, to = rule.from(r), rule.to(r)
     if sub(path, 1, #from) ~= from then
@@ -83,6 +84,7 @@ local function rewrite_redirects(conf, r, header)
     end
 end
 
+--- Return the filter's hooks. `build` runs once for a route, and its result is the `conf` of `header`, which runs for each response.
 function _M.new()
     local hooks = {}
 
