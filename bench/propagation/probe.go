@@ -44,7 +44,8 @@ type response struct {
 
 func (r response) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", r.status, r.body)) }
 
-// get sends a request for "host" or "host/path", and returns the response. Extra header lines may follow the host, after "\r\n".
+// get sends a request for "host" or "host/path", and returns the response. Extra header lines may follow the host, after "\r\n",
+// as in "a.test\r\nX-Canary: yes/cart".
 func (p *probe) get(target string) (response, error) {
 	host, path, _ := strings.Cut(target, "/")
 	if err := p.conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
@@ -82,7 +83,7 @@ func readResponse(r *bufio.Reader) (response, error) {
 			return response{}, err
 		}
 		name, value, isHeader := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
-		if !isHeader {
+		if !isHeader { // the empty line that ends the headers
 			break
 		}
 		if bytes.EqualFold(name, []byte("Content-Length")) {
@@ -181,7 +182,7 @@ func awaitSuspended(ctx context.Context, pid int) error {
 		if err != nil {
 			return fmt.Errorf("look at worker %d: %w", pid, err)
 		}
-		if stat.State == "T" {
+		if stat.State == "T" { // stopped by a signal
 			return nil
 		}
 		if err := stage.Wait(ctx, fastPollInterval); err != nil {
@@ -197,6 +198,7 @@ func checkAcceptedBy(conn net.Conn, pid int) error {
 	if err != nil {
 		return fmt.Errorf("the connection's own address: %w", err)
 	}
+	// For the server's end, local and remote are swapped.
 	inode, err := inodeOf(conn.RemoteAddr().String(), clientAddr.String())
 	if err != nil {
 		return err

@@ -75,7 +75,8 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if scrape.Pinned() { // a CA has issued the certificate, but that CA is not known here
+	// If the CA that issued the host's certificate is not known here, the output pins that certificate instead of trusting the CA.
+	if scrape.Pinned() {
 		cmd.PrintErrln(
 			"headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
 	}

@@ -54,6 +54,7 @@ func ownerOf(path string) (owner unix.Stat_t, ok bool) {
 }
 
 // unchanged is the argument -1, which makes setresuid(2) and setresgid(2) keep an ID.
+// Both calls take the real, the effective and the saved ID, in that order. This file changes only the effective ID.
 const unchanged = ^uintptr(0)
 
 // switchThreadTo sets this thread's effective user and group to the owner of a file, and clears its supplementary groups.

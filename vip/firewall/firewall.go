@@ -60,7 +60,7 @@ type Chains []Chain
 
 // Read lists the chains of the caller's network namespace, except headgate's. The error wraps unix.EPERM without CAP_NET_ADMIN.
 func Read(ctx context.Context) (Chains, error) {
-	chains, err := ReadNFTables(func() {})
+	chains, err := ReadNFTables(func() {}) // The callback could pause a long listing, which is not needed here.
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +88,13 @@ func (c Chain) String() string {
 
 // AppliesTo reports whether the chain processes packets of the address's family.
 func (c Chain) AppliesTo(a netip.Addr) bool {
-	return c.table.family == inet || (c.table.family == ipv4) == a.Is4()
+	switch c.table.family {
+	case inet: // both families
+		return true
+	case ipv4:
+		return a.Is4()
+	}
+	return !a.Is4()
 }
 
 // DroppingByDefault returns the chains of a hook that drop packets by default.

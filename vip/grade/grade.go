@@ -24,6 +24,7 @@ const (
 func All() []Grade { return []Grade{Current, Impaired, Stale, Down} }
 
 // Level returns 0 for Current, and a higher number for each worse grade. Hosts send this number to each other.
+// The empty grade, which is not in the list, also has level 0.
 func (g Grade) Level() int { return max(0, slices.Index(All(), g)) }
 
 // OfLevel is the inverse of Level. A level that this release does not know counts as Down.
@@ -105,7 +106,8 @@ func (a Assessment) With(fact Fact, detail string) Assessment {
 	r := ruleOf(fact)
 	reasons := append(slices.Clone(a.Reasons), Cause{Fact: fact, Message: r.message, Detail: detail})
 	slices.SortFunc(reasons, func(x, y Cause) int {
-		return cmp.Or(ruleOf(y.Fact).grade.Level()-ruleOf(x.Fact).grade.Level(), cmp.Compare(x.Fact, y.Fact))
+		worstFirst := ruleOf(y.Fact).grade.Level() - ruleOf(x.Fact).grade.Level()
+		return cmp.Or(worstFirst, cmp.Compare(x.Fact, y.Fact))
 	})
 	return Assessment{Grade: OfLevel(max(a.Grade.Level(), r.grade.Level())), Reasons: reasons}
 }

@@ -16,9 +16,9 @@ import (
 type Status struct {
 	Host     election.Host `json:"host"`
 	Time     time.Time     `json:"time"`
-	Ready    bool          `json:"ready"`  // the proxy can serve
-	Health   string        `json:"health"` // why the proxy is not ready, or which configuration it serves
-	Draining bool          `json:"draining"`
+	Ready    bool          `json:"ready"`    // the proxy can serve
+	Health   string        `json:"health"`   // why the proxy is not ready, or which configuration it serves
+	Draining bool          `json:"draining"` // the administrator has moved the traffic away from this host
 	Stopping bool          `json:"stopping"`
 	// Grade is the health of this host.
 	Grade grade.Assessment `json:"grade,omitzero"`
@@ -62,7 +62,8 @@ type VIPStatus struct {
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
 	// Occupied lists addresses that were assigned to the VIP at run time, but are left out because other machines use them.
 	Occupied []Occupied `json:"occupied,omitempty"`
-	// Mode is empty for ARP and NDP. With ECMP (ByAll), Owner is any host that announces the VIP, preferably this host.
+	// Mode is empty for ARP and NDP. With BGP, either only the owner announces the VIP (ByOwner), or all healthy hosts do, and the routers
+	// spread the connections by ECMP (ByAll). In that case, Owner is any host that announces the VIP, preferably this host.
 	Mode Mode `json:"mode,omitempty"`
 	// Servers lists the hosts that have or are about to get connections. It and the following fields are about BGP.
 	Servers []Server `json:"servers,omitempty"`
@@ -83,6 +84,9 @@ type Occupied struct {
 }
 
 // View is the latest information that one host has published about a VIP.
+//
+// Claim says whether the host owns the VIP. It is "active" for the owner, "probing" while the host checks that the address is unused,
+// and "adopting" if the host has restarted and its kernel still has the address.
 type View struct {
 	Host     election.Host `json:"host"`
 	Claim    string        `json:"claim"` // "none", "adopting", "probing", "active"
@@ -113,9 +117,14 @@ type MemberStatus struct {
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
 		Host: m.Host, Time: now, Ready: m.proxyHealth.Ready, Health: m.proxyHealth.Reason, Draining: m.draining,
-		Grade: m.assessment(), Recovering: m.grade.Grade == grade.Current && now.Before(m.recovery.until), DegradedReason: m.degradedReason(),
-		Stopping: !m.stoppingSince.IsZero(), HasLongLifetime: m.lifetime >= m.Timing.LongLifetime, Stalls: m.stalls, Recent: m.recentTransitions,
-		VIPs: []VIPStatus{}, Members: []MemberStatus{},
+		Grade:           m.assessment(),
+		Recovering:      m.grade.Grade == grade.Current && now.Before(m.recovery.until), // Current is the grade of a healthy host.
+		DegradedReason:  m.degradedReason(),
+		Stopping:        !m.stoppingSince.IsZero(),
+		HasLongLifetime: m.lifetime >= m.Timing.LongLifetime,
+		Stalls:          m.stalls,
+		Recent:          m.recentTransitions,
+		VIPs:            []VIPStatus{}, Members: []MemberStatus{},
 	}
 	for _, vip := range m.vipStates {
 		s.VIPs = append(s.VIPs, m.vipStatus(vip, now))
@@ -132,7 +141,8 @@ func (m *machine) snapshot(now time.Time) Status {
 			status.Leaving = peer.lastMessage.Leaving
 			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
 			other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
-			// Old releases send no grade (Graded), so they cannot be compared. Steadier is the lowest verdict that justifies moving a VIP.
+			// Old releases send no grade (Graded), so they cannot be compared. Compare rates the member's advantage over this host.
+			// Steadier (same routes, but the member can read a source that this host cannot) is the least that justifies moving a VIP.
 			canCompare := peer.alive && peer.lastMessage.Ready && peer.lastMessage.Graded
 			status.ServesBetter = canCompare && served.Compare(&own, &other) >= served.Steadier
 		}
@@ -157,7 +167,7 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 			return c.Host != m.Host && c.Ready && !c.Draining
 		})
 	}
-	if vip.group != nil {
+	if vip.group != nil { // The VIP's addresses can change at run time.
 		s.Occupied = vip.group.occupied
 	}
 	own := View{Host: m.Host, Claim: m.claimOf(vip).String(), Able: obstacle == "", Priority: vip.priority(), Term: vip.highestTerm()}
@@ -168,6 +178,7 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 		s.Owner = owner.host
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
+		// find returns nil if the member has sent no message yet, or if its last message does not mention this VIP.
 		if e := m.members[name].lastMessage.find(vip.id); e != nil {
 			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.Able, Priority: e.Priority, Term: e.Term})
 		}

@@ -83,6 +83,7 @@ local function set_of(list)
     return sets[list]
 end
 
+--- Return the union of two sets. The result is cached in unions[a][b].
 local function union(a, b)
     unions[a] = unions[a] or setmetatable({}, WEAK_KEYS)
     if not unions[a][b] then
@@ -148,7 +149,8 @@ function _M.reader(name, route)
         if name == "email" and is_email_verified(claims) == false then
             return nil
         end
-        local text = format_claim((find_claim(claims, name)))
+        local value = find_claim(claims, name)
+        local text = format_claim(value)
         return text
     end
 end
@@ -181,12 +183,13 @@ local function keys_of(object)
     return keys
 end
 
---- @tparam table value a list or an object
+--- Return the elements of a list, or the keys of an object that count as its elements.
 local function elements_of(value)
     local is_object = value[1] == nil
     return is_object and keys_of(value) or value
 end
 
+--- Report whether the value of the claim `name`, or one of its elements or words, is in the set `wanted`.
 local function value_matches(wanted, value, name)
     if type(value) == "table" then
         for _, element in ipairs(elements_of(value)) do
@@ -206,6 +209,7 @@ local function value_matches(wanted, value, name)
     return wanted[text_of(value)] or false
 end
 
+--- Return a matcher that requires everything that previous_matcher does, and also a wanted value in the claim `name`.
 local function add_condition(previous_matcher, name, wanted)
     if name == "email" then
         return function(claims) return previous_matcher(claims) and email_matches(wanted, claims) end
@@ -215,15 +219,21 @@ local function add_condition(previous_matcher, name, wanted)
     end
 end
 
---- @tparam table conditions claims.Conditions: lists of a name and its values
+--- Create a matcher. For example, { { "groups", "admin", "ops" }, { "email", "*@example.com" } } matches a client that is in one of
+-- the two groups, and has a verified address at example.com.
+-- @tparam table conditions lists of a claim's name and its values (claims.Conditions in Go)
 -- @treturn function function(claims) reports whether each named claim has one of its values
 function _M.matcher(conditions, route)
     local matches = function(claims) return claims ~= nil end
     for _, list in ipairs(conditions) do
         local name = list[1]
         local wanted = set_of(list)
-        -- The email address is needed whole, because it is also matched against patterns such as "*@example.com".
-        record_needed_claim(route, name, name ~= "email" and wanted or nil)
+        if name == "email" then
+            -- The email address is needed whole, because it is also matched against patterns such as "*@example.com".
+            record_needed_claim(route, name)
+        else
+            record_needed_claim(route, name, wanted)
+        end
         matches = add_condition(matches, name, wanted)
     end
     return matches
@@ -231,13 +241,13 @@ end
 
 --- Return the claims that a route's filters need. The result is complete once the route serves requests.
 -- @treturn table for each claim name, true if the whole claim is needed, or else the set of values that are checked for
-function _M.named(route)
+function _M.needed_by(route)
     return route.named_claims or NONE
 end
 
---- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of named().
+--- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of needed_by().
 -- Lists keep only the values that the route checks for.
-function _M.keep(claims, needed)
+function _M.reduce(claims, needed)
     local kept = { sub = claims.sub, iss = claims.iss }
     for name, wanted in pairs(needed) do
         local value = find_claim(claims, name)

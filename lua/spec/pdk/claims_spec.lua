@@ -55,7 +55,7 @@ describe("conditions on claims", function()
     it("still match after a claim with dots in its name is reduced for the session", function()
         local route, all_claims = {}, { ["a.test"] = { roles = { x = {}, y = {}, z = false } } }
         local matches = claims.matcher({ { "a.test.roles", "x", "z" } }, route)
-        local kept = claims.keep(all_claims, claims.named(route))
+        local kept = claims.reduce(all_claims, claims.needed_by(route))
         assert.same({ ["a.test.roles"] = { "x" } }, kept)
         assert.is_true(matches(kept))
         assert.equal("a.test", claims.outermost(all_claims, "a.test.roles"))
@@ -66,10 +66,10 @@ describe("conditions on claims", function()
         local matches = claims.matcher({ { "groups", "a" }, { "realm.roles", "r" } }, route)
         claims.matcher({ { "groups", "b" } }, route)
         claims.reader("email", route)
-        local kept = claims.keep({
+        local kept = claims.reduce({
             sub = "s", iss = "i", name = "n", email = "e", email_verified = true,
             groups = { "a", "b", "c" }, realm = { roles = { "q", "r" } },
-        }, claims.named(route))
+        }, claims.needed_by(route))
         assert.same({
             sub = "s", iss = "i", email = "e", email_verified = true, groups = { "a", "b" },
             ["realm.roles"] = { "r" },

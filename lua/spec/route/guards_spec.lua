@@ -104,15 +104,15 @@ describe("a stored check", function()
         local route = { steps = { stored = {}, allow = { list = { { stored = name } } } } }
         -- a route with filters is nested in `stepped`
         stored_checks.resolve({ dict = dict, decode = fixture.decode }, { stepped = route })
-        claims.matcher(route.steps.allow.list[1].rules[1].claims, route) -- builds the sets that claims.named() returns
+        claims.matcher(route.steps.allow.list[1].rules[1].claims, route) -- builds the sets that claims.needed_by() returns
         return route
     end
 
     it("shares one set of values between all routes that use it", function()
         local first = route_with_stored_check("large")
         collectgarbage()
-        assert.same({ ann = true }, claims.named(first).sub)
-        assert.equal(claims.named(first).sub, claims.named(route_with_stored_check("large")).sub)
+        assert.same({ ann = true }, claims.needed_by(first).sub)
+        assert.equal(claims.needed_by(first).sub, claims.needed_by(route_with_stored_check("large")).sub)
     end)
 
     it("raises an error if it is missing, instead of counting as empty", function()

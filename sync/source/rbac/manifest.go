@@ -36,6 +36,7 @@ func groupIntoRoles(o Options) []role {
 		}
 		all[i].rules = append(all[i].rules, rule)
 	}
+	// Further roles are needed if headgate may read Secrets only in the namespaces that grant it.
 	return append(all, o.grantedSecretsRoles()...)
 }
 
@@ -80,7 +81,9 @@ func describeRole(role string) string {
 // namespacesToCreate returns headgate's own namespaces: for its ServiceAccount, its Leases and its ACME Secrets.
 func namespacesToCreate(o Options) []string {
 	list := []string{o.Account.Namespace}
-	needsLease := o.Status || o.Companions // Both features elect one host through a Lease.
+	// Two features elect one host through a Lease: writing the status of objects, and maintaining companions. A companion is a NodePort
+	// Service that headgate creates for pods that it cannot reach directly.
+	needsLease := o.Status || o.Companions
 	if needsLease && !slices.Contains(list, o.LeaseNamespace) {
 		list = append(list, o.LeaseNamespace)
 	}
@@ -116,7 +119,7 @@ func YAML(o Options, command string) []byte {
 		scope = "in the namespaces " + strings.Join(o.Namespaces, ", ")
 	}
 	never := "never writes a spec and never reads a pod"
-	if o.GatewayServices || o.Companions {
+	if o.GatewayServices || o.Companions { // Both features create Services, so headgate does write specs.
 		never = "never reads a pod"
 	}
 	fmt.Fprintf(&b, `# Made by: %s

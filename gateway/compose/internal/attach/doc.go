@@ -1,4 +1,4 @@
-// Package attach is the stage that applies EdgePolicies.
+// Package attach applies EdgePolicies to routes. It is one stage of the build that turns Kubernetes objects into the proxy's configuration.
 //
 // An EdgePolicy is headgate's custom resource for authentication, rate limits, caching and similar features. Resolve reads each
 // changed policy and looks up its Secrets, ConfigMaps and URLs, once for all routes that use it. Attach then gives each path of an

@@ -10,7 +10,8 @@ local _M = { title = "a signature of the body" }
 local MAX_BODY = 32 * 1024 * 1024
 
 --- Compute the HMAC of the body with every configured key, and compare each with every signature that was sent.
--- @tparam table signed the parsed signature headers: signatures, and the prefix that is signed before the body
+-- @tparam table signed the parsed signature headers. `signatures` lists the signatures, and `prefix` is the text that the sender has
+--   signed before the body, such as Stripe's "<timestamp>."
 -- @treturn boolean|nil whether a signature is valid; nil if the body cannot be read
 -- @treturn number|false the HTTP status if the body cannot be read
 local function verify(conf, signed, r)
@@ -62,6 +63,7 @@ function _M.new()
         if not signed or not signed.signatures[1] then -- the header is malformed, or has no usable signature
             return nil, 401
         end
+        -- Some styles sign a timestamp, which limits how long a recorded request can be replayed.
         if signed.time and math.abs(ngx.time() - signed.time) > conf.maxAge then
             return nil, 401
         end

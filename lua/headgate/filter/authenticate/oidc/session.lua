@@ -114,7 +114,7 @@ function _M.used_claims(conf, r)
     -- Visit the host's routes that have a login. route.claims_from has an entry for each policy that authenticates on the route.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
         local shares_session = route.claims_from[conf.policy]
-        local used_by_route = shares_session and claims.named(route)
+        local used_by_route = shares_session and claims.needed_by(route)
         for name, values in pairs(used_by_route or EMPTY) do
             if values == true or used[name] == true then
                 used[name] = true
@@ -151,7 +151,7 @@ function _M.seal(conf, r, session)
     local value = seal.encrypt(conf.secret, associated_data, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.used_claims(conf, r)
-        local kept = claims.keep(session.claims, used_claims)
+        local kept = claims.reduce(session.claims, used_claims)
         -- Rebuild session.info for the remaining claims. A nested claim "a.b" came from userinfo if its outer object "a" did.
         local info = {}
         for name in pairs(kept) do
