@@ -42,6 +42,7 @@ type components struct {
 //
 // The syncer (the reconcile loop) depends on the features, so it is created later. They must not call getSyncer before they are started.
 func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
+	// The functions named ...Access collect the parts of the daemon that a feature needs besides host.
 	clustersComponent, clusterManager := clusters.Component(host)
 	homeComponent, homeCoordinator := home.Component(host, homeAccess(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
@@ -55,10 +56,10 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 			remotemetrics.Component(host),
 			webhook.Component(host),
 			pluginfolder.Component(host),
-			appliedManifests(host),
+			appliedManifests(host), // the objects stored by `headgate apply`
 			acmeComponent,
 			clustersComponent,
-			clusters.Companions(host, clusterManager),
+			clusters.Companions(host, clusterManager), // creates NodePort Services for pods that cannot be reached otherwise
 			quarantineGuard.Component(),
 			groupComponent,
 			stateComponent,
@@ -87,6 +88,7 @@ func servedStateAccess(inputs *buildInputs, getSyncer func() *syncer) servedstat
 }
 
 // componentsForDocs returns components that can describe their API operations and metrics, but cannot run.
+// They have neither a state log nor a syncer.
 func componentsForDocs() *components {
 	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)}, &buildInputs{}, nil, nil)
 }

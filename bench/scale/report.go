@@ -13,11 +13,17 @@ import (
 	"headgate/bench/stage"
 )
 
+// The benchmark has two parts, and measures each at several cluster sizes, smallest first. The part "usual" compares the costs with
+// fixed budgets. The part "tenfold" checks that no cost grows faster than the number of routes.
+
+// noBudget is the budget of a metric that has no target.
+const noBudget = 0
+
 // row is one metric in the report's table, which has a column for each cluster size.
 type row struct {
 	name, key string // title in the table; JSON key for the value at the largest size
 	value     func(measurements) float64
-	budget    float64 // highest acceptable value at the largest size; 0 means no target
+	budget    float64 // highest acceptable value at the largest size
 }
 
 func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
@@ -25,25 +31,28 @@ func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
 func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1) }
 
 // costRows returns the metrics that grow with the number of routes, with the budgets for the part "usual" (50,000 routes).
+// Each row is {title, JSON key, value, budget}. Of a worker's memory, only the worker uses Own. Zones is nginx's shared memory, and Common
+// is the libraries and the pages inherited from the master.
 func costRows() []row {
 	return []row{
-		{"daemon, MiB", "daemon_rss_mib", func(f measurements) float64 { return mib(f.daemonRSS) }, 0},
+		{"daemon, MiB", "daemon_rss_mib", func(f measurements) float64 { return mib(f.daemonRSS) }, noBudget},
 		{"without its binary, MiB", "daemon_anonymous_mib", func(f measurements) float64 { return mib(f.daemonAnonymous) }, 220},
 		{"shared, MiB", "proxy_shared_mib", func(f measurements) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
-		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f measurements) float64 { return mib(f.worker.Zones) }, 0},
+		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f measurements) float64 { return mib(f.worker.Zones) }, noBudget},
 		{"worker, MiB", "worker_rss_mib", func(f measurements) float64 { return mib(f.worker.Own) }, 55},
-		{"first load, ms", "first_load_ms", func(f measurements) float64 { return ms(f.firstLoad) }, 0},
-		{"its push, ms", "push_ms", func(f measurements) float64 { return ms(f.push) }, 0},
-		{"build, ms", "build_ms", func(f measurements) float64 { return ms(f.build) }, 0},
+		{"first load, ms", "first_load_ms", func(f measurements) float64 { return ms(f.firstLoad) }, noBudget},
+		{"its push, ms", "push_ms", func(f measurements) float64 { return ms(f.push) }, noBudget},
+		{"build, ms", "build_ms", func(f measurements) float64 { return ms(f.build) }, noBudget},
 		{"cold start, ms", "cold_start_ms", func(f measurements) float64 { return ms(f.coldStart) }, 1000},
 		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f measurements) float64 { return ms(f.ingressChangeCPU) }, 20},
-		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f measurements) float64 { return figure.Milliseconds(f.endpointChangeCPU) }, 0},
+		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f measurements) float64 { return figure.Milliseconds(f.endpointChangeCPU) }, noBudget},
 	}
 }
 
 // stallRow returns a row for the longest time that an nginx worker's event loop was blocked.
 func stallRow(name, key string, value func(measurements) float64) row {
-	return row{name + ", CPU ms", key, func(f measurements) float64 { return figure.Round(value(f), 1) }, 0}
+	rounded := func(f measurements) float64 { return figure.Round(value(f), 1) }
+	return row{name: name + ", CPU ms", key: key, value: rounded, budget: noBudget}
 }
 
 func usualRows() []row {
@@ -57,9 +66,10 @@ func usualRows() []row {
 func tenfoldRows(all []measurements) []row {
 	rows := costRows()
 	for i := range rows {
-		rows[i].budget = 0
+		rows[i].budget = noBudget
 		if len(all) > 1 {
-			rows[i].budget = figure.Round(rows[i].value(all[0])*float64(all[1].routes)/float64(all[0].routes), 1)
+			small, large := all[0], all[1]
+			rows[i].budget = figure.Round(rows[i].value(small)*float64(large.routes)/float64(small.routes), 1)
 		}
 	}
 	return append(rows,
@@ -91,6 +101,7 @@ func report(ctx context.Context, out io.Writer, opts options, all allResults) er
 			"budgets are for 50,000 routes of the usual site, and 100,000 of the tenfold one",
 		},
 	}
+	// result becomes the JSON on the last line. It has each metric's value at the largest size.
 	result := map[string]float64{}
 	record := func(prefix string, rows []row, sizes []measurements) {
 		for _, r := range rows {
@@ -131,12 +142,13 @@ func writeTable(out io.Writer, site string, rows []row, sizes []measurements) er
 		}
 		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, sizes)), budgetCell)...)
 	}
+	// The first three rows describe the sizes, and serve as the table's header.
 	addRow(row{name: site + ": routes", value: func(f measurements) float64 { return float64(f.routes) }}, "budget")
 	addRow(row{name: "endpoints", value: func(f measurements) float64 { return float64(f.endpoints) }}, "")
 	addRow(row{name: "certificates", value: func(f measurements) float64 { return float64(f.certificates) }}, "")
 	for _, r := range rows {
 		switch {
-		case r.budget == 0:
+		case r.budget == noBudget:
 			addRow(r, "")
 		case r.value(sizes[len(sizes)-1]) > r.budget:
 			addRow(r, fmt.Sprint(r.budget, ", missed"))

@@ -49,8 +49,8 @@ func parseSmaps(smaps string) (Memory, error) {
 	for line := range strings.Lines(smaps) {
 		fields := strings.Fields(line)
 		switch {
-		case len(fields) < 2:
-		case !strings.HasSuffix(fields[0], ":"):
+		case len(fields) < 2: // a line without a value
+		case !strings.HasSuffix(fields[0], ":"): // the first line of a mapping
 			totals = private
 			if strings.HasSuffix(fields[1], "s") { // permissions such as "rw-s"
 				totals = zone
@@ -60,7 +60,7 @@ func parseSmaps(smaps string) (Memory, error) {
 			if err != nil {
 				return m, fmt.Errorf("%s %w", fields[0], err)
 			}
-			*totals[fields[0]] += kib << 10
+			*totals[fields[0]] += kib * 1024
 		}
 	}
 	return m, nil
@@ -90,9 +90,12 @@ func AnonymousMemory(pid int) (int64, error) {
 
 // ProcessCPU returns the total CPU time of all threads of a process.
 func ProcessCPU(pid int) (time.Duration, error) {
-	const scheduler = 2 // CPUCLOCK_SCHED. The clock ID below is built as in clock_getcpuclockid(3).
+	// As in clock_getcpuclockid(3), the ID of a process's CPU clock is its inverted PID, followed by three bits for the type of clock.
+	const typeBits = 3
+	const schedulerClock = 2 // CPUCLOCK_SCHED
+	clockID := int32(^pid<<typeBits | schedulerClock)
 	var spent unix.Timespec
-	if err := unix.ClockGettime(int32(^pid<<3|scheduler), &spent); err != nil {
+	if err := unix.ClockGettime(clockID, &spent); err != nil {
 		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
 	}
 	return time.Duration(spent.Nano()), nil

@@ -58,16 +58,19 @@ func (b *bench) measurePlannedMoves(t testing.TB) {
 	if b.opts.moves == 0 {
 		return
 	}
+	// The lab runs each host in its own network namespace. Its one VIP, "web", has the addresses Web4 and Web6.
 	lab := viplab.New(t, viplab.Config{
 		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true"),
 	})
 	for _, h := range lab.Hosts {
 		h.Upgradable = true
 	}
-	kernel := lab.Watch(t)
+	kernel := lab.Watch(t) // records when each host's kernel gains or loses an address
 	lab.Start(t)
-	owner, results := lab.AwaitSettled(t), &b.results.moves
-	began := kernel.Mark(t)
+	owner := lab.AwaitSettled(t)
+	results := &b.results.moves
+	began := kernel.Mark(t) // a time after all address changes so far
+	// The IPv4 client starts a request every 400 µs, and the IPv6 client every 800 µs.
 	clients := []*viplab.Client{
 		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), 400*time.Microsecond, hangLimit),
 		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web6(), 800*time.Microsecond, hangLimit),
@@ -80,7 +83,7 @@ func (b *bench) measurePlannedMoves(t testing.TB) {
 		owner = results.moveVIP(t, lab, kernel, owner)
 		pause(t, randomBelow(200*time.Millisecond))
 		if results.Moves < b.opts.moves && randomBelow(2) == 0 {
-			continue
+			continue // move again at once
 		}
 		for results.Requests < results.Moves*requestsPerMove {
 			pause(t, 50*time.Millisecond)
@@ -106,7 +109,9 @@ func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, kernel *viplab.Addr
 		owner.StartVIP(t)
 		return lab.AwaitSettled(t)
 	}
-	next := lab.Hosts[(slices.Index(lab.Hosts, owner)+1+randomBelow(len(lab.Hosts)-1))%len(lab.Hosts)]
+	ownerIndex := slices.Index(lab.Hosts, owner)
+	offset := 1 + randomBelow(len(lab.Hosts)-1) // never leads back to the owner
+	next := lab.Hosts[(ownerIndex+offset)%len(lab.Hosts)]
 	owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 	waitUntil(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(viplab.Web4()), []string{next.Name}) })
 	return next

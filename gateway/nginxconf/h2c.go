@@ -14,7 +14,9 @@ func (c conf) writeRouterPhase(w *writer, l model.Listener) {
 		w.lines(c.routerDirective("route", l.Scheme))
 		return
 	}
-	// nginx rejects the HTTP/2 preface with 400. That request has no path, so it must go through "/" before it can enter a named location.
+	// An h2c client starts with the preface "PRI * HTTP/2.0", which nginx rejects with 400. That request has no path, so it cannot enter a
+	// named location directly. error_page first redirects it to "/". There route_or_h2c recognizes the preface, and sends it on to
+	// @headgate_h2c, which switches the connection to HTTP/2.
 	w.lines(c.routerDirective("route_or_h2c", l.Scheme), "error_page 400 /;")
 	w.block(func() {
 		// The argument tells Lua whether the connection starts with a PROXY protocol header.

@@ -28,6 +28,7 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
 	peers := r.Config.BGPPlan().Merge(fromMetalLB).PeersOf(host)
 	names := strings.Join(pools, ", ")
+	// The first argument of warn is the suggested fix.
 	switch {
 	case len(peers) == 0:
 		r.warn("create a BGPPeer, or take the pools out of the BGPAdvertisement",
@@ -48,5 +49,9 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 // always false for a process of release 0.3, even if that has sessions for other pools.
 func (r *checker) alreadyAddsBGP(ctx context.Context) bool {
 	running, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
-	return err == nil && running.AddsToARP && bgpconfig.Status{Sessions: running.Sessions}.Established()
+	if err != nil {
+		return false
+	}
+	announcesBothWays := running.AddsToARP
+	return announcesBothWays && bgpconfig.Status{Sessions: running.Sessions}.Established()
 }

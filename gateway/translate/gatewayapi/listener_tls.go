@@ -13,6 +13,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file translates the TLS settings of a Gateway listener, from l.spec into l.translated. There, Certificates lists the usable
+// Secrets, Stored lists the certificates that headgate has obtained through ACME, and Order is set if it orders one for the listener.
+//
+// A fault is an error for the listener's status: l.refused makes the condition Accepted false, and l.unresolved makes ResolvedRefs
+// false. Assignments such as "l.refused = cmp.Or(l.refused, ...)" keep the first fault.
+
 func (l *listener) usesTLS() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType
 }
@@ -136,6 +142,7 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 	}
 }
 
+// readClientValidation loads the CA bundles for one port. It reports invalid settings and unusable references on the Gateway.
 func (g *gateway) readClientValidation(objects *lookup, field string, settings *gatewayv1.FrontendTLSValidation) *clientValidation {
 	clients := &clientValidation{}
 	clients.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
@@ -169,18 +176,24 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 	}
 	var why string // stays empty if the object is missing or has no ca.crt
 	if key.Kind == kindSecret {
-		if secret := l.secret(key.Key); secret != nil && secret.Draft != nil {
+		switch secret := l.secret(key.Key); {
+		case secret == nil: // reported below
+		case secret.Draft != nil:
 			why = snapshot.DraftMessage
-		} else if secret != nil {
+		default:
 			bundle.PEM = string(secret.Data["ca.crt"])
 		}
-	} else if configMap := l.configMap(key.Key); configMap != nil && configMap.Draft != nil {
-		why = snapshot.DraftMessage
-	} else if configMap != nil {
-		bundle.PEM = configMap.Data["ca.crt"]
-		why = configMap.Unreadable // the error from reading the ConfigMap, or ""
-		if configMap.TooLarge {
-			why = "it is too large; write only the authorities of the clients into ca.crt"
+	} else {
+		switch configMap := l.configMap(key.Key); {
+		case configMap == nil: // reported below
+		case configMap.Draft != nil:
+			why = snapshot.DraftMessage
+		default:
+			bundle.PEM = configMap.Data["ca.crt"]
+			why = configMap.Unreadable // the error from reading the ConfigMap, or ""
+			if configMap.TooLarge {
+				why = "it is too large; write only the authorities of the clients into ca.crt"
+			}
 		}
 	}
 	if bundle.PEM != "" {

@@ -41,7 +41,7 @@ type learnedAuthorities struct {
 	// kubeconfig that has the same anchor.
 	Anchor string `json:"anchor"`
 	Bundle string `json:"bundle"`
-	// RotatedUnder is the hash (identity) of the kubeconfig that was in use when the cluster added a CA.
+	// RotatedUnder is the hash of the kubeconfig that was in use when the cluster added a CA.
 	RotatedUnder string `json:"rotatedUnder,omitempty"`
 }
 
@@ -111,7 +111,7 @@ func addsAuthority(bundle, trusted []byte) bool {
 	return slices.ContainsFunc(offered, func(c *x509.Certificate) bool { return !slices.ContainsFunc(known, c.Equal) })
 }
 
-// anchor hashes the server URL and the CA in the kubeconfig file. Unlike the field identity, which hashes the whole kubeconfig,
+// anchor hashes the server URL and the CA in the kubeconfig file. Unlike the hash of the whole kubeconfig,
 // it stays the same when only the credentials change.
 func (l loadedKubeconfig) anchor() string {
 	serverAndCA := slices.Concat([]byte(l.config.Host+"\n"), l.fileCA)

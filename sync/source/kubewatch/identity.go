@@ -63,7 +63,7 @@ func (s *Source) ConfirmKubeconfig() {
 	path := s.path
 	s.mu.Unlock()
 	if file, err := loadKubeconfig(Config{Kubeconfig: path}); err == nil { // Run reports a file that cannot be used
-		s.confirmed.Store(&file.identity) // A kubeconfig's identity is a hash of its path and content.
+		s.confirmed.Store(&file.identity) // This hash covers the kubeconfig's path and content.
 		wakeup.Send(s.reloadKubeconfig)
 	}
 }
@@ -144,8 +144,8 @@ func (s *session) followIdentity(ctx context.Context, settled func()) {
 	}
 }
 
-// readIdentity fetches the cluster's identity, and reports whether the response was definite. It lists by name, because headgate's
-// RBAC roles do not include "get".
+// readIdentity fetches the cluster's identity, and reports whether the response was definite: a success, 403 or 404, which a retry
+// would not change. It lists by name, because headgate's RBAC roles do not include "get".
 func (s *session) readIdentity(ctx context.Context) bool {
 	// optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)

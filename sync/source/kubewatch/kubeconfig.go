@@ -86,6 +86,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 	if cluster.BearerTokenFile != "" {
 		// Ignore a read error here. It makes requests fail later, and is reported then.
 		if token, err := os.ReadFile(cluster.BearerTokenFile); err == nil {
+			// Decode converts to UTF-8 without a BOM. If that changes the token, client-go would send the wrong bytes.
 			if text, _ := textfile.Decode(token); !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(token)) {
 				return result, fmt.Errorf("the token file %s is UTF-16 or has a byte order mark (BOM): save it as UTF-8 without one",
 					cluster.BearerTokenFile)
@@ -131,6 +132,7 @@ func parseKubeconfig(path string, raw []byte) (*api.Config, error) {
 		return nil, err
 	}
 	parsed, err := clientcmd.Load(text)
+	// clientcmd's errors may quote credentials, so replace each kind of error by a message without the file's content.
 	switch {
 	case err == nil:
 	case strings.Contains(err.Error(), "yaml: "):

@@ -117,7 +117,8 @@ func (f *firstSeen) save() error {
 	}
 	stored := storedSeen{Version: 1}
 	for _, id := range slices.SortedFunc(maps.Keys(f.entries), compareIdentity) {
-		stored.Objects = append(stored.Objects, storedEntry{Kind: id.kind, Namespace: id.key.Namespace, Name: id.key.Name, Seen: f.entries[id].seen})
+		entry := storedEntry{Kind: id.kind, Namespace: id.key.Namespace, Name: id.key.Name, Seen: f.entries[id].seen}
+		stored.Objects = append(stored.Objects, entry)
 	}
 	raw, err := json.MarshalIndent(stored, "", " ")
 	if err != nil {

@@ -10,6 +10,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A Gateway listener gets certificates from two sources. l.Certificates lists the Secrets in its certificateRefs. l.Stored lists the
+// "stored" certificates, which headgate has obtained through ACME. l.Order is set if the listener currently orders such a certificate.
+//
+// Candidates are compared by certs.Rank. Valid is the best rank, and Expiring (valid, but in its last minutes) is the lowest that
+// clients accept. A preference only breaks ties: a valid Secret wins over a preferred ACME certificate that has expired.
+
 // chooseCertificate picks the best certificate for a hostname, and records the Secrets on which the choice depends.
 func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others []snapshot.Key) certs.Choice {
 	choice := g.certs.Choose(host, slices.Concat(preferred, others))
@@ -27,7 +33,7 @@ func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stor
 	requestsACME := !l.OnlyStored
 	clientsAcceptIt := choice.Rank >= certs.Expiring
 	if choice.Stored() && !requestsACME && !clientsAcceptIt {
-		return g.chooseCertificate(host, l.Certificates, nil)
+		return g.chooseCertificate(host, l.Certificates, nil) // choose again, without the stored certificates
 	}
 	return choice
 }
@@ -73,7 +79,7 @@ func (g *gatewayBuild) sortBestFirst(keys []snapshot.Key) []snapshot.Key {
 // describeOffered returns the model's entry for one of a listener's certificates. It omits the hostnames for which another certificate
 // is better. Otherwise a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA certificate.
 func (g *gatewayBuild) describeOffered(offered []snapshot.Key, cert *certs.Certificate) model.NamedCertificate {
-	named := cert.Named()
+	named := cert.Named() // the certificate with the hostnames that it covers
 	if rank := g.certs.RankOf(cert); rank != certs.Valid {
 		named.Names = slices.DeleteFunc(named.Names, func(name model.HostName) bool {
 			best := g.certs.Choose(name, offered)

@@ -19,6 +19,8 @@ import (
 
 // setBackendTLS gives a route with an HTTPS or GRPCS backend its "identity": the client certificate, CA and other TLS settings from
 // the proxy-ssl-* annotations. It returns a reason if the route must return 503, and otherwise "".
+// c is the Ingress path from which route r is built, c.Version is the served version of its Ingress, and ref is its backend Service.
+// The identity's ID goes into r.Profile, the route's set of nginx proxy settings.
 func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
 	settings := c.Path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
@@ -39,11 +41,12 @@ func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	// Rebuild the route when the Secret changes, and have the daemon fetch the Secret by name.
 	b.SeenSecrets = append(b.SeenSecrets, key)
 	b.PeerSecretKeys = append(b.PeerSecretKeys, key)
+	// If the Secret has become unusable, this returns both an error and the last good version, if there was one.
 	secret, err := b.certs.ReadBackendSecret(key)
 	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
-	lacksCA := secret != secret.WithCA()
+	lacksCA := secret != nil && len(secret.CA) == 0
 	if settings.Verify && lacksCA {
-		secret = secret.WithCA()
+		secret = secret.WithCA() // nil if no version had a CA
 		if err == nil {
 			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there",
 				c.Version.Object.Setting("proxy-ssl-verify").Name)
@@ -64,12 +67,13 @@ func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 func (b *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
 	field := c.Version.Object.Setting("proxy-ssl-secret").Field
 	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
-	p.Missing = certs.Missing(key, err)
+	p.Missing = certs.Missing(key, err) // set if the Secret has yet to be filled, as opposed to being broken
 	if errors.Is(err, certs.ErrNoSecret) {
 		p = c.Version.Problem(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
 			problem.SecretName(key), core.TLSSecretType)).WaitsFor("Secret", key)
 	}
+	// UntilThen records the problem's effect, and appends to its message what happens until the problem is fixed.
 	if lastGood != nil {
 		b.Problems = append(b.Problems, p.AsWarning().UntilThen(problem.LastGood, "its last good version is used"))
 		return
@@ -130,6 +134,12 @@ func (b *Builder) dropUnused(profiles []model.Profile) {
 		identities[p.Identity] = struct{}{}
 		fastcgis[p.FastCGI] = struct{}{}
 	}
-	maps.DeleteFunc(b.identities, func(id model.IdentityID, _ *model.Identity) bool { _, used := identities[id]; return !used })
-	maps.DeleteFunc(b.fastcgis, func(id model.FastCGIID, _ *model.FastCGI) bool { _, used := fastcgis[id]; return !used })
+	maps.DeleteFunc(b.identities, func(id model.IdentityID, _ *model.Identity) bool {
+		_, used := identities[id]
+		return !used
+	})
+	maps.DeleteFunc(b.fastcgis, func(id model.FastCGIID, _ *model.FastCGI) bool {
+		_, used := fastcgis[id]
+		return !used
+	})
 }

@@ -15,7 +15,8 @@ type TokenHeaders struct {
 	IDToken     string `json:"idToken,omitzero" show:"plain" doc:"The header for the ID token, such as Authorization or X-Id-Token. In Authorization, the token follows the word Bearer."`
 }
 
-// readTokenHeaders validates the field, reports its problems to b, and returns it.
+// readTokenHeaders validates forwardTokens, and returns it unchanged. b.Refuse reports an error for one of its fields, such as ".idToken",
+// or for forwardTokens as a whole ("").
 func readTokenHeaders(b *filter.Block, headers *TokenHeaders) *TokenHeaders {
 	switch {
 	case headers == nil:

@@ -69,7 +69,8 @@ func IsFile(value []byte) bool {
 	return false
 }
 
-// Detect returns the format of a Secret: a file in FileKey, else a file in the only key that has one, else a map.
+// Detect guesses the format of a Secret. If it has the key "auth", that key holds an htpasswd file. Otherwise, if exactly one value looks
+// like such a file, that value is used. In all other cases the Secret is a map from users to hashes, such as {"ann": "$apr1$..."}.
 func Detect(data map[string][]byte) Format {
 	if _, found := data[FileKey]; found {
 		return Format{}

@@ -1,5 +1,7 @@
 --- The first phase of a request, which matches a route and selects the location that serves it.
 -- `headgate explain` runs the same code on its own sockets, with parts that record each decision.
+-- This module contains no routing logic. It runs once when nginx loads, and assembles the handlers from the modules in route/.
+-- A call such as acme.around(handler, ...) returns a new handler that does its own work, and passes other requests on to `handler`.
 local cjson = require "cjson.safe"
 local base = require "resty.core.base"
 
@@ -30,7 +32,7 @@ local telemetry = require "headgate.init.parts.telemetry"
 local uploads = require "headgate.route.uploads"
 
 local ngx = ngx
-local meta = core.meta
+local meta = core.meta -- a shared dict, used here for the tokens of ACME challenges
 local worker_report = core.report
 local counters = core.counters
 local state = core.state -- the configuration that the daemon has pushed; stamp() identifies its version
@@ -45,10 +47,10 @@ local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
 local regex_timer = routing.regex_time
 local re = routing.re
-local find_or_refuse = routing.find_or_refuse
+local find_or_refuse = routing.find_or_refuse -- like re.find, but responds with 503 if the regex engine fails
 local router = routing.router
-local by_listener = routing.by_listener
-local whole_router = routing.whole_router
+local by_listener = routing.by_listener -- wraps a router so that it takes the request's Gateway listener into account
+local whole_router = routing.whole_router -- a router that keeps all fields of each route, which `headgate explain` needs
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
 local tracer = telemetry.tracer
@@ -59,9 +61,10 @@ local _M = {}
 
 local remove_forged_headers = forwarding.new({
     names = config.forwarding, get = get_variable, clear = ngx.req.clear_header, list = headers.list,
-    trusts = config.trusts,
+    trusts = config.trusts, -- whether any proxy in front of headgate is trusted
 })
 
+-- Global rules apply to all hostnames, for example blocked user agents. state:kind caches their compiled form in each worker.
 local global_rule_deps = {
     ngx = ngx, get = get_variable, re = re, config = config, state = state, report = worker_report,
     restart_regexes = regex_timer.restart,
@@ -103,6 +106,8 @@ local function new_route_handler(deps)
             write = deps.head or function() end,
         },
     }
+    -- Keeps a path that a backend may read differently than nginx from bypassing an access check. With loose_paths, that includes
+    -- paths that differ only in case or in a trailing slash.
     local ambiguity_check = ambiguity.new({
         router = deps.unwatched or deps.router, filters = filters, loose = config.loose_paths,
     })
@@ -120,7 +125,7 @@ local function new_route_handler(deps)
     local route = request.new(context, {
         backend = backend_selector, guarded = guarded_routes, ambiguity = ambiguity_check,
         settings = settings, report = worker_report, hang_up = deps.hang_up, trace = deps.trace,
-        misdirected = config.passthrough and passthrough.misdirected,
+        misdirected = config.passthrough and passthrough.misdirected, -- detects requests for a TLS passthrough host that need a 421
     })
     -- Each request first gets a fresh time budget for regexes, then passes the rules for all hosts, and is then routed.
     return regex_timer.timed(global_rules.around(route, global_rule_deps, deps.refused))
