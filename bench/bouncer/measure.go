@@ -31,10 +31,15 @@ const (
 
 // measurements holds the raw samples. ratios has one value per pair of load tests, and the other slices have one value per download.
 type measurements struct {
-	ratios, stallsMs, downloadsMs, sharedMiB, workerMiB []float64
+	ratios      []float64 // the CPU time per request with the plugin, divided by the time without it
+	stallsMs    []float64 // the longest time for which the download blocked the nginx worker
+	downloadsMs []float64 // the worker's CPU time for the download
+	sharedMiB   []float64 // the growth of nginx's shared memory zones
+	workerMiB   []float64 // the growth of the worker's private memory
 }
 
 // testbed is a running gateway with a single nginx worker and the CrowdSec plugin, which downloads IP bans from a fake API.
+// The gateway serves guarded.test with the plugin, and plain.test without it.
 type testbed struct {
 	gateway   *edge.Gateway
 	workerPID int
@@ -119,6 +124,7 @@ func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, re
 	var stalls edge.Stalls
 	cpu, err := t.workerCPUDuring(func() error {
 		return stalls.Watch(ctx, t.gateway, func() error {
+			// Make the fake API respond to the plugin's next poll with all bans. A further poll shows that the plugin has stored them.
 			t.api.polls.Store(0)
 			t.api.sendFullList.Store(true)
 			for !t.api.hasDelivered() {
@@ -171,6 +177,7 @@ var (
 func (t *testbed) cpuPerRequest(ctx context.Context, host string) (float64, error) {
 	var out []byte
 	cpu, err := t.workerCPUDuring(func() (err error) {
+		// One thread sends requests over 32 connections for 2 seconds.
 		wrk := exec.CommandContext(ctx, "wrk", "-t1", "-c32", "-d2s", "-H", "Host: "+host, "http://"+address+"/")
 		out, err = wrk.CombinedOutput()
 		return err

@@ -43,16 +43,16 @@ type measurements struct {
 	daemonAnonymous    int64        // resident bytes without the mapped binary
 	workerWithFewHosts stage.Memory // of a worker that only got requests for fewHosts hostnames
 
-	// These record for how long the nginx worker was blocked: during the first load, during endpoint changes, and during the three phases
-	// of measureStallsUnderLoad.
+	// These record for how long the nginx worker was blocked: during the first load, during endpoint changes, and under request load
+	// during changes, metrics scrapes and pushes (measureStallsUnderLoad).
 	firstLoadStalls, churnStalls, changeStalls, scrapeStalls, pushStalls edge.Stalls
 }
 
 // step prepares or takes some of the measurements on a running gateway.
 type step func(context.Context, *edge.Gateway, *growingCluster, options, *measurements) error
 
-// allResults holds the measurements of the benchmark's two parts, each in order of increasing size. The second part tests much larger
-// clusters than the first.
+// allResults holds the measurements of the benchmark's two parts, each in order of increasing size. usual is for clusters of common
+// sizes, and tenfold for much larger ones.
 type allResults struct{ usual, tenfold []measurements }
 
 func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults, err error) {
@@ -68,6 +68,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 		measureFullBuild, measureColdStart,
 	}
 	if opts.memoryOnly {
+		// awaitSweep waits for the nginx worker's periodic cleanup of its metrics, so that the measured memory includes its effect.
 		steps = []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
 	}
 	// A shape says how many Ingresses there are for each Service and for each certificate.
@@ -135,6 +136,7 @@ func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingClus
 		return gateway.Await(ctx, servesRoutes(results.routes))
 	})
 	if err == nil {
+		// Right after the start, the first push makes up almost the whole sum of the daemon's histogram.
 		results.push, err = histogramSum(ctx, gateway, "headgate_nginx_push_duration_seconds")
 	}
 	return err
@@ -179,7 +181,7 @@ func warmUpHosts(ctx context.Context, site *growingCluster, hostCount int) error
 }
 
 func requestHost(ctx context.Context, client *http.Client, name string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://edge/", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://edge/", nil) // The client always dials httpAddress.
 	if err != nil {
 		return fmt.Errorf("make a request: %w", err)
 	}

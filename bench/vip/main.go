@@ -27,14 +27,14 @@ type options struct {
 	keepalivedRepeats int           // repetitions with keepalived
 	events            string        // regular expression that selects events
 	longPause         time.Duration // how long a frozen process stays suspended
-	load              cpuStress
-	flows             int // long-lived connections per IP family
-	starts            int // repetitions of starting three hosts at once
-	takeovers         int // repetitions of the takeover of 1,000 addresses
-	moves             int // number of consecutive planned VIP moves
-	keepalived        bool
+	load              cpuStress     // the CPU load under which no VIP may move; its "hogs" are processes that use all the CPU they can
+	flows             int           // long-lived connections per IP family
+	starts            int           // repetitions of starting three hosts at once
+	takeovers         int           // repetitions of the takeover of 1,000 addresses
+	moves             int           // number of consecutive planned VIP moves
+	keepalived        bool          // whether keepalived is measured too
 	advertInterval    time.Duration // keepalived's advert_int
-	router            string        // "" for no BGP
+	router            string        // the BGP router's software, "frr" or "bird"; "" for no BGP
 	sizes             []int         // numbers of hosts for the scaling measurements
 	groupTime         time.Duration // idle phase of a scaling measurement; the load phase is twice as long
 }
@@ -58,10 +58,15 @@ func main() {
 		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
-		opts.repeats, opts.keepalivedRepeats, opts.longPause, opts.load.duration, opts.starts, opts.takeovers = 1, 1,
-			2500*time.Millisecond, 2*time.Second, 1, 1
-		opts.sizes, opts.groupTime = []int{4}, time.Second
-		opts.moves = 0 // The load of that part would disturb the parts that run in parallel.
+		opts.repeats = 1
+		opts.keepalivedRepeats = 1
+		opts.starts = 1
+		opts.takeovers = 1
+		opts.longPause = 2500 * time.Millisecond
+		opts.load.duration = 2 * time.Second
+		opts.sizes = []int{4}
+		opts.groupTime = time.Second
+		opts.moves = 0 // A quick run takes its measurements in parallel, and the request load of the planned moves would disturb the others.
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-vip", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},

@@ -29,7 +29,8 @@ func Enabled() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
 
 // Send sends a message to systemd. It does nothing if NOTIFY_SOCKET is not set.
 func Send(message string) error {
-	if _, err := daemon.SdNotify(false, message); err != nil {
+	const unsetEnvironment = false // Later messages need NOTIFY_SOCKET too.
+	if _, err := daemon.SdNotify(unsetEnvironment, message); err != nil {
 		return fmt.Errorf("notify systemd: %w", err)
 	}
 	return nil
@@ -73,7 +74,8 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 	}
 }
 
-// statusLine returns the text of STATUS: the state of the host, and its first health condition.
+// statusLine returns the text of STATUS: the state of the host, its first health problem ("condition") if it has any, and a summary of
+// what it serves. The summary is left out in the state Degraded, in which the host cannot do all of its work.
 func statusLine(s admin.Status) string {
 	served := fmt.Sprintf("revision %d: %d hosts, %d routes; %d problems",
 		s.Revision.Applied, s.Counts.Hosts, s.Counts.Routes, len(s.Problems))

@@ -34,16 +34,17 @@ type RouteContext interface {
 // RuleReader reads one type of filter of Gateway API.
 type RuleReader struct {
 	Type gatewayv1.HTTPRouteFilterType
-	// Read also clears the field that it has read.
+	// Read parses the filter's settings, and then clears their field. The caller can then detect leftover settings of other filter types.
 	Read func(*Rule, *gatewayv1.HTTPRouteFilter)
 }
 
 // Reads returns the RuleReader for a filter type. It relies on HTTPRouteFilter having a field of type *T with the same name
-// as the filter type, such as RequestRedirect.
+// as the filter type, and finds that field by reflection.
+// For example, Reads("RequestRedirect", read) calls read with f.RequestRedirect.
 func Reads[T any](name gatewayv1.HTTPRouteFilterType, read func(*Rule, *T)) RuleReader {
 	field, _ := reflect.TypeFor[gatewayv1.HTTPRouteFilter]().FieldByName(string(name))
 	jsonName, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-	return RuleReader{name, func(r *Rule, f *gatewayv1.HTTPRouteFilter) {
+	return RuleReader{Type: name, Read: func(r *Rule, f *gatewayv1.HTTPRouteFilter) {
 		r.Field += "." + jsonName
 		settings := reflect.ValueOf(f).Elem().FieldByIndex(field.Index)
 		if settings.IsNil() {
@@ -77,7 +78,8 @@ func (r *Rule) CheckMaxLength(field string, length, maxLength int) {
 	}
 }
 
-// Callee resolves the backendRef of the filter. If Backend.Invalid is set, that has been reported.
+// Callee resolves the backendRef of a filter that calls a server, such as a mirror. If the reference is broken, the result has the
+// reason in Backend.Invalid, and the problem has already been reported.
 func (r *Rule) Callee(ref gatewayv1.BackendObjectReference) claim.Callee {
 	callee := r.Route.Callee(r.Field+".backendRef", ref)
 	r.Filters.Callees = append(r.Filters.Callees, callee)

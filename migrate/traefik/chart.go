@@ -12,13 +12,17 @@ import (
 
 // chartObjects returns the manifests that Traefik's Helm chart would render from the values: the Gateway, the GatewayClass, and the
 // entries of extraObjects that contain no template expressions.
+//
+// A framework.Field is a node of the values. Get follows a dotted path, and Peek returns the raw value, or nil if it is not set.
 func chartObjects(values framework.Field) (manifests []framework.Map) {
 	for _, extra := range values.Get("extraObjects").Items() {
-		if !strings.Contains(report.Compact(extra.Peek()), "{{") {
+		asJSON := report.Compact(extra.Peek())
+		if !strings.Contains(asJSON, "{{") {
+			// An entry is either a mapping or a string with YAML. The method YAML parses the string, and leaves a mapping unchanged.
 			manifests = append(manifests, framework.ToMap(extra.YAML().Peek()))
 		}
 	}
-	// Peek returns the raw value, or nil if it is not set. So "!= false" tests an option that is on by default.
+	// An unset option is nil, so "!= false" tests an option that is on by default.
 	gateway := values.Get("gateway")
 	if values.Get("providers.kubernetesGateway.enabled").Peek() == true && gateway.Get("enabled").Peek() != false {
 		class := cmp.Or(values.Get("gatewayClass.name").Text(), "traefik")

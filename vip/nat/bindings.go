@@ -30,7 +30,7 @@ func familyOf(s *forward.Service) family {
 }
 
 // Bindings reads the bindings of a service from the kernel, by client IP. It calls yield regularly during a long listing. It may run
-// concurrently with the methods of Rules.
+// while another goroutine changes the forwarding rules (Rules.Apply).
 func Bindings(s *forward.Service, yield func()) (map[netip.Addr]Binding, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
@@ -48,7 +48,8 @@ func Bindings(s *forward.Service, yield func()) (map[netip.Addr]Binding, error) 
 		} else if len(value) == 2 {
 			peer = netip.AddrPortFrom(peer.Addr(), binary.BigEndian.Uint16(value))
 		}
-		all[client] = Binding{peer, time.Duration(setElement.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond}
+		remainingMs := setElement.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()
+		all[client] = Binding{Peer: peer, ExpiresIn: time.Duration(remainingMs) * time.Millisecond}
 	}
 	for _, set := range affinityMaps(s) {
 		if err := t.listElements(set, read); err != nil {
@@ -82,6 +83,7 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 		set.HasTimeout = true
 		return t.conn.SetAddElements(set, elements)
 	}
+	// i is 0 for the map of addresses and 1 for the map of ports, as in the result of encodeBackend.
 	for i, set := range affinityMaps(s) {
 		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
 		var old, oldKeys, next []nftables.SetElement
@@ -96,7 +98,8 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 			}
 			next = append(next, nftables.SetElement{Key: key, Val: encodeBackend(r.To)[i], Timeout: s.Affinity})
 		}
-		t.addElements(set, old...) // add before deleting, because deleting an expired element would fail
+		// An old element may have expired by now, and deleting it would then fail the whole transaction. So add it again first.
+		t.addElements(set, old...)
 		t.deleteElements(set, oldKeys...)
 		t.changeElements(addWithTimeout, set, next)
 	}

@@ -37,7 +37,7 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the clusters: %w", err)
 	}
-	p.addLine("", "")
+	p.addLine("", "") // an empty line
 	p.printShifts(overview)
 	for _, c := range overview.Clusters {
 		p.printClusterFindings(c)
@@ -107,7 +107,7 @@ func (p *page) printClusterFindings(c clusters.Details) {
 		// A problem is only a warning if the cluster supplies no routes and cannot get traffic, not even as a standby.
 		p.addLine(ifElse(c.InUse || c.Home, "PROBLEM", "warning"), "%s: %s", c.Name, problem)
 	}
-	if !c.StoredAt.IsZero() {
+	if !c.StoredAt.IsZero() { // The cluster has not been read since the daemon started, so a copy from disk is in use.
 		p.addLine("note", "%s: its endpoints are those that were stored at %s", c.Name, c.StoredAt.UTC().Format(time.RFC3339))
 	}
 	if c.Overlaps != "" {

@@ -1,7 +1,15 @@
 --- The response cache filter (cache.Filter in Go). It computes the cache key and drives nginx's proxy_cache. nginx looks the key up
 -- after all filters have run, so access control also applies to cache hits.
 --
--- docs/internals/pdk.md describes the hooks and the request object `r`. These fields of `r` are set elsewhere:
+-- hooks.build prepares a route's settings once. A request then passes through these hooks:
+--   arrived   before any filter has changed the request: creates its cache state
+--   ready     after all filters: computes the key, and calls cache.begin to make nginx look it up
+--   received  with the response headers: decides whether to store the response, and adds Age and X-Cache-Status
+--   log       at the end: cleans up
+-- cache.begin also takes the request's upstream away from the load balancer, which has to ask the cache for it if nginx needs the
+-- backend. cache.resume puts the upstream back, so that the request is counted for it.
+--
+-- These fields of the request object `r` are set elsewhere:
 --   cache_only         true if no backend is available, so only the cache can respond
 --   no_backend_reason  why there is no backend, for the logs
 --   retry_after        the Retry-After value for that case
@@ -45,6 +53,7 @@ local function sent_headers(r)
 end
 
 --- Return a function that increments a metric counter. Increments are batched for a second, so cache hits need not take the metrics lock.
+-- A counter is a function(amount). later(seconds, callback) starts a timer, and returns whether that worked.
 local function new_batched_counter(later)
     local pending, scheduled = {}, false
     local function flush()
@@ -98,6 +107,7 @@ function _M.new(pdk)
         for cache_status in pairs(FROM_CACHE) do
             conf.count[cache_status] = pdk.counter("cache_requests_total", conf.policy, cache_status)
         end
+        -- Record in conf what the key depends on. For example, conf.compares is set if a filter of the route may change headers.
         key.prepare(conf, route, ngx.sha1_bin)
         return conf
     end
@@ -136,12 +146,13 @@ function _M.new(pdk)
             return false
         end
         local variant = keys.complete(conf, r, cache.backend(), lookup.before)
-        if not variant then
+        if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
         end
         -- The variant is "" if the key depends on nothing but the URL and the route.
         lookup.variant = variant == "" and lookup.url or variant
         lookup.replaced = r.intercepts
+        -- A URL bypasses the cache for a while after a response that could not be stored.
         local use_cache, generation = entries.admits(lookup)
         if use_cache then
             cache.begin(lookup, zone_map:of(conf.namespace, hash), keys.finish(generation))
@@ -216,7 +227,8 @@ function _M.new(pdk)
             local stored_for = math.max(0, ngx.time() - cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
         elseif lookup.only then
-            -- On a miss without a backend, nginx is sent to a stand-in server that responds with 503. A 502 means that TLS to it failed.
+            -- On a miss without a backend, nginx is sent to a stand-in server that responds with 503. If the route uses TLS to
+            -- its backend, the handshake with the stand-in can fail, which gives 502. Turn that into the intended 503.
             if cache_status and ngx.status == BAD_GATEWAY then
                 ngx.status = UNAVAILABLE
                 r:set_reason(r.no_backend_reason)

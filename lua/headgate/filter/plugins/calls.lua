@@ -1,12 +1,13 @@
 --- The HTTP client of Lua plugins. A plugin may call only the URLs in its configuration, which the daemon has resolved and validated
 -- (plugins.Endpoint in Go).
 --
+-- The module `budget` limits a plugin's CPU time. budget.run calls plugin code under that limit, and returns results like pcall.
 -- budget.blame raises an error at the plugin's line, budget.stop aborts the plugin, and budget.wait calls a function that may yield.
 --
 -- `state` is the plugin's state for one request, or for one run of its periodic background task:
 --   r              the request object
 --   hook           the name of the running plugin function, such as "access" or "task"; false while none runs
---   use.endpoints  the allowed servers, by URL
+--   use.endpoints  the allowed servers, by URL. Each has the URL's `host` and `target` (path and query); `to` says how to connect.
 --   entry          has the name of the plugin's `policy`, and a `title` for logs
 local budget = require "headgate.filter.plugins.budget"
 local decode_json = require("headgate.filter.plugins.library").decode_json
@@ -20,7 +21,7 @@ local _M = {}
 local MAX_CALLS = 16
 local DEFAULT_TIMEOUT, MAX_TIMEOUT = 5, 60
 -- The most background requests (r:send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too. A
--- namespace may hold at most as many slots as are still free, so its slow servers cannot use them all.
+-- namespace gets another slot only while it holds fewer than are free. So its slow servers can occupy at most half of the slots.
 local MAX_IN_FLIGHT = 64
 -- While a task reads a long response, it pauses after each time slice, so that the worker can serve requests.
 local SLICE_SECONDS, PAUSE_SECONDS = 0.002, 0.001
@@ -94,7 +95,8 @@ local function item_runner(pdk, state, f)
         if ngx.worker.exiting() then
             return "the worker is shutting down"
         end
-        state.hook = "task" -- budget.wait has cleared it
+        -- This callback runs inside budget.wait, which has cleared state.hook. Set it again while the plugin's own code runs.
+        state.hook = "task"
         local ok, why = budget.run(false, f, item, name) -- false: always enforce the budget
         state.hook = false
         if ok then
@@ -192,7 +194,7 @@ function _M.new(pdk)
             end
             local upstream, request = build_request(state, url, options)
             if not upstream then
-                return nil, request
+                return nil, request -- the error message
             end
             local splitter = new_splitter(item_runner(pdk, state, f), decode_json)
             local failure
@@ -211,7 +213,8 @@ function _M.new(pdk)
             elseif response.status >= 300 then
                 failure = "the response has the status " .. response.status
             elseif response.body then
-                -- The body is complete. Parse the rest, which may run the callback and yield.
+                -- The sink has received the data, so response.body only signals that the body is complete. Parse what the splitter
+                -- still holds, which may run the callback and yield.
                 failure = budget.wait(state, splitter.finish)
             elseif not has_no_body(request, response) then
                 failure = "the response has broken off, or has taken longer than the timeout"
@@ -248,7 +251,7 @@ function _M.new(pdk)
         local held = by_namespace[namespace] or 0
         local upstream, request = build_request(state, url, options)
         if not upstream then
-            return nil, request
+            return nil, request -- the error message
         elseif held >= MAX_IN_FLIGHT - in_flight then
             return nil, "too many requests are under way"
         end
