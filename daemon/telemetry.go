@@ -13,8 +13,8 @@ import (
 
 // telemetry collects the metrics, the traffic statistics and the traces from nginx.
 type telemetry struct {
-	env   *environment
-	plane *dataPlane
+	env   *environment // has the configuration from the daemon's start (config), and the one currently in force (active)
+	plane *dataPlane   // plane.control is the client for nginx's control API
 
 	metrics *admin.Metrics
 	traffic traffic.Meter
@@ -22,7 +22,7 @@ type telemetry struct {
 }
 
 // newTelemetry only stores the two callbacks, so they need not work yet. Each metrics scrape calls status, and the trace exporter
-// calls loop to look up the route of a span.
+// calls loop, which returns the state of the reconcile loop, to look up the route of a span.
 func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status, loop func() reconcile.Status) *telemetry {
 	tm := &telemetry{env: env, plane: plane, metrics: admin.NewMetrics(status)}
 	tm.metrics.IncludeProxy(plane.control.Metrics)
@@ -33,6 +33,7 @@ func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status
 // meterTraffic keeps collecting request counts and failures from nginx until ctx ends.
 func (tm *telemetry) meterTraffic(ctx context.Context) error {
 	return tm.traffic.Run(ctx, traffic.Config{
+		// The file keeps the statistics of the last hour across a restart of the daemon.
 		File: filepath.Join(tm.env.config.RuntimeDir, "admin", "traffic.json"), Log: tm.env.log.With("component", "traffic"),
 		FetchFailures: tm.plane.control.TakeFailures,
 		FetchReport: func(ctx context.Context) ([]byte, error) {

@@ -12,7 +12,11 @@ type benchmark struct {
 // The whole run should take at most half an hour on two cores, so most benchmarks use fewer repetitions than their own make targets.
 // templates/page.tmpl mentions these numbers, so update it when you change them.
 func plan() []benchmark {
+	// bench-cpu compares two proxy setups in pairs of runs, and "-latency 0" skips its latency measurement. -only lists the comparisons
+	// to run. A name that ends in "?" is skipped if it cannot run here, for example because Caddy is not installed.
 	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
+	// bench-vip measures failovers, and the empty -router leaves out BGP. -repeats says how often each event is played for headgate,
+	// and -rivals how often for keepalived.
 	const vip = "bin/bench-vip -router= "
 	return []benchmark{
 		{"site", cpu + "-only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},

@@ -75,4 +75,7 @@ the CA refuses the new account.` + certificateExitCodes,
 }
 
 // printDoneMessage prints the daemon's confirmation as one line.
-func printDoneMessage(w io.Writer, d vipclient.Done) error { return linePrinter("%s", d.Message)(w) }
+func printDoneMessage(w io.Writer, d vipclient.Done) error {
+	printLine := linePrinter("%s", d.Message)
+	return printLine(w)
+}

@@ -18,7 +18,8 @@ import (
 // private CA does not count as staging, because its administrator has made the clients trust it.
 func isStagingCA(directory string) bool {
 	const googleStaging = "https://dv.acme-v02.test-api.pki.goog/directory"
-	return directory == config.ACME{CA: "staging"}.Directory() || directory == googleStaging
+	letsEncryptStaging := config.ACME{CA: "staging"}.Directory()
+	return directory == letsEncryptStaging || directory == googleStaging
 }
 
 // hasTrustedCertificate reports whether a record has a certificate that clients still accept.
@@ -46,10 +47,10 @@ func (m *Manager) isPubliclyTrusted(chain []byte, now time.Time) bool {
 	return err == nil
 }
 
-// comesFromOtherCA reports whether a name should be ordered now because acme.ca has not issued its certificate.
+// comesFromOtherCA reports whether a name should be ordered now because the configured CA (acme.ca) has not issued its certificate.
 //
-// An imported certificate is left alone until it is due, because DNS may still point at the previous gateway. With a staging CA it is
-// ordered at once, because the administrator wants to find out whether orders work.
+// An imported certificate is left alone until its renewal is due, because DNS may still point at the previous gateway. With a staging
+// CA, the name is ordered at once, because the administrator wants to find out whether orders work.
 func (m *Manager) comesFromOtherCA(r *replica.Record) bool {
 	if r.Issued.CA == replica.Imported {
 		return isStagingCA(m.cfg.Directory())
@@ -68,8 +69,10 @@ func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 	case isStagingCA(issued.CA) && hasTrustedCertificate(r, m.ca.now()):
 		r.State.FailedCA = issued.CA
 		r.State.RetryAt = r.Leaf().NotAfter
+		// If the administrator has forced this renewal, it is now done. RenewFor is the number of the certificate for which a renewal time
+		// was planned, so clearing it makes the default time apply again.
 		r.State.Forced = false
-		r.State.RenewFor = 0 // a forced renewal is now done, so the default renewal time applies again
+		r.State.RenewFor = 0
 	case issued.Number > r.Issued.Number: // numbers grow with time, so a newer certificate that arrived meanwhile stays
 		r.Issued = issued
 	}

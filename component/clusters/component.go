@@ -14,17 +14,21 @@ import (
 // configured, because a reload can add some. In the temporary gateway of a command (Host.Private), it does nothing, and the Manager is
 // nil.
 func Component(h *component.Host) (component.Component, *Manager) {
+	// The "record" holds each cluster's share of the traffic. The gateway hosts exchange it under the gossip topic recordTopic.
 	m := newManager(h, h.Channel(recordTopic))
 	c := component.Component{Name: "clusters", Operations: m.operations(), MetricDocs: metricTable().Docs()}
 	if h.Private {
 		return c, nil
 	}
-	c.Tasks = []component.Task{{Start: m.start, Run: m.run}, {Run: m.followGroup}}
-	c.Stop = component.StopWithSources
-	c.Layer = m // adds the objects of the other clusters to the daemon's input
-	c.Reconfigure = m.configure
-	c.AfterSync = m.afterSync
-	c.CatchUp = m.catchUp
+	c.Tasks = []component.Task{
+		{Start: m.start, Run: m.run}, // watches the configured clusters
+		{Run: m.followGroup},         // exchanges the record with the other hosts periodically
+	}
+	c.Stop = component.StopWithSources // at shutdown, stop together with the other sources of objects, while the proxy still runs
+	c.Layer = m                        // adds the objects of the other clusters to the daemon's input
+	c.Reconfigure = m.configure        // runs after each reload of headgate.yaml
+	c.AfterSync = m.afterSync          // runs when the proxy has accepted a new configuration
+	c.CatchUp = m.catchUp              // lets `headgate status --wait` wait until every cluster has been read or has failed
 	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
 	// Other gateway hosts call these handlers.
 	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler(), drainTopic: m.drainHandler()}

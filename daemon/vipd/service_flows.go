@@ -16,6 +16,10 @@ import (
 	"headgate/vip/speaker"
 )
 
+// The type services is the part of the VIP process that has the kernel forward TCP and UDP ports to pods. It holds the current ports and
+// their endpoints in an atomic pointer to a serviceState. The exported methods in this file implement conntracksync.Edge, through
+// which the flow replicator (the "copier") learns about the other hosts and the virtual IPs (VIPs) that they share.
+
 // maintainFlows manages the kernel's connection tracking entries ("flows") until ctx ends. After a change of the services, it deletes
 // stale flows. Once the kernel forwards any service, it also starts the copier, which replicates flows to the other hosts.
 func (s *services) maintainFlows(ctx context.Context) error {
@@ -98,8 +102,8 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		isInbound := ss.gatewayAddresses[f.Service.Addr()] && !ss.gatewayAddresses[f.Client.Addr()]
 		return bypassesNAT && isInbound
 	case service == nil: // The service has been removed.
-		// Its address may be gone too. Movable still recognizes such a flow, because it only tests whether the service address is also the
-		// NAT source.
+		// Delete the flow if it was addressed to this gateway. The address may have been removed along with the service. Movable still
+		// recognizes such a flow, because it only tests whether the service address is also the flow's NAT source.
 		return ss.gatewayAddresses[f.Service.Addr()] || f.Movable()
 	}
 	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
@@ -174,7 +178,7 @@ func (s *services) Addresses() []netip.Addr { return slices.Collect(maps.Keys(s.
 // Owner returns the host that owns a shared address. servedHere is true if this host owns it, or has only just handed it over.
 func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	const afterMove = 2 * time.Second // time for the neighbours to learn of the new owner
-	name := s.served.Load().vipOf[a]
+	name := s.served.Load().vipOf[a]  // the name of the VIP to which the address belongs
 	if name == "" {
 		return "", false
 	}

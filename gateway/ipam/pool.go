@@ -59,7 +59,8 @@ func (p *Pool) Size() uint64 {
 		if p.AvoidBuggyIPs && r.First.Is4() {
 			_, first := toUint128(r.First)
 			_, last := toUint128(r.Last)
-			// Count the multiples of 256 in the range, and then in the range shifted up by one.
+			// As a number, an address that ends in .0 is a multiple of 256, and one that ends in .255 is a multiple after adding 1.
+			// The count of multiples from a to b is b/256 - (a-1)/256.
 			endingIn0 := last/256 - (first-1)/256
 			endingIn255 := (last+1)/256 - first/256
 			size -= endingIn0 + endingIn255
@@ -121,6 +122,7 @@ type Range model.AddressRange
 
 // ParseRange reads an address, a CIDR, or two addresses with a hyphen between them.
 func ParseRange(text string) (Range, error) {
+	// Parse the text as a range or a single address first. If it turns out to be a CIDR, that result and its errors are ignored.
 	from, to, isRange := strings.Cut(text, "-")
 	if !isRange {
 		to = from

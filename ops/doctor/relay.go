@@ -12,7 +12,8 @@ import (
 )
 
 // checkStreamProcess checks headgate-stream, the TCP proxy for TLS passthrough and the PROXY protocol. The check is skipped if the
-// daemon has stored no configuration for that process.
+// daemon has stored no configuration for that process. The first argument of r.warn and r.fail is the advice that the report shows with
+// the finding.
 func (r *checker) checkStreamProcess(ctx context.Context) {
 	paths := assemble.PathsOf(r.Config)
 	if _, err := os.Stat(paths.Streams); err != nil {
@@ -36,7 +37,8 @@ func (r *checker) checkStreamProcess(ctx context.Context) {
 	}
 	for _, s := range status.Streams {
 		if s.Error != "" { // only a warning, because the other streams still work
-			r.warn(s.Error, "%s of %s %s/%s is not served", s.Place(), s.Kind, s.Namespace, s.Name)
+			listenAddress := s.Place() // such as "tcp 192.0.2.1:25"
+			r.warn(s.Error, "%s of %s %s/%s is not served", listenAddress, s.Kind, s.Namespace, s.Name)
 		}
 	}
 }

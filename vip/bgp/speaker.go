@@ -110,7 +110,7 @@ type Reachability int
 // These are the values of Reachability, from worst to best.
 const (
 	Unreachable Reachability = iota // no established session would carry the route
-	Doubtful                        // only sessions whose BFD has failed would carry it
+	Doubtful                        // only sessions whose BFD (a fast liveness check, RFC 5880) has failed would carry it
 	Reachable                       // a healthy session would carry it
 )
 
@@ -133,7 +133,7 @@ func (s *Speaker) Reachability(a netip.Addr) Reachability {
 // pathsChanged makes all sessions recompute their routes. This is needed because the routes that are sent to a peer with failed BFD
 // depend on the state of the other peers.
 func (s *Speaker) pathsChanged() {
-	s.updateDesired(func(*desiredState) {})
+	s.updateDesired(func(*desiredState) {}) // changes nothing, but increases the revision and wakes the sessions
 	wakeup.Send(s.changed)
 }
 
@@ -194,7 +194,8 @@ func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	for _, peerSettings := range settings {
 		peerSettings.Hosts = nil // a change in the list of hosts must not restart this host's session
 		// Keep a running peer if neither its settings nor its password file have changed.
-		if i := slices.IndexFunc(old, func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }); i >= 0 {
+		isUnchanged := func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }
+		if i := slices.IndexFunc(old, isUnchanged); i >= 0 {
 			next = append(next, old[i])
 		} else {
 			added = append(added, newPeer(s, peerSettings))

@@ -62,16 +62,17 @@ func (l *linkLocalCache) read(index int) netip.Addr {
 
 // findLinkLocal returns the first usable link-local address of an interface in the text of addressListPath, or ::.
 func findLinkLocal(text string, index int) netip.Addr {
+	const addressColumn, indexColumn, flagsColumn = 0, 1, 4
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)
-		if len(words) < 5 || isUnusable(words[4]) {
+		if len(words) <= flagsColumn || isUnusable(words[flagsColumn]) {
 			continue
 		}
-		lineIndex, err := strconv.ParseUint(words[1], 16, 32)
+		lineIndex, err := strconv.ParseUint(words[indexColumn], 16, 32)
 		if err != nil || int(lineIndex) != index {
 			continue
 		}
-		b, err := hex.DecodeString(words[0])
+		b, err := hex.DecodeString(words[addressColumn])
 		if ip, ok := netip.AddrFromSlice(b); err == nil && ok && ip.IsLinkLocalUnicast() {
 			return ip
 		}

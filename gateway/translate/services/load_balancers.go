@@ -33,10 +33,11 @@ func (LoadBalancers) Kind() string { return Kind }
 // NewReader implements claim.Source.
 func (l LoadBalancers) NewReader() claim.Reader { return &serviceReader{LoadBalancers: l} }
 
-// serviceReader implements claim.Reader. It keeps no last good versions, because an invalid field does not invalidate the whole Service.
+// serviceReader implements claim.Reader. An invalid field does not invalidate the whole Service, so an earlier version is never served
+// in its place. Keep and Restore, which would carry such versions across a restart, therefore do nothing.
 type serviceReader struct {
 	LoadBalancers
-	last []*snapshot.Service
+	last []*snapshot.Service // the Services of the previous Read
 }
 
 // Read calls change for each LoadBalancer Service that has changed, with a nil claim if it was deleted or has changed its type.
@@ -64,7 +65,8 @@ func (r *serviceReader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 func (*serviceReader) Keep([]*claim.Claim, *snapshot.Kept)  {}
 func (*serviceReader) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
-// object implements claim.Object for objects that have only streams.
+// object implements claim.Object for objects that have only streams. That interface names an object's fields for error messages.
+// These objects have no paths or TLS entries, so most methods return nothing. class is a Service's loadBalancerClass.
 type object struct{ plural, portsField, class string }
 
 func (o object) Plural() string                           { return o.plural }
@@ -73,6 +75,7 @@ func (object) PathFields(claim.Position) claim.PathFields { return claim.PathFie
 func (object) TLSFields(int) claim.TLSFields              { return claim.TLSFields{} }
 func (object) Setting(string) claim.Setting               { return claim.Setting{} }
 
+// claimOf translates a LoadBalancer Service into a request for addresses, and a stream for each port on the allocated addresses.
 func claimOf(s *snapshot.Service) *claim.Claim {
 	lb := s.LoadBalancer
 	c := &claim.Claim{
@@ -151,7 +154,8 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 			}
 		}
 	}
-	request.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
+	// Store the addresses or the pool that the annotations ask for. The struct is embedded, so this also sets request.Wanted.
+	request.AddressWish = values.Addresses
 	if s.LoadBalancer.IP == "" {
 		return
 	}
@@ -190,7 +194,7 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 	if len(texts) == 0 {
 		return
 	}
-	allowed := []netip.Prefix{}
+	allowed := []netip.Prefix{} // must not be nil: an empty list allows no client, but nil would allow all
 	reported := false
 	for _, text := range texts {
 		if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
@@ -201,5 +205,5 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
 		}
 	}
-	c.Clients = model.NewIPAllowList(allowed, nil)
+	c.Clients = model.NewIPAllowList(allowed, nil) // there is no deny-list
 }

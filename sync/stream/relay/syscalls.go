@@ -9,7 +9,7 @@ import (
 )
 
 // The relay's sockets are non-blocking, so the functions in this file use raw system calls. That avoids the overhead of notifying Go's
-// scheduler on the hot path.
+// scheduler on the hot path. A failed call returns -1 as its byte count, which max(int(n), 0) turns into 0.
 
 func receive(fd int, b []byte) (int, unix.Errno) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, 0, 0)
@@ -45,7 +45,8 @@ type rawAddress [unix.SizeofSockaddrInet6]byte
 // Offsets in a rawAddress.
 const portOffset, ipv4Offset, ipv6Offset = 2, 4, 8
 
-// accept returns the socket and the client address of the next pending connection.
+// accept returns the socket and the client address of the next pending connection. socketFlags makes the new socket non-blocking and
+// close-on-exec.
 func accept(listener int) (int, netip.AddrPort, unix.Errno) {
 	var raw rawAddress
 	size := uint32(len(raw))

@@ -25,6 +25,10 @@ import (
 // A "wider" host matches more hostnames, as *.example.com does compared with shop.example.com. A rule is "withdrawn" if it exists only
 // in the last good version of an invalid object.
 //
+// Earlier stages of the build have put the virtual hosts of Ingresses into st.ingresses.Hosts, and those of Gateway API routes into
+// st.rules.Hosts. Only the latter have a Listener. A host that is stored in st.ChangedHosts replaces its entry in the model, which is
+// the configuration for the proxy. A "closing" makes a route reject some of its requests, such as those below /admin.
+
 // closedHost caches a host with its gaps closed, together with the inputs from which it was computed.
 type closedHost struct {
 	inputs    []*model.Host       // all hosts that the result depends on, compared by pointer
@@ -71,7 +75,7 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.builtHost(key) == nil {
 			delete(st.closedHosts, key)
 			st.ChangedHosts[key] = st.builtHost(key)
-			st.AllProblems.Set("gaps", key.Text(), nil)
+			st.AllProblems.Set("gaps", key.Text(), nil) // removes the problems that this step has reported for the host
 		}
 	}
 	for key, conflicts := range hostsToCheck {
@@ -91,7 +95,7 @@ func (st *Stage) hasOwnChecks(key model.HostKey) bool {
 
 // builtHost returns a host as it is before CloseGaps, or nil.
 func (st *Stage) builtHost(key model.HostKey) *model.Host {
-	if host := st.solverHosts[key.Name][key.Listener]; host != nil {
+	if host := st.solverHosts[key.Name][key.Listener]; host != nil { // a listener's host with routes for ACME challenges added
 		return host
 	}
 	if r := st.rules.Hosts[key]; r != nil {
@@ -113,7 +117,7 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 	name := key.Name
 	listener := key.Listener
 	_, parent, _ := strings.Cut(string(name), ".")
-	for pattern := range model.ServerNamePatterns(string(name)) {
+	for pattern := range model.ServerNamePatterns(string(name)) { // the name itself, then ever wider wildcards
 		wider := urlmatch.HostOfServerName(pattern)
 		if wider == name {
 			continue
@@ -171,7 +175,8 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, next.gaps))
 }
 
-// hiddenRules lists all rules whose requests a host may be getting.
+// hiddenRules lists all rules whose requests a host may be getting. served has the host's own rules. In each result, Why says
+// what hides the rules, and SameMatch is set if only a rule with an identical match does. A "rightful winner" may keep the requests.
 func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) (all []protection.Hidden) {
 	// 1. Protected paths of Ingresses that are not served, because an older Ingress has the same path or their regex is invalid.
 	lostPaths := cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{})
@@ -213,7 +218,9 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 			all = append(all, st.hiddenTraefikPrefixes(loser, conflict.Name)...)
 		}
 	}
-	return append(all, st.hiddenTraefikPrefixes(host, "")...)
+	// 5. The additional paths that Traefik protected on this host itself.
+	const allHostnames = ""
+	return append(all, st.hiddenTraefikPrefixes(host, allHostnames)...)
 }
 
 // hiddenTraefikPrefixes lists the additional paths that Traefik protected before a migration: its prefix /admin also matches /admin.php. A
@@ -280,6 +287,7 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	closed.Routes = slices.Clone(host.Routes)
 	for i, r := range host.Routes {
 		if protectedObject, whole := findings.FullyClosed[r]; whole {
+			// Keep the fields that identify the route and select its requests, but drop its backends and filters.
 			closed.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
 				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(protectedObject)),
