@@ -256,7 +256,7 @@ function _M.new(context, deps)
         if r.forwarded then
             peers:finished(handover.upstream(), r.status, get)
             var.headgate_peer = ""
-            handover.give(upstream_id)
+            handover.set_upstream(upstream_id)
         end
         if not wait_for_admission(upstream) then
             return false

@@ -45,7 +45,7 @@ function _M.new(context)
     -- @tparam boolean|nil single_use true if the backend connection must not be reused
     -- @tparam string|nil location_suffix selects a copy of the location that streams the body; see uploads.lua
     return function(route, upstream, upstream_id, target, r, policy, single_use, location_suffix)
-        handover.give(upstream_id) -- tells the balancer and log phases which upstream was chosen
+        handover.set_upstream(upstream_id) -- tells the balancer and log phases which upstream was chosen
         if has_access_log then
             set("headgate_upstream", upstream_id)
         end

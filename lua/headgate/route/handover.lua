@@ -11,7 +11,7 @@ local _M = {}
 --   get_request  returns the current request; from resty.core.base
 -- @treturn table with these functions, which all apply to the current request:
 --   place()                    returns the request's key
---   give(id), upstream()       store and read the ID of the chosen upstream
+--   set_upstream(id), upstream()  store and read the ID of the chosen upstream
 --   set_label(label), label()  store and read the route's label for metrics
 --   forget()                   clears the values. Without it, the tables grow to the peak number of concurrent requests.
 function _M.new(deps)
@@ -28,7 +28,7 @@ function _M.new(deps)
 
     return {
         place = request_key,
-        give = function(upstream) upstreams[request_key()] = upstream end,
+        set_upstream = function(upstream) upstreams[request_key()] = upstream end,
         set_label = function(label) labels[request_key()] = label end,
         upstream = function() return upstreams[request_key()] end,
         label = function() return labels[request_key()] end,

@@ -20,7 +20,7 @@ local WATCH_SECONDS = 0.2
 -- @tparam table deps
 --   ngx       the ngx API
 --   get, set  read and write nginx variables; see variable.lua
---   handover  passes values between the nginx phases of a request (route/handover.lua): give(id) stores the upstream's ID,
+--   handover  passes values between the nginx phases of a request (route/handover.lua): set_upstream(id) stores the upstream's ID,
 --             upstream() reads it, and place() returns the key of the current request
 --   peers     counts the requests in flight to each upstream; see peers.lua
 --   tries     holds each request's backend policy (timeouts, retries and TLS); see policy/tries.lua
@@ -65,14 +65,14 @@ function _M.new(deps)
         lookup.id = handover.upstream()
         lookup.withheld = true
         lookups[request_key()] = lookup
-        handover.give(nil)
+        handover.set_upstream(nil)
     end
 
     --- Put the upstream back into `handover`, so that the later phases count the request for it.
     function self.resume(lookup)
         if lookup.withheld and not lookup.only then
             lookup.withheld = false
-            handover.give(lookup.id)
+            handover.set_upstream(lookup.id)
         end
     end
 

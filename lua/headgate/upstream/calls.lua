@@ -91,7 +91,7 @@ function _M.server(deps)
             return ngx.exit(503)
         end
         ngx.req.clear_header("X-Headgate-Call")
-        handover.give(id) -- the balancer phase will pick an endpoint of this upstream
+        handover.set_upstream(id) -- the balancer phase will pick an endpoint of this upstream
         ngx.var.hg_pool = pool_name
         return ngx.exec("@" .. profile)
     end

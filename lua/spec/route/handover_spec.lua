@@ -10,12 +10,12 @@ describe("handover", function()
             get_request = function() return ffi.cast("void *", request_address) end,
         })
         assert.is_nil(store.upstream())
-        store.give("u")
+        store.set_upstream("u")
         store.set_label("l")
         request_address = 0x7f0000001008
         assert.is_nil(store.upstream())
         assert.is_nil(store.label())
-        store.give("v")
+        store.set_upstream("v")
         request_address = 0x7f0000001000
         assert.equal("u", store.upstream())
         assert.equal("l", store.label())

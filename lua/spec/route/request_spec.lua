@@ -38,7 +38,7 @@ local function run(options)
     options.var.headgate_host = options.var.headgate_host or options.var.http_host
     local handover = fixture.handover() -- carries the chosen upstream from routing to the balancer
     if options.before then
-        handover.give(options.before)
+        handover.set_upstream(options.before)
     end
     local function get(name) return options.var[name] end
     local settings = { get = function() return options.settings end }

@@ -55,7 +55,7 @@ describe("metrics", function()
         }
         handover.set_label(label)
         if options.id ~= false then
-            handover.give(options.id or "shop/cart/80")
+            handover.set_upstream(options.id or "shop/cart/80")
         end
         collector:count(options.status or 200)
         handover.forget()

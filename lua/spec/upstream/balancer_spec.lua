@@ -67,7 +67,7 @@ describe("balancer", function()
             upstream.runtime.policies = true
         end
         local handover = fixture.handover()
-        handover.give("u") -- as if the router had chosen the upstream "u"
+        handover.set_upstream("u") -- as if the router had chosen the upstream "u"
         local phase = balancer.new({
             get = function(name) return calls.var[name] end, handover = handover,
             ngx = {
