@@ -20,7 +20,7 @@ type growth struct {
 func (g growth) percent() float64 { return 100 * (g.after/g.before - 1) }
 
 type sample struct {
-	at    time.Duration
+	at    time.Duration // since the measurement began
 	pid   int
 	bytes int64
 }
@@ -62,7 +62,12 @@ func (s *samples) growth(from, to, window time.Duration) []growth {
 				pids[reading.pid] = true
 			}
 		}
-		all = append(all, growth{name, meanBytesBetween(list, from, from+window), meanBytesBetween(list, to-window, to), len(pids)})
+		all = append(all, growth{
+			process: name,
+			before:  meanBytesBetween(list, from, from+window),
+			after:   meanBytesBetween(list, to-window, to),
+			pids:    len(pids),
+		})
 	}
 	return all
 }
@@ -71,7 +76,8 @@ func meanBytesBetween(list []sample, from, to time.Duration) float64 {
 	var sum, n float64
 	for _, s := range list {
 		if s.at >= from && s.at < to {
-			sum, n = sum+float64(s.bytes), n+1
+			sum += float64(s.bytes)
+			n++
 		}
 	}
 	return sum / n

@@ -47,15 +47,19 @@ func main() {
 	}.Main())
 }
 
+// measure runs all cases, first with headgate and then with HAProxy. RunWithTB gives each case a testing.TB, so that it can use the
+// test helpers. Their cleanups stop the proxy, the backend and the slow link when the case ends.
 func measure(ctx context.Context, _ *stage.Stage, opts options) (r result, err error) {
-	if err := product.Use(opts.headgate); err != nil {
+	if err := product.Use(opts.headgate); err != nil { // tells the test helpers which binary to run
 		return r, err
 	}
 	for _, start := range []func(testing.TB, *pod) *proxy{startHeadgate, startHAProxy} {
 		if opts.fileMiB > 0 {
 			err = errors.Join(err, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
 				slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
-				r.Speeds = append(r.Speeds, measureSpeeds(t, start(t, startPod(t)), int64(opts.fileMiB)<<20)...)
+				running := start(t, startPod(t))
+				fileBytes := int64(opts.fileMiB) << 20
+				r.Speeds = append(r.Speeds, measureSpeeds(t, running, fileBytes)...)
 			}))
 		}
 		// Start a new proxy for each case, because reusing freed memory would hide growth.
@@ -85,7 +89,7 @@ func report(ctx context.Context, out io.Writer, opts options, r result) error {
 	for _, row := range r.Speeds {
 		speeds.Row(row.Proxy, row.Transfer, row.Protocol, fmt.Sprint(row.Mbits), fmt.Sprint(row.Percent))
 	}
-	speeds.Row()
+	speeds.Row() // an empty line after the table
 	memory.Row("proxy", "load", "protocol", "open", "refused", "added MiB")
 	for _, row := range r.Memory {
 		memory.Row(row.Proxy, row.Load, row.Protocol, fmt.Sprint(row.Open), fmt.Sprint(row.Refused), fmt.Sprint(row.AddedMiB))

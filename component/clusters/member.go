@@ -154,7 +154,8 @@ func (m *member) run(ctx context.Context, changed func()) {
 	_ = os.MkdirAll(m.folder, folderMode) // save tries again, and reports a failure
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
-	goroutines.Go(func() { _ = m.source.Run(ctx) }) // both report their faults through Health, and return nil
+	// The source and the guard always return nil. Their faults are reported through Health.
+	goroutines.Go(func() { _ = m.source.Run(ctx) })
 	goroutines.Go(func() { _ = m.guard.Run(ctx) })
 	goroutines.Go(func() { m.saveLoop(ctx) })
 	for {
@@ -185,7 +186,7 @@ func (m *member) saveLoop(ctx context.Context) {
 		}
 		retry.Sleep(ctx, saveInterval)
 	}
-	if len(m.unsaved) > 0 { // save the last change before stopping
+	if len(m.unsaved) > 0 { // a signal is still pending, so save the last change before stopping
 		m.save()
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // SocketInodes returns the inodes of the sockets that the process has open. For another user's process, this needs privileges.
 func (p Process) SocketInodes() ([]uint64, error) {
-	targets, err := read(p, procfs.Proc.FileDescriptorTargets)
+	targets, err := read(p, procfs.Proc.FileDescriptorTargets) // the targets of the links in /proc/PID/fd
 	var inodes []uint64
 	for _, target := range targets {
 		number, isSocket := strings.CutPrefix(target, "socket:[") // for example "socket:[4001]"
@@ -39,7 +39,7 @@ func (p Process) HasAnySocket(inodes ...uint64) bool {
 }
 
 // UnixListeners returns the inodes of the Unix sockets that listen on a path, even if the socket file has been deleted.
-// It does not use procfs, which rejects the whole table as soon as any program has a socket with a line break in its name.
+// It does not use the library procfs, which rejects the whole table as soon as any program has a socket with a line break in its name.
 func UnixListeners(path string) ([]uint64, error) {
 	table, err := os.ReadFile("/proc/net/unix")
 	if err != nil {
@@ -69,7 +69,7 @@ type Socket struct {
 }
 
 // ScanSockets reads a table such as /proc/net/tcp or /proc/net/udp6 line by line, and skips lines that it cannot parse.
-// It does not use procfs, which would keep all sockets of a busy host in memory at once.
+// It does not use the library procfs, which would keep all sockets of a busy host in memory at once.
 func ScanSockets(table io.Reader) iter.Seq[Socket] {
 	const localColumn, remoteColumn, stateColumn, inodeColumn = 1, 2, 3, 9
 	return func(yield func(Socket) bool) {

@@ -18,7 +18,9 @@ import (
 
 // This file converts Kong's traffic plugins into filters and into a rule's EdgePolicy (r.spec). Each converter takes the plugin's
 // `config`. Field.Note and Field.Differs add a line to the migration report, and Close also makes the affected routes fail closed.
-//
+// A rule is the Gateway API rule that is being built for one Kong route. r.routePlugins lists the plugins that the route names, and
+// r.referenced also has those of its Service. A plugin that is in neither list is global.
+
 // convertRateLimit converts rate-limiting. In Kong, routes share the counter of a global plugin or of a Service's plugin. The
 // converted routes count separately, which is reported.
 func (r *rule) convertRateLimit(config framework.Field) {
@@ -40,12 +42,13 @@ func (r *rule) convertRateLimit(config framework.Field) {
 	r.addLimits(config, framework.Map{})
 }
 
-// addLimits adds a limit for each period, with the fields of common.
+// addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. common
+// holds further fields that all of these limits get.
 func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
 		if r.authPluginCount() > 0 { // without authentication, Kong also falls back to the client IP
-			common["by"] = r.consumerClaim()
+			common["by"] = r.consumerClaim() // the identity claim that corresponds to Kong's consumer
 		}
 	case "ip": // headgate's default
 	default:
@@ -125,7 +128,7 @@ func (r *rule) convertSizeLimit(config framework.Field) {
 		config.Close("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
 		return
 	}
-	r.proxy["maxBodySize"] = units.FormatSize(size)
+	r.proxy["maxBodySize"] = units.FormatSize(size) // r.proxy is the `proxy` block of the EdgePolicy
 }
 
 // jsonResponse returns a `respond` block with Kong's JSON error format.
@@ -190,7 +193,9 @@ func (r *rule) transformResponse(config framework.Field) { transform(config, r.R
 
 // transform converts the header changes of a transformer plugin. Kong's "add" applies only if the header is missing, and "replace"
 // only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
+// filter returns the rule's header filter. It is a function, so that a rule gets that filter only if something is added to it.
 func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
+	isRequest := setHost != nil
 	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
 	isListed := func(verb, name string) bool {
 		return slices.ContainsFunc(config.Get(verb+".headers").Texts(), func(entry string) bool {
@@ -206,11 +211,11 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 			switch {
 			case strings.Contains(value, "$(") || strings.Contains(value, "{vault:"):
 				field.Close("the value of %s has a template or a reference to a vault; write a fixed one", name)
-			case setHost != nil && strings.EqualFold(name, "Host") && value != "":
+			case isRequest && strings.EqualFold(name, "Host") && value != "":
 				setHost(value)
 			case verb == "append":
 				filter().Add = append(filter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
-			case verb == "replace" && !isListed("add", name) && setHost != nil:
+			case verb == "replace" && !isListed("add", name) && isRequest:
 				// For a request header that is only replaced, always setting it could give a client something that the backend trusts.
 				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:

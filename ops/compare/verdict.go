@@ -8,7 +8,10 @@ import (
 )
 
 // verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the
-// status, the certificate, the body, each header, and so on.
+// status, the certificate, the body, each header, and so on. An aspect is a kind (its cause) and an optional subject, as in
+// aspect{Header, "Content-Type"} or aspect{Body, ""}.
+//
+// Each request is sent several times. An aspect that differs between the old gateway's own responses, such as a request ID, is "noise".
 type verdict struct {
 	// clusterHadNoEffect is true if clusters are compared, and the response did not depend on the cluster.
 	clusterHadNoEffect bool
@@ -20,6 +23,7 @@ type verdict struct {
 	needsRecheck bool
 }
 
+// finding is an aspect that differs. before is the old gateway's value, and after is the new gateway's.
 type finding struct {
 	aspect
 	before, after string
@@ -47,7 +51,8 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 		if !responded(oldResponses[0]) || !responded(newResponses[0]) {
 			cause = NoAnswer
 		}
-		v.add(aspect{cause, oldResponses[0].outcome() + " -> " + newResponses[0].outcome()}, oldResponses[0].summary(), newResponses[0].summary())
+		change := oldResponses[0].outcome() + " -> " + newResponses[0].outcome() // such as "200 -> 404"
+		v.add(aspect{cause, change}, oldResponses[0].summary(), newResponses[0].summary())
 	case len(matchingOld) == 1:
 		// The old status varies, and a single matching response cannot show which other aspects are noise.
 		v.noise = append(v.noise, aspect{Status, ""})
@@ -72,7 +77,8 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 		lacks := func(a responseSummary) bool { return a.facts[part].value == "" }
 		// A header whose value varies is noise, unless the new gateway does not send it at all.
 		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacks)
-		// These two headers belong to a gateway's built-in error page, which is not compared. Traefik sends the second with its 404.
+		// A gateway's built-in error page is not compared, and neither are the headers that belong to it: Content-Type, and the
+		// X-Content-Type-Options that Traefik sends with its 404.
 		eitherBuiltIn := oldResponses[0].hasBuiltInPage() || newResponses[0].hasBuiltInPage()
 		bothBuiltIn := oldResponses[0].hasBuiltInPage() && newResponses[0].hasBuiltInPage()
 		if eitherBuiltIn && part == (aspect{Header, "Content-Type"}) {
@@ -82,11 +88,11 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 			continue
 		}
 		switch {
-		case slices.ContainsFunc(oldResponses, differs) && !lost:
+		case slices.ContainsFunc(oldResponses, differs) && !lost: // The old gateway disagrees with itself.
 			v.noise = append(v.noise, part)
 		case part.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
 			// The redirect's target already differs, so its parameters add nothing.
-		case !slices.ContainsFunc(newResponses, same):
+		case !slices.ContainsFunc(newResponses, same): // No new response has the old value.
 			v.add(part, before.shown, after.shown)
 			// Two different values may be chance, but a value that one side lacks is not rechecked.
 			if before.value != "" && after.value != "" {

@@ -98,7 +98,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	coordinator.fallback = newFallback(fallbackConfig{
 		source: d.Guarded,
 		file:   h.Paths.HomeCopy,
-		// a copy is valid only for these
+		// The scope describes what the daemon reads. A copy that was stored with another scope may lack objects, and is not valid.
 		scope:             fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
 		secrets:           assemble.Secrets(h.Config),
 		enabled:           func() bool { return len(h.CurrentConfig().Clusters) > 1 },
@@ -108,9 +108,12 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 		log:               coordinator.log,
 	})
 	c.Tasks = []component.Task{
-		{Start: coordinator.layer.load}, {Run: coordinator.follow}, {Run: coordinator.fallback.forward}, {Run: coordinator.fallback.run},
+		{Start: coordinator.layer.load},
+		{Run: coordinator.follow},
+		{Run: coordinator.fallback.forward}, // passes on the change notifications of d.Guarded
+		{Run: coordinator.fallback.run},
 	}
-	c.Stop = component.StopWithSources
+	c.Stop = component.StopWithSources // at shutdown, stop together with the other providers of objects, before the proxy
 	c.Layer = coordinator.layer
 	c.AfterBuild = func(r *compose.Result) *compose.Result {
 		coordinator.wakeUp() // every change of the record causes a build, so check whether the home has changed
@@ -176,9 +179,12 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 	return nil
 }
 
-// overwrittenHome returns the current home if it has vanished from the record, and otherwise "". That happens when a host that has
-// missed the change edits the traffic shares, because the newest record wins as a whole. The caller then restores the entry, so that
-// the group does not fall back to the configured home without any checks.
+// overwrittenHome returns the name of the current home if it has vanished from the record, and otherwise "". wanted is the result of
+// wantedKubeconfig.
+//
+// For example, the home changes from blue to green while one host is cut off. An administrator then changes the clusters' traffic shares
+// on that host. Its record, which names no home, is now the newest, and replaces the others as a whole. The caller restores green, so
+// that the group does not fall back to blue, the configured home, without any checks.
 func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
 	name := clusterNameOf(k.host.CurrentConfig(), watched)
@@ -190,7 +196,7 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 }
 
 // follow keeps the handover equal on all hosts, and points the watch at the group's home, until ctx ends. With one cluster and no
-// handover, it sets no timer and sends no message.
+// handover, it sets no timer and sends no message. If it returns an error, the daemon reports that, and runs it again after a pause.
 func (k *Coordinator) follow(ctx context.Context) error {
 	var lastSync time.Time
 	for {
@@ -206,6 +212,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		watched, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
 		switching := wanted != watched && homeName != ""
+		// layer.current is this host's handover, and To is the cluster that it is for. This is a function, because a sync can change it.
 		lacksHandover := func() bool { return switching && k.layer.current.Load().To != homeName }
 		needsPeriodicSync := homeName != "" || !k.layer.current.Load().empty()
 		syncIsDue := needsPeriodicSync && time.Since(lastSync) >= handoverSyncPeriod

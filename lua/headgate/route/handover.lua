@@ -10,15 +10,15 @@ local _M = {}
 --- @tparam table deps
 --   get_request  returns the current request; from resty.core.base
 -- @treturn table with these functions, which all apply to the current request:
---   place()                    returns the request's key
+--   place()                       returns the request's memory address as a number, which other modules also use as a table key
 --   set_upstream(id), upstream()  store and read the ID of the chosen upstream
---   set_label(label), label()  store and read the route's label for metrics
---   forget()                   clears the values. Without it, the tables grow to the peak number of concurrent requests.
+--   set_label(label), label()     store and read the route's label for metrics
+--   forget()                      clears the values. Without it, the tables grow to the peak number of concurrent requests.
 function _M.new(deps)
     local get_request = deps.get_request
     -- Only strings are stored, so a stale entry never keeps a deleted object alive.
     local upstreams, labels = {}, {}
-    local long_streams = {}
+    local long_streams = {} -- the `kind` that was passed to allow_long_stream()
 
     -- The local variable avoids a tail call, which LuaJIT could not compile here (see ffi/variable.lua).
     local function request_key()
@@ -32,10 +32,10 @@ function _M.new(deps)
         set_label = function(label) labels[request_key()] = label end,
         upstream = function() return upstreams[request_key()] end,
         label = function() return labels[request_key()] end,
-        -- Mark the request as belonging to a Gateway API route. `kind` says which responses get the long idle timeout:
+        -- On a Gateway API route, a streamed response gets a longer idle timeout. `kind` says which responses count as streams:
         -- "unsized" means every response without a Content-Length, and "events" means only event streams.
         allow_long_stream = function(kind) long_streams[request_key()] = kind end,
-        -- This is valid until the response begins.
+        -- Only the requests of Gateway API routes have such an entry. The result is valid until the response begins.
         is_gateway_route = function() return long_streams[request_key()] ~= nil end,
         -- upstream/open_requests.lua reads these two tables directly.
         upstreams = upstreams,

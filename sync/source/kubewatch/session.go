@@ -49,11 +49,11 @@ type session struct {
 
 	configMaps *configMaps
 
-	reviews           authorizationclient.SelfSubjectAccessReviewsGetter
-	recheck           time.Duration  // Config.Recheck
-	writes            []Permission   // Config.Writes
-	configuredSecrets []snapshot.Key // Config.Secrets
-	previousSecrets   []snapshot.Key // the namespaces in which the previous session had Secrets
+	reviews           authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
+	recheck           time.Duration                                      // how often a forbidden or missing optional kind is tried again
+	writes            []Permission                                       // the write permissions that the daemon needs; they are checked periodically
+	configuredSecrets []snapshot.Key                                     // Secrets to read even outside the watched namespaces, such as the default certificate
+	previousSecrets   []snapshot.Key                                     // the namespaces in which the previous session had Secrets
 
 	changed func()       // called when the tables change
 	lease   snapshot.Key // the Lease on which the hosts share records
@@ -200,10 +200,11 @@ func (s *session) addList(kind snapshot.Kind, scope snapshot.Key) error {
 	}
 	informer, listed := s.newInformer(kind, requests, func(ctx context.Context, r *cache.Reflector, err error) {
 		s.watchFailed(ctx, r, err)
-		secrets.noteFailure(err)
+		secrets.noteFailure(err) // does nothing if secrets is nil
 	})
+	name := strings.TrimRight(kind.Name+" "+scope.String(), " /") // such as "Service", "Service shop" or "Secret shop/tls"
 	s.lists = append(s.lists, requiredInformer{
-		name: strings.TrimRight(kind.Name+" "+scope.String(), " /"), run: informer.RunWithContext, done: listed,
+		name: name, run: informer.RunWithContext, done: listed,
 		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(requests),
 		permission: watchPermission(kind, scope), secrets: secrets,
 	})
@@ -270,7 +271,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	slow := time.NewTimer(slowSync)
 	defer slow.Stop()
 	for _, l := range s.lists {
-		for !l.settled() {
+		for !l.settled() { // A list is settled once it is complete, or has been given up.
 			select {
 			case <-ctx.Done():
 				return

@@ -28,6 +28,10 @@ type Kernel interface {
 
 // Server runs in the privileged VIP process. It receives the desired services from the daemon, passes them to Kernel, and saves them
 // in File for the next start. Set its exported fields before the first call.
+//
+// Requests, responses and the file are all in the JSON Lines format. Each line describes one service, one virtual IP address (VIP), or
+// the BGP configuration (Peering). The daemon first sends the whole state with PUT, and gets a version in a response header. After that,
+// it sends only the changes with PATCH, together with the version to which they apply.
 type Server struct {
 	File   string
 	Kernel Kernel
@@ -128,7 +132,7 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	// with a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
-		response = []line{{StartsVerdicts: true}}
+		response = []line{{StartsVerdicts: true}} // announces that a complete list follows, even if it is empty
 		for key, v := range verdicts {
 			response = append(response, line{Service: &forward.Service{Key: key}, Verdict: v})
 		}
@@ -177,7 +181,8 @@ func (s *Server) save(d forward.Desired) error {
 		return statefile.Remove(s.File)
 	}
 	var text bytes.Buffer
-	if err := writeLines(&text, diffLines(forward.Desired{}, d), s.Yield); err != nil {
+	lines := diffLines(forward.Desired{}, d) // the difference from an empty state is the whole state
+	if err := writeLines(&text, lines, s.Yield); err != nil {
 		return err
 	}
 	return statefile.Write(s.File, text.Bytes(), 0o600)
