@@ -15,15 +15,17 @@ import (
 )
 
 // checkSameWork verifies that a comparison of two proxies ("sides") is fair. For each request of the workload, both must send the same
-// request to the same upstream, and return the same response. Traefik and Caddy (r.program is set) add fewer request headers, so only
-// the essential headers are compared for them. That difference is in their favor.
+// request to the same upstream, and return the same response. sides[0] is the baseline, and sides[1] is the candidate.
+//
+// r.requiredProgram is set for a comparison with Traefik or Caddy. These add fewer request headers, so only the essential headers are
+// compared. That difference is in their favor.
 func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	protocols := []protocol{http1}
 	if r.site.tls != nil {
 		protocols = append(protocols, http2)
 	}
 	for _, p := range protocols {
-		clients := [2]client{newClient(sides[0], p, nil), newClient(sides[1], p, nil)}
+		clients := [2]client{newClient(sides[0], p, nil), newClient(sides[1], p, nil)} // without a TLS session cache
 		defer clients[0].close()
 		defer clients[1].close()
 		for _, request := range r.site.requestsOrDefault() {
@@ -49,7 +51,7 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	}
 	for _, target := range sides {
 		pattern := logLine
-		if r.requiredProgram != "" && target.worker.gateway == nil {
+		if r.requiredProgram != "" && target.worker.gateway == nil { // this side is Traefik or Caddy, and not headgate
 			pattern = foreignLogLine
 		}
 		if err := awaitAccessLogLine(ctx, target, pattern); err != nil {
@@ -60,10 +62,15 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 }
 
 // observe sends a request through a proxy, and describes the response and the request that reached the backend, as sorted lines.
-// Lines about the response begin with "answer".
+// Lines about the response begin with "answer". For example:
+//
+//	answer 200 with 1024 bytes
+//	answer Content-Type: text/html
+//	x-forwarded-proto: https
 func observe(ctx context.Context, c client, r request) ([]string, error) {
 	var body strings.Builder
-	res, err := c.send(ctx, r, 1, &body)
+	const serialNumber = 1 // selects the hostname and fills the request's placeholders, in the same way for both proxies
+	res, err := c.send(ctx, r, serialNumber, &body)
 	if err != nil {
 		return nil, err
 	}
@@ -82,9 +89,10 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 	}
 	for range times {
 		body.Reset()
-		if _, err := c.send(ctx, echoed, 1, &body); err != nil {
+		if _, err := c.send(ctx, echoed, serialNumber, &body); err != nil {
 			return nil, err
 		}
+		// The first line of the echo identifies the backend. The request follows, as it has arrived there.
 		peer, arrived, _ := strings.Cut(body.String(), "\n")
 		seen[fmt.Sprint("upstream ", c.site.upstreamOf(peer))] = true
 		for _, line := range normalizeRequest(arrived) {
@@ -117,7 +125,7 @@ func normalizeRequest(request string) []string {
 		switch {
 		case !isHeader:
 		case name == "x-request-id":
-			// Round the length down, so that a UUID (36 characters) equals nginx's request ID (32).
+			// Round the length down to a multiple of 8, so that a UUID (36 characters) equals nginx's request ID (32).
 			value = fmt.Sprintf(" %d characters", len(strings.TrimSpace(value))/8*8)
 		case name == "x-forwarded-port":
 			value = " its own"
@@ -144,7 +152,10 @@ func normalizeResponseHeaders(h http.Header) (lines []string) {
 	return lines
 }
 
-// logLine matches a browser's request in headgate's default access log format.
+// logLine matches a browser's request in headgate's default access log format. The three lines of the pattern cover:
+//   - the client IP, user, time, request line, status and response size
+//   - the Referer, User-Agent, request size and duration
+//   - the upstream, the empty name of an alternative upstream, the pod's address, size, time and status, and the request ID.
 var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - \S+ \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ ` +
 	`"https://[^"]+" "Mozilla[^"]+" \d+ [\d.]+ ` +
 	`\[[^]]+\] \[\] 10\.244\.[\d.]+:\d+ \d+ [\d.]+ 200 [\da-f-]{32,36}$`)

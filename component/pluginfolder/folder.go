@@ -48,6 +48,7 @@ func (s *pluginState) served() *snapshot.Plugin {
 // goodFile returns the path of the file that stores the source of each plugin's last good version, so that it survives a restart.
 func goodFile(stateDir string) string { return filepath.Join(stateDir, "plugins.json") }
 
+// newFolder returns a folder that starts with the saved last good versions. The map has the Lua source of each plugin by its name.
 func newFolder(path string, good map[string]string) *folder {
 	f := &folder{path: path, files: map[string]*pluginState{}}
 	for name, source := range good {
@@ -105,7 +106,7 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 		return // the file is scanned again when the writer closes it
 	case err != nil:
 		*state = pluginState{good: state.good, loadErr: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
-	case string(text) != state.text || state.text == "":
+	case string(text) != state.text || state.text == "": // state.text is also "" before the first parse
 		state.text = string(text)
 		state.newest, state.loadErr = pluginfile.Parse(name, path, text)
 	}
@@ -159,7 +160,7 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 	return plugins, faults
 }
 
-// goodSources gives the content of goodFile.
+// goodSources returns the Lua source of each plugin's last good version, by name, to be saved for the next start.
 func (f *folder) goodSources() map[string]string {
 	sources := map[string]string{}
 	for name, plugin := range f.files {

@@ -26,7 +26,7 @@ func BodyBytes(length int) int64 { return entryBytes(bodyKeyBytes, length) }
 
 // dictBytes returns the dict memory of the object's pointer and body.
 func (o *Object) dictBytes() int64 {
-	// A kept object is not pushed, and the proxy keeps its current value. That value's size is unknown here, so count an empty body.
+	// A skipped object is not pushed, and the proxy keeps its current value. That value's size is unknown here, so count an empty body.
 	if o.IsSkipped() {
 		return PointerBytes(o.Pointer) + BodyBytes(0)
 	}
@@ -36,17 +36,21 @@ func (o *Object) dictBytes() int64 {
 func entryBytes(keyLength, valueLength int) int64 {
 	n := entryHeaderBytes + keyLength + valueLength
 	if n > maxSlabSlotBytes {
-		return int64((n + SlabPageBytes - 1) / SlabPageBytes * SlabPageBytes)
+		return int64((n + SlabPageBytes - 1) / SlabPageBytes * SlabPageBytes) // rounds n up to whole pages
 	}
 	return int64(max(minSlabSlotBytes, 1<<bits.Len(uint(n-1)))) // rounds n up to a power of two
 }
 
-// Checksum computes the same checksum of a dict's contents as lua/headgate/control/checksum.lua. It is the sum of the CRC-32 of each
-// pointer followed by its hash, and the CRC-32 of each body's hash. Only the keys of bodies, which are hashes, are used.
+// Checksum computes the same checksum of a dict's contents as lua/headgate/control/checksum.lua. It adds up:
+//   - for each pointer, the CRC-32 of its key followed by the hash that it maps to
+//   - for each body, the CRC-32 of its hash
+//
+// bodies is keyed by hash, and its values are ignored.
 func Checksum(pointers map[string]string, bodies map[string]int) (sum uint32) {
 	var text []byte
 	add := func(pointer, hash string) {
-		text = append(append(text[:0], pointer...), hash...)
+		text = append(text[:0], pointer...) // reuses the buffer
+		text = append(text, hash...)
 		sum += crc32.ChecksumIEEE(text)
 	}
 	for pointer, hash := range pointers {

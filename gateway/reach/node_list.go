@@ -22,7 +22,7 @@ func nodesOf(clusters []*cluster) []listedNode {
 		for _, o := range c.objects.Nodes {
 			listed := listedNode{object: o, cluster: c, probeName: snapshot.QualifiedNode(c.name, o.Name)}
 			if c.qualifier != "" { // not the home cluster
-				listed.object = new(*o)
+				listed.object = new(*o) // rename a copy, because snapshots are immutable
 				listed.object.Name = snapshot.QualifiedNode(c.qualifier, o.Name)
 			}
 			all = append(all, listed)
@@ -32,6 +32,8 @@ func nodesOf(clusters []*cluster) []listedNode {
 }
 
 // syncNodes syncs the planner's nodes with the snapshot, and keeps the state of the nodes that still exist.
+// The Planner decides how this host reaches the pods of each node, so a node's state consists of its endpoints, IP routes and probe
+// results. p.nodes holds the nodes by name, and p.nodeList holds the same nodes in the snapshot's order.
 func (p *Planner) syncNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
@@ -50,7 +52,8 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 		n.cluster = listed.cluster
 		p.nodeList[i] = n
 	}
-	if len(p.nodes) > 0 { // p.nodes has only the new nodes at this point, so only they get endpoints added
+	// The new nodes need their endpoints. addEndpoints skips nodes that are not in p.nodes, so the existing nodes are put back afterwards.
+	if len(p.nodes) > 0 {
 		for b := range p.backends.All() {
 			p.addEndpoints(p.settings[b.ID()], b.Endpoints)
 		}
@@ -102,13 +105,14 @@ func (p *Planner) followRenames(all []listedNode) {
 	for _, n := range p.nodeList {
 		if name, stillExists := names[machineOf(n.object)]; stillExists && p.nodes[name] == nil {
 			p.nodes[name] = n
-			n.published = nil // forces a new Table
+			n.published = nil // makes the planner publish the node again, under its new name
 		} else {
 			p.releaseRoutes(n)
 		}
 	}
 }
 
+// releaseRoutes gives up all IP routes to a node's pods. A path is a group of the node's prefixes that are routed together.
 func (p *Planner) releaseRoutes(n *node) {
 	for i := range n.paths {
 		p.setRoutes(&n.paths[i], nil)

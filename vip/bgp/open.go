@@ -13,6 +13,9 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
+// This file opens a BGP session with a router. s.peer holds the settings for that router. s.peerPath says how the kernel reaches it:
+// source is this host's address in the session, and localAddresses has one address for each family on the outgoing interface.
+
 // wireFamily converts an address family to its unicast form in BGP messages.
 func wireFamily(f bgpconfig.Family) packet.Family {
 	if f == bgpconfig.IPv4 {
@@ -39,6 +42,7 @@ func (s *session) routerID() netip.Addr {
 
 // handshake establishes the BGP session by exchanging OPEN and KEEPALIVE messages with the router.
 func (s *session) handshake() error {
+	const unspecifiedSubcode = 0
 	localOpen, err := s.buildOpen()
 	if err != nil {
 		return err
@@ -52,7 +56,7 @@ func (s *session) handshake() error {
 	}
 	routerOpen, ok := message.(*packet.BGPOpen)
 	if !ok {
-		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no OPEN"))
+		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "no OPEN"))
 	}
 	if err := s.negotiate(routerOpen); err != nil {
 		return err
@@ -63,7 +67,7 @@ func (s *session) handshake() error {
 		return err
 	}
 	if _, ok := message.(*packet.BGPKeepAlive); !ok {
-		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no KEEPALIVE after the OPEN"))
+		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "no KEEPALIVE after the OPEN"))
 	}
 	s.holdTime = min(s.peer.openOptions.holdTime, time.Duration(routerOpen.HoldTime)*time.Second)
 	return nil
@@ -76,18 +80,19 @@ func (s *session) buildOpen() (*packet.BGPMessage, error) {
 	var restartFamilies []*packet.CapGracefulRestartTuple
 	for _, f := range s.offeredFamilies() {
 		capabilities = append(capabilities, packet.NewCapMultiProtocol(wireFamily(f)))
-		// true: forwarding continues during a restart
-		restartFamilies = append(restartFamilies, packet.NewCapGracefulRestartTuple(wireFamily(f), true))
+		const forwardsDuringRestart = true
+		restartFamilies = append(restartFamilies, packet.NewCapGracefulRestartTuple(wireFamily(f), forwardsDuringRestart))
 		if f == bgpconfig.IPv4 && s.prefersIPv6NextHop() {
 			tuple := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
 			capabilities = append(capabilities, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{tuple}))
 		}
 	}
 	if p.GracefulRestart > 0 { // the restart time; 0 disables graceful restart
-		// A process that has just started sets the Restart State bit (RFC 4724). The `false` below declines the extension of RFC 8538.
+		const keepRoutesAfterNotification = false // the extension of RFC 8538
+		// A process that has just started sets the Restart State bit (RFC 4724).
 		restarting := time.Since(p.speaker.started) < p.GracefulRestart
 		capabilities = append(capabilities,
-			packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), restartFamilies))
+			packet.NewCapGracefulRestart(restarting, keepRoutesAfterNotification, uint16(p.GracefulRestart/time.Second), restartFamilies))
 	}
 	// The OPEN has only 16 bits for the ASN. A larger ASN is sent in the capability, with AS_TRANS as a placeholder here (RFC 6793).
 	asn := uint16(packet.AS_TRANS)
@@ -112,8 +117,8 @@ func (s *session) prefersIPv6NextHop() bool {
 // negotiate validates the router's OPEN, and chooses the session's address families and next hops.
 func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	p := s.peer
-	// s.asn becomes the router's ASN. The 0 keeps the library from comparing it, because that is done below.
-	s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID())
+	const anyASN = 0 // The library need not check the router's ASN, because that is done below.
+	s.asn, err = packet.ValidateOpenMsg(open, anyASN, p.LocalASN, s.routerID())
 	if err != nil {
 		return s.rejectMessage(err)
 	}

@@ -47,7 +47,7 @@ type gatewayService struct {
 // shortened name with a hash.
 func serviceKey(gateway snapshot.Key) snapshot.Key {
 	name := gateway.Name + serviceSuffix
-	if len(validation.IsDNS1035Label(name)) > 0 {
+	if violations := validation.IsDNS1035Label(name); len(violations) > 0 {
 		sum := sha256.Sum256([]byte(gateway.Name))
 		name = fmt.Sprintf("gw-%.40s-%x%s", strings.ReplaceAll(gateway.Name, ".", "-"), sum[:4], serviceSuffix)
 	}
@@ -67,11 +67,12 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 			g.enqueue(workItem{kindInfrastructure, gateway})
 		}
 	}
-	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, next snapshot.Object) {
+	// EachChange passes the old and the new version of each object of a kind that differs between the snapshots.
+	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, gateway snapshot.Object) {
 		service := serviceKey(key)
 		g.owners[service] = key
 		invalidate(service)
-		if next == nil { // the Gateway was deleted
+		if gateway == nil { // the Gateway was deleted
 			delete(g.owners, service)
 		}
 	})
@@ -79,8 +80,8 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 		return
 	}
 	g.kinds["Service"].EachChange(old, next, func(key snapshot.Key, _, _ snapshot.Object) { invalidate(key) })
-	g.kinds["EndpointSlice"].EachChange(old, next, func(_ snapshot.Key, old, next snapshot.Object) {
-		for _, o := range []snapshot.Object{old, next} {
+	g.kinds["EndpointSlice"].EachChange(old, next, func(_ snapshot.Key, oldSlice, newSlice snapshot.Object) {
+		for _, o := range []snapshot.Object{oldSlice, newSlice} {
 			if slice, ok := o.(*snapshot.EndpointSlice); ok {
 				invalidate(slice.Service)
 			}
@@ -90,6 +91,9 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 
 // wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
 // has an accepted listener.
+//
+// status is headgate's result for the Gateway: Gateway is the object, Listeners has the specs of its listeners, and Status is the
+// computed status. all has the same for every Gateway API object.
 func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
 	if status == nil || status.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
@@ -99,7 +103,7 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil || !accepted {
 		return nil
 	}
-	observed := g.config.Observed(gatewayapi.KindGateway, status.Key)
+	observed := g.config.Observed(gatewayapi.KindGateway, status.Key) // the Gateway as the cluster has it now
 	spec := &status.Gateway.Spec
 	// The Gateway may have been deleted or recreated since the status was computed.
 	if observed == nil || observed.UID != status.UID {
@@ -120,7 +124,7 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 		gatewayv1.GatewayNameLabelKey: status.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName),
 	} {
 		delete(want.labels, label)
-		if len(validation.IsValidLabelValue(value)) == 0 {
+		if violations := validation.IsValidLabelValue(value); len(violations) == 0 {
 			want.labels[label] = value
 		}
 	}
@@ -163,7 +167,7 @@ func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condi
 }
 
 // syncService creates, updates or deletes the Service of the Gateway with this key. It reports permanent failures as a problem of the
-// Gateway.
+// Gateway. d holds the snapshot of the cluster, and the statuses that the daemon has computed from it.
 func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
 	// While Gateways or their classes cannot be read, a missing Gateway proves nothing.
 	if parentsUnread(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
@@ -216,6 +220,8 @@ func sliceName(service string, family snapshot.Family) string {
 	return service + "-" + strings.ToLower(string(family))
 }
 
+// writeService writes the Service, and one EndpointSlice for each IP family that has addresses. ensureOwned creates or updates an object,
+// and lets its callback set the fields. It returns errNotOwned if an object of that name does not belong to the Gateway.
 func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want *gatewayService) error {
 	client := g.config.Client()
 	err := ensureOwned(ctx, client.CoreV1().Services(key.Namespace), key.Name, want, func(s *corev1.Service) {

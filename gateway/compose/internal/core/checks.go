@@ -17,7 +17,15 @@ import (
 // A check is a piece of access control, such as a login or an IP allow-list. To compare the protection of two routes, their checks are
 // summarized as a string: equal strings mean equal checks, and "" means none.
 //
-// ChecksOfObject returns that string for the checks that apply to all paths of an object.
+// A parsed object (versions.Version) describes its checks in these fields:
+//   - Clients: its IP allow-list or deny-list, or nil
+//   - Guards: the joined fingerprints of all its other checks
+//   - BanGuards: the part of Guards that only rejects some paths, methods or user agents
+//   - Withheld: why its access control cannot be enforced, or ""
+//
+// The "common" checks are the global ones from the configuration, which can differ between ingress classes.
+
+// ChecksOfObject returns the summary of the checks that apply to all paths of an object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
 	checks := fingerprintChecks(v.Guards, v.Withheld, v.Clients)
 	if checks == "" || checks == st.CommonChecksIn(v.Class) {
@@ -46,7 +54,7 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 			return false
 		}
 	}
-	// Guards joins the fingerprints of all its checks other than the IP list. Without the bans, only the global checks may be left.
+	// Without the bans, only the global checks may be left.
 	otherChecks := strings.Replace(v.Guards, v.BanGuards, "", 1)
 	return otherChecks == "" || otherChecks == common.Guards || v.Guards == common.Guards
 }
@@ -72,9 +80,9 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 // checksWithoutPolicies returns the checks of a path that do not come from policies. The checks of an Ingress apply to the whole
 // object, whereas each rule of a Gateway API route has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
-	isIngress := !e.Served.Derived
+	isIngress := !e.Served.Derived // a Gateway API route is "derived", because it also depends on its Gateway
 	if isIngress {
-		// The path gets the checks of its Ingress if it is invalid, has access control, or is subject to an IP list.
+		// The path gets the summary for its whole Ingress (e.Checks) if it is invalid, has access control, or is subject to an IP list.
 		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.Clients != nil {
 			return e.Checks
 		}
@@ -130,7 +138,7 @@ func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
 	e.Protected = services
 }
 
-// IdentityHeader is a request header that a check fills in for the backend.
+// IdentityHeader is a request header that a check fills in for the backend, such as the name of the user who has logged in.
 type IdentityHeader struct {
 	Name string // in lower case
 	// Source identifies the policy or the authentication server that provides the value.

@@ -40,11 +40,11 @@ type Inputs struct {
 	ConfigMaps map[snapshot.Key]*snapshot.ConfigMap
 	// ProtectedServices counts, for each Service, the objects that route to it with access control.
 	ProtectedServices map[snapshot.Key]int
-	// TrustedHeaders counts, for each Service, the objects that send it an identity header.
+	// TrustedHeaders counts, for each Service, the objects that send it an identity header, such as the user's name after a login.
 	TrustedHeaders map[snapshot.Key]map[IdentityHeader]int
 	// The embedded struct tracks how much proxy memory all objects need.
 	stateShares
-	// Served lists the objects that are meant for this gateway.
+	// Served lists the keys of the objects that are meant for this gateway. Unlike Entry.Served, it says nothing about versions.
 	Served servedKeys
 	// ListedClasses has the class of each served Ingress whose class the configuration lists.
 	ListedClasses listedClasses
@@ -84,10 +84,10 @@ func (in *Inputs) TakeObjectsChanged() bool {
 // linkAliases inserts the aliases of one host of an Ingress into ByAlias, ordered by age, and marks them for rebuilding.
 func (in *Inputs) linkAliases(e *Entry, host *claim.Host) {
 	for _, alias := range host.Aliases {
-		key := alias.Name.In(host.Class)
+		key := alias.Name.In(host.Class) // a host's key consists of its name and its ingress class
 		list := in.ByAlias[key]
 		at, _ := slices.BinarySearchFunc(list, e, func(a AliasClaim, e *Entry) int { return CompareAge(a.Entry, e) })
-		in.ByAlias[key] = slices.Insert(list, at, AliasClaim{alias, e, host.HostKey})
+		in.ByAlias[key] = slices.Insert(list, at, AliasClaim{Alias: alias, Entry: e, OriginalHost: host.HostKey})
 		in.DirtyHosts[key] = struct{}{}
 	}
 }
@@ -141,6 +141,7 @@ func (in *Inputs) markWildcardTLS(e *Entry, key model.HostKey) {
 func (in *Inputs) Forget(e *Entry) {
 	in.entryRemoved = true
 	in.Unlink(e)
+	// Each of these calls replaces the object's previous contribution to a counter, so an empty value removes it.
 	in.CountSize(e, stateSize{})
 	in.CountProtected(e, nil)
 	in.CountTrusted(e, nil)
@@ -153,7 +154,7 @@ func (in *Inputs) Forget(e *Entry) {
 func (in *Inputs) UpdateVersionIndexes(e *Entry) {
 	// AsWritten returns the version as it was before its policies were attached.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
-	collection.Mark(in.ServingLastGood, e, servesLastGood)
+	collection.Mark(in.ServingLastGood, e, servesLastGood) // adds e to the set if the condition is true, and otherwise removes it
 	lastGoodHasRegexes := servesLastGood && e.Served.HasPatterns()
 	collection.Mark(in.WithRegexes, e, e.Parsed.HasPatterns() || lastGoodHasRegexes)
 }

@@ -38,7 +38,9 @@ function _M.skippable(conf, passed_conf)
 end
 
 function _M.new(pdk)
-    local ngx, get, authorities = ngx, pdk.get, pdk.builtin.authorities
+    local ngx, get = ngx, pdk.get -- get reads an nginx variable
+    -- The ID of the CA bundle that nginx.conf uses for each host. A key is a hostname, followed by a suffix if it has an ingress class.
+    local authorities = pdk.builtin.authorities
 
     --- Return the ID of the CA bundle for a hostname and ingress class. Like nginx, try the exact name first, and then the wildcard.
     local function authority_of(name, class)
@@ -51,6 +53,7 @@ function _M.new(pdk)
         return authorities["*" .. parent .. suffix]
     end
 
+    -- `r` is the request. r:answer responds with a status and a reason, and r:note adds a line to the output of `headgate explain`.
     local function reject(conf, r, status)
         r:note("the path requires a client certificate (auth-tls-secret), and explain sends none")
         if conf.errorPage then
@@ -96,7 +99,7 @@ function _M.new(pdk)
         set_certificate_headers(conf, result)
     end
 
-    -- The hook `first` runs before the redirect to HTTPS. `r` is the request, and r:note adds a line to `headgate explain`.
+    -- The hook `first` runs before the redirect to HTTPS.
     local function first(conf, r)
         if get("https") ~= "on" then
             -- Plain HTTP has no certificate. Only remove forged headers here; the hook `limit` decides about the request.

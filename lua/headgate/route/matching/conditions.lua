@@ -23,7 +23,7 @@ local function read_variable(matcher, variable)
     return matcher.value
 end
 
---- A match must not see the session of a login. Otherwise another team on the hostname could find
+--- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team on the hostname could find
 -- out the cookie one character at a time, by watching which of its rules gets the request.
 local function read_cookies(matcher, variable)
     if matcher.header ~= variable then
@@ -35,7 +35,8 @@ local function read_cookies(matcher, variable)
     return matcher.value
 end
 
--- The parsed query is cached. It omits very long names unless they were requested, so such a name needs a new parse.
+-- Return the value of a query parameter. matcher.args(name) parses the query into a table, which is cached in matcher.query.
+-- That table omits all parameters with very long names except `name`. So the cache cannot be used to look up a very long name.
 local function read_parameter(matcher, name)
     if not matcher.query or #name >= span.LONG then
         matcher.query = matcher.args(name)
@@ -79,13 +80,13 @@ end
 
 --- @tparam table rule from the daemon. A header or query condition is { name, kind, value as the user wrote it }.
 --   An optional fourth element replaces the value for matching, for example with a regex whose end is anchored.
--- @treturn function|nil function(matcher) reports whether all conditions hold; nil without any
+-- @treturn function|nil function(matcher) reports whether all conditions hold; nil if the rule has no conditions
 function _M.compile(rule)
     local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
     for _, header_match in ipairs(rule.headers or NONE) do
         local name, kind = header_match[1], header_match[2]
         local wanted = header_match[4] or header_match[3]
-        -- HTTP/3 has no Host header.
+        -- HTTP/3 has no Host header, so use $headgate_host, which has the requested host for every protocol.
         local variable = name == "host" and "headgate_host" or header_variable(name)
         local read = variable == "http_cookie" and read_cookies or read_variable
         holds = both(holds, condition(read, variable, kind, wanted))
@@ -101,6 +102,7 @@ end
 --- Describe the conditions of a rule as text, such as "method GET, header version=2".
 function _M.describe(rule)
     local parts = { rule.method and "method " .. rule.method }
+    -- The elements 1 to 3 of a condition are joined, so { "version", "=", "2" } becomes version=2.
     for _, header_match in ipairs(rule.headers or NONE) do
         parts[#parts + 1] = "header " .. concat(header_match, "", 1, 3)
     end

@@ -40,7 +40,7 @@ function _M.new(ready, draining, previous, crc32, ketama)
     if not next(self.leaving) then
         self.staying = self.all
     else
-        self.previous_staying = previous and previous.staying -- ready_ring() may reuse its points
+        self.previous_staying = previous and previous.staying -- ready_ring() builds `staying` later, and may reuse this old ring
     end
     return setmetatable(self, mt)
 end
@@ -70,7 +70,7 @@ function _M:pick_for_session(key, ctx)
         return owner
     end
     local peer = self.all:winner(key, ctx)
-    -- The substitute is draining, so look for a ready peer instead.
+    -- If the substitute is draining, look for a ready peer instead.
     if peer and self.leaving[peer.address] and owner ~= peer then
         return ready_ring(self):winner(key, ctx) or peer
     end
