@@ -29,7 +29,7 @@ type ClusterCredentials struct {
 // String hides the secrets, in case the value is printed by accident.
 func (ClusterCredentials) String() string { return "[redacted]" }
 
-// SendCredentials replaces the credentials of the VIP process, which keeps them only in memory.
+// SendCredentials replaces the credentials of the VIP process, which keeps them only in memory. p locates that process's socket.
 func SendCredentials(ctx context.Context, p Paths, c ClusterCredentials) error {
 	body, err := json.Marshal(c)
 	if err != nil {
@@ -51,6 +51,7 @@ type ControlPlaneEndpoint struct {
 	Detail string `json:"detail"`
 }
 
+// controlPlaneConditions returns one health condition for each endpoint that is down, with the endpoint's address as its subject.
 func (s Status) controlPlaneConditions() (list health.List) {
 	for _, e := range s.ControlPlane {
 		if e.Down {

@@ -11,6 +11,7 @@ import (
 
 // applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own. It runs after the common ConfigMap has been
 // applied. lastGood has the last good values by class name. A ConfigMap "key" maps to one or more "settings" of headgate.yaml.
+// For example, the key block-cidrs maps to the setting block.cidrs. verify tests whether nginx would accept a configuration.
 //
 // An applier starts from r.file, which is headgate.yaml. Its results are Config (the effective configuration), Kept (the accepted
 // values, saved for the next run), Applied (the keys in effect) and Problems.
@@ -22,7 +23,7 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 		}
 		ofClass := &classApplier{name: class.Name, applier: applier{
 			file: r.file, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
-			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
+			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i), // the setting that names the ConfigMap, for messages
 		}}
 		ofClass.apply(class.ConfigMap, verify)
 		ofClass.reportConflicts(r.Config)
@@ -40,7 +41,8 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 		r.Kept.Classes[ofClass.name] = ofClass.Kept
 		r.AppliedToClass[ofClass.name] = ofClass.Applied
 		r.Problems = append(r.Problems, ofClass.Problems...)
-		if r.Unknown == "" { // report the first ConfigMap that has never been read
+		// These two fields are set if a ConfigMap is missing or unreadable, and has no last good values. Keep the first such case.
+		if r.Unknown == "" {
 			r.Unknown = ofClass.Unknown
 			r.UnknownConfigMap = ofClass.UnknownConfigMap
 		}
@@ -62,11 +64,16 @@ type classApplier struct {
 // That includes a setting that only the common ConfigMap changes.
 func (a *classApplier) reportConflicts(common config.Config) {
 	reported := map[string]bool{}
-	names := slices.Sorted(maps.Keys(a.keys))
 	// Several keys can map to one setting. Visit the keys that the class's ConfigMap contains first, so that the warning names one of them.
-	isWritten := func(name string) bool { _, has := a.Kept.Values[name]; return has }
-	written := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !isWritten(name) })
-	for _, name := range slices.Concat(written, slices.DeleteFunc(names, isWritten)) {
+	var present, absent []string
+	for _, name := range slices.Sorted(maps.Keys(a.keys)) { // all keys that headgate knows
+		if _, inConfigMap := a.Kept.Values[name]; inConfigMap {
+			present = append(present, name)
+		} else {
+			absent = append(absent, name)
+		}
+	}
+	for _, name := range slices.Concat(present, absent) {
 		for _, setting := range a.keys[name].Settings {
 			if config.PerClass(setting) || a.Config.Text(setting) == common.Text(setting) {
 				continue

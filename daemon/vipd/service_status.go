@@ -15,6 +15,14 @@ import (
 	"headgate/vip/nat"
 )
 
+// The type services writes the forwarding rules of TCP and UDP services to the kernel. This file reports on them. It reads three values:
+//   - s.served is the result of the last update of the kernel. It has errors at three levels: err for the whole update, refused for
+//     an address, and validationErrors for one service. Its method problems lists the messages of all three levels.
+//   - s.blocked holds the obstacles, which are settings of this host that keep a valid service from working.
+//   - s.counters is the last reading of the kernel's counters, which also shows whether a firewall drops forwarded packets.
+//
+// The process may run with real-time priority, so long listings call throttle.yield regularly to give up the CPU.
+
 const seeDoctor = ": see 'headgate doctor'"
 
 // status returns the state and the problems of the forwarded TCP and UDP services, or nil if there are no services.
@@ -30,6 +38,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
 		Pinned: s.direct.PinCount(), Problems: state.problems(),
 	}
+	// Problems lists every problem. Unserved repeats those that stop traffic, and Conditions adds a health code to each.
 	addWarning := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
@@ -62,7 +71,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		addOutage(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
-	// The copier replicates tracked connections to the other hosts, so that they survive a failover.
+	// The flow replicator copies tracked connections to the other hosts, so that they survive a failover.
 	if s.flowReplicator == nil || status.InKernel == 0 {
 		return status
 	}
@@ -103,7 +112,7 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 			return nil, err
 		}
 	}
-	// Give each service its most fundamental error. An address is "occupied" if another device on the network answers for it.
+	// Give each service its most fundamental error, which is the first non-nil argument of cmp.Or below.
 	group := s.p.groupStatus()
 	occupied := map[string]error{}
 	for mac, addresses := range group.OccupiedAddresses() {
@@ -126,7 +135,7 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	obstacle, blocked := s.blocked.Load().services[key]
 	service := state.services[key]
-	forwardedByKernel := service != nil && !service.Local
+	forwardedByKernel := service != nil && !service.Local // A local service is served by a process on this host instead.
 	for _, drop := range s.counters.Load().firewalled {
 		sameFamily := drop.Family.Is4() == key.Address.Addr().Is4()
 		if forwardedByKernel && sameFamily {
@@ -150,6 +159,7 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		return err
 	}
 	defer table.Close()
+	// conntrack.Mark selects the connections of headgate's services.
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
 		service := state.serviceOf(flow)
 		shared := state.vipOf[flow.Service.Addr()] != ""

@@ -26,6 +26,7 @@ func (c Combination) Add(blocks []Block) Combination {
 
 // AttachedBy returns a copy of a policy's blocks in which each access check records who attached the policy: the host's configuration,
 // a Gateway or a ListenerSet. If a route or an Ingress attached the policy, the copy is unchanged.
+// This owner decides the order of the checks: for example, a Gateway's checks run before those of its routes.
 func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	blocks = slices.Clone(blocks)
 	var owner filter.Owner
@@ -56,7 +57,8 @@ func (c Combination) Filters() (list []model.Filter) {
 			if merger, canMerge := f.(filter.Merger); canMerge {
 				f = merger.Behind(list)
 			}
-			list = append(slices.DeleteFunc(list, func(earlier model.Filter) bool { return earlier.Kind() == f.Kind() }), f)
+			list = slices.DeleteFunc(list, func(earlier model.Filter) bool { return earlier.Kind() == f.Kind() })
+			list = append(list, f)
 		}
 	}
 	return slices.Clip(list)

@@ -24,7 +24,8 @@ const (
 	minRSABits     = 2048 // the minimum at OpenSSL's usual security level 2
 )
 
-// ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty.
+// ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty. Like most messages in this file, its text
+// has no subject, because the name of the input is put in front: "tls.crt is missing".
 var ErrNoCertificate = errors.New("is missing")
 
 var errUnsupportedKeyType = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
@@ -122,8 +123,8 @@ func FromStaging(c *x509.Certificate) bool {
 	return strings.HasPrefix(c.Issuer.CommonName, "(STAGING)")
 }
 
-// ParsePrivateKey parses the first private key in PEM data. Its error messages have no subject, so that the caller can put the name of
-// the input in front, as in "tls.key is missing".
+// ParsePrivateKey parses the first private key in PEM data. The caller must put the name of the input in front of an error message,
+// as in "tls.key is missing".
 func ParsePrivateKey(data []byte) (crypto.Signer, error) {
 	switch {
 	case len(data) == 0:

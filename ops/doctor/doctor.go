@@ -7,8 +7,8 @@ import (
 )
 
 // Doctor implements `headgate doctor`. Its report starts with the health conditions of the running host, followed by the checks of
-// `headgate check`. It then checks the host's environment: capabilities, the other gateway hosts and the network path to them, the virtual IP
-// addresses (VIPs), the pods, and conflicting services.
+// `headgate check`. It then checks the host's environment: capabilities, the other gateway hosts and the network path to them,
+// the virtual IP addresses (VIPs), the pods, and conflicting services.
 //
 // These checks send a few packets: probes for the VIPs, a handshake and pings to the other hosts, connections to some pods, and
 // connections between the hosts to each port that they serve. s describes the host and its configuration.

@@ -12,6 +12,9 @@ import (
 // explainPassthrough fills in the explanation if the request goes to an Ingress with ssl-passthrough, and returns false otherwise.
 // nginx does not terminate TLS for such a host. It hands the connection to the headgate-stream process, which forwards it as a TCP
 // stream.
+//
+// e.input is the request that the user has described to `headgate explain`. e.Result holds the daemon's routing model, and is nil until
+// the daemon has read the Kubernetes objects. The fields that are assigned here belong to the explanation for the user.
 func (e *explainer) explainPassthrough(listener model.Listener) bool {
 	if e.Result == nil || listener.Scheme != model.HTTPS {
 		return false
@@ -41,7 +44,7 @@ func (e *explainer) explainPassthrough(listener model.Listener) bool {
 	case !clientAllowed:
 		e.Reason = ClientRefused
 		e.Why = fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
-	case e.Upstream == nil:
+	case e.Upstream == nil: // addPassthroughBackend has not run, or has found no upstream.
 		e.Reason = RouteUnavailable
 		e.Why = "the connection is closed, because the Ingress or its Service has a problem"
 	case len(routingModel.UpstreamNamed(stream.Upstream).PeersInUse()) == 0:

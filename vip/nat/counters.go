@@ -32,8 +32,8 @@ func (r *Rules) Totals() (sum Totals) {
 		// offered counts packets before the firewalls, and passed after them. Read offered first, so that a packet which arrives between the
 		// two reads is not taken for a blocked one.
 		offered, passed := t.readCounter(offeredCounter), t.readCounter(passedCounter)
-		t.drops.update(offered, passed, time.Now()) // feeds Rules.Drops
-		sum.Blocked += offered - min(offered, passed)
+		t.drops.update(offered, passed, time.Now())   // records recent firewall drops, which Rules.Drops reports
+		sum.Blocked += offered - min(offered, passed) // min prevents an unsigned underflow.
 		sum.Passed += passed
 		sum.Unprotected += t.readCounter(unprotectedCounter)
 		sum.Unrecorded += t.readCounter(unrecordedCounter)
@@ -44,16 +44,18 @@ func (r *Rules) Totals() (sum Totals) {
 
 // readCounter returns the packet count of a named nftables counter, or 0 if it cannot be read.
 func (t *table) readCounter(name string) (packets uint64) {
-	selector := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name),
-		nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...) // a big-endian uint32
-	_ = t.reader.Do(t.request(unix.NFT_MSG_GETOBJ, 0, selector...), func(m nfnetlink.Message) {
+	// The netlink request selects the object by two attributes: its name and its type.
+	counterType := []byte{0, 0, 0, byte(nftables.ObjTypeCounter)} // a big-endian uint32
+	selector := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name), nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, counterType...)...)
+	const noFlags = 0
+	_ = t.reader.Do(t.request(unix.NFT_MSG_GETOBJ, noFlags, selector...), func(m nfnetlink.Message) {
 		packets = m.Attributes.At(unix.NFTA_OBJ_DATA).At(unix.NFTA_COUNTER_PACKETS).Number()
 	})
 	return packets
 }
 
 // ReadServiceStats reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the
-// rules. It calls yield regularly during a long listing.
+// rules. It calls yield regularly during a long listing, so that the caller can give up the CPU.
 func ReadServiceStats(yield func()) (map[forward.Key]forward.Stats, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {

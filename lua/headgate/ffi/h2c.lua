@@ -13,22 +13,24 @@ local bor = require("bit").bor
 
 local _M = {}
 
+-- Each __asm__ binds a private name to the real symbol of nginx or libc, so that other modules' declarations cannot clash with ours.
+-- headgate_connection, headgate_event and headgate_log mirror nginx's ngx_connection_t, ngx_event_t and ngx_log_t.
 ffi.cdef [[
 typedef struct {
-    void *of_events[4];
+    void *of_events[4]; /* four callbacks that we do not use */
     intptr_t (*add_conn)(headgate_connection *c);
     intptr_t (*del_conn)(headgate_connection *c, uintptr_t flags);
 } h2c_actions;
 
 extern h2c_actions h2c_events __asm__("ngx_event_actions");
-extern void *h2c_active __asm__("ngx_stat_active");
-extern void *h2c_counter __asm__("ngx_temp_number");
-uintptr_t h2c_count(uintptr_t collision) __asm__("ngx_next_temp_number");
+extern void *h2c_stat_active __asm__("ngx_stat_active");
+extern void *h2c_temp_number __asm__("ngx_temp_number");
+uintptr_t h2c_next_temp_number(uintptr_t collision) __asm__("ngx_next_temp_number");
 headgate_connection *h2c_get_connection(int fd, void *log) __asm__("ngx_get_connection");
 void *h2c_allocate(void *pool, size_t size) __asm__("ngx_palloc");
 intptr_t h2c_no_delay(headgate_connection *c) __asm__("ngx_tcp_nodelay");
 void h2c_init_connection(headgate_connection *c) __asm__("ngx_http_init_connection");
-void h2c_begin(headgate_event *read) __asm__("ngx_http_v2_init");
+void h2c_http_v2_init(headgate_event *read) __asm__("ngx_http_v2_init");
 
 int h2c_socketpair(int domain, int type, int protocol, int *fds) __asm__("socketpair");
 int h2c_setsockopt(int fd, int level, int name, const int *value, unsigned int length)
@@ -40,18 +42,23 @@ int h2c_close(int fd) __asm__("close");
 ]]
 
 -- Constants of Linux on amd64 and arm64.
-local AF_UNIX, SOCK_STREAM, SOCK_NONBLOCK, EAGAIN = 1, 1, 0x800, 11
-local SOL_SOCKET, SO_SNDBUF = 1, 7
--- With this send buffer the socket pair holds at most 12 KiB, which a new TCP socket takes at once.
+local AF_UNIX = 1
+local SOCK_STREAM = 1
+local SOCK_NONBLOCK = 0x800
+local EAGAIN = 11
+local SOL_SOCKET = 1
+local SO_SNDBUF = 7
+
+-- With this send buffer the socket pair holds at most 12 KiB, so a single write can pass all of it to the client's TCP socket.
 local PAIR_BUFFER = ffi.new("int[1]", 4096)
-local EARLY_OUTPUT_BYTES = 16384
+local EARLY_OUTPUT_BYTES = 16384 -- the buffer for that write
 -- The memory pool is large enough for everything that clone_connection() copies, so those allocations cannot fail.
 local POOL_BYTES = 1024
 local MANY_CONNECTIONS = 2 ^ 30
 
 -- Looking up a C symbol raises an error if nginx was built without it, here without HTTP/2.
-local supported, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_begin) end)
-local has_active_counter = pcall(function() return C.h2c_active end) -- only with stub_status
+local supported, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_http_v2_init) end)
+local has_active_counter = pcall(function() return C.h2c_stat_active end) -- only with stub_status
 
 --- Report whether c is a plain TCP connection at its first request, in a worker that uses epoll.
 local function can_restart(c)
@@ -61,7 +68,7 @@ local function can_restart(c)
     if socket.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
     end
-    -- clone_connection() relies on the first two of these conditions.
+    -- clone_connection() copies both addresses with one length, and copies only one log.
     local same_address_length = socket.local_socklen == c.socklen
     local has_one_log = c.pool.log == c.log and c.read.log == c.log
     local uses_epoll = C.ngx_cycle.files == nil -- nginx allocates `files` only for other event methods
@@ -93,10 +100,10 @@ end
 --- Increment nginx's shared counter of active connections. Lua has no atomic addition, so we briefly point nginx's counter of
 -- temporary files at that counter, and call the nginx function that increments it atomically.
 local function count_as_active()
-    local temp_file_counter = C.h2c_counter
-    C.h2c_counter = C.h2c_active
-    C.h2c_count(0)
-    C.h2c_counter = temp_file_counter
+    local temp_file_counter = C.h2c_temp_number
+    C.h2c_temp_number = C.h2c_stat_active
+    C.h2c_next_temp_number(0) -- 0 means "no name collision", which adds exactly 1
+    C.h2c_temp_number = temp_file_counter
 end
 
 --- Create an HTTP/2 connection with the same addresses as the connection `old`. The new connection owns fd.
@@ -121,12 +128,16 @@ local function clone_connection(old, fd)
     c.log, pool.log, c.read.log, c.write.log = log, log, log, log
     c.io = old.io
     c.type = old.type
-    c.sockaddr, c.socklen = copy(old.sockaddr, old.socklen), old.socklen
+    c.sockaddr = copy(old.sockaddr, old.socklen)
+    c.socklen = old.socklen
     local address = old.addr_text
-    c.addr_text.data, c.addr_text.len = copy(address.data, address.len), address.len
+    c.addr_text.data = copy(address.data, address.len)
+    c.addr_text.len = address.len
     local new_socket, old_socket = layout.socket(c), layout.socket(old)
-    new_socket.number, new_socket.start_time = old_socket.number, old_socket.start_time
-    new_socket.local_sockaddr, new_socket.local_socklen = copy(old_socket.local_sockaddr, old.socklen), old.socklen
+    new_socket.number = old_socket.number
+    new_socket.start_time = old_socket.start_time
+    new_socket.local_sockaddr = copy(old_socket.local_sockaddr, old.socklen)
+    new_socket.local_socklen = old.socklen
     -- Set TCP_NODELAY while c still has the client's socket. nginx remembers that, and does not try it on the socket pair.
     C.h2c_no_delay(c)
     c.fd = fd
@@ -150,7 +161,7 @@ local function forward_output(lua_end, client)
     while true do
         local length = C.h2c_read(lua_end, early_output, EARLY_OUTPUT_BYTES)
         if length <= 0 then
-            return length < 0 and ffi.errno() == EAGAIN
+            return length < 0 and ffi.errno() == EAGAIN -- everything has been forwarded for now
         elseif C.h2c_write(client, early_output, length) ~= length then
             return false
         end
@@ -190,7 +201,7 @@ function _M.restart(prefix, sleep)
     end
     -- Relay nginx's first frames to the client until the replay is over.
     while forward_output(lua_end, old.fd) do
-        if new.read.handler ~= HTTP2_INIT_HANDLER then -- the new connection has read the replayed bytes
+        if new.read.handler ~= HTTP2_INIT_HANDLER then -- nginx replaces the handler when it reads the replayed bytes
             -- Take both connections out of epoll, move the client's socket to the new connection's descriptor, and register it again.
             C.h2c_events.del_conn(old, 0)
             C.h2c_events.del_conn(new, 0)

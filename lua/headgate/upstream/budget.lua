@@ -10,6 +10,9 @@
 -- before it asks for the next peer. So a retry is promised first, and paid for when it is made.
 -- While more requests fail than the budget covers, a promise reserves its expected cost. Otherwise,
 -- thousands of requests that wait for a timeout would all be promised the same few retries.
+-- For example, if half of the recent promises led to a retry, each new promise reserves a credit of 0.5.
+--
+-- The balancer calls began() for a new request, spend() when it retries, and promise() to learn whether a further retry may follow.
 local ffi = require "ffi"
 local tally = require "headgate.shared.tally"
 
@@ -21,11 +24,15 @@ local mt = { __index = _M }
 -- The account must fit into the 128 bytes of shared memory that shared/counters.lua provides as a "record". Workers of different
 -- releases share it during an upgrade, so add new fields at the end.
 local ACCOUNT = ffi.typeof([[struct {
-    double second, requests;           /* the current second, and its requests */
-    double credit, reserved;           /* retries that are free, and set aside for promises */
-    double promised, used;             /* recent promises and retries; halved each second */
-    double min_reserved, min_used;     /* how much of this second's minimum is promised, and spent */
-    bool active;
+    double second;        /* the current second of the monotonic clock */
+    double requests;      /* the requests in that second */
+    double credit;        /* the credit that is available */
+    double reserved;      /* the credit that is set aside for promises */
+    double promised;      /* recent promises; halved each second */
+    double used;          /* recent retries; halved each second */
+    double min_reserved;  /* how much of this second's minimum is set aside for promises */
+    double min_used;      /* how much of this second's minimum is spent */
+    bool active;          /* there have been retries recently */
 }]])
 local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
 
@@ -36,7 +43,8 @@ local NEGLIGIBLE = 0.01
 -- The failure rate is estimated from at least this many requests, so that one failure is not 100 %.
 local MIN_SAMPLE = 10
 
---- Keys of shared counters and events (ejections.lua) normally contain a peer's address. The budget uses this name instead.
+--- Shared state is normally keyed by upstream and peer address, as in "shop/web/80|10.0.0.1:8080". The budget belongs to no peer,
+-- so this name takes the place of the address: "shop/web/80|retries".
 _M.NAME = "retries"
 
 --- Create the budget of an upstream.
@@ -52,7 +60,7 @@ function _M.new(deps, id, requests, since)
         -- The requests that this worker has counted but not yet added to the account, and when it began to count them.
         unreported = requests, unreported_since = since,
     }, mt)
-    self:configure(nil)
+    self:configure(nil) -- the defaults
     return self
 end
 
@@ -61,8 +69,8 @@ function _M:share(record)
     self.account = ffi.cast(ACCOUNT_POINTER, record)
 end
 
---- Apply the pushed budget.
--- @tparam table|nil pushed {unlimited} or {percent, min}
+--- Apply the settings that the daemon has pushed.
+-- @tparam table|nil pushed for example { percent = 20, min = 3 } or { unlimited = true }
 function _M:configure(pushed)
     pushed = pushed or {}
     self.unlimited = pushed.unlimited == true

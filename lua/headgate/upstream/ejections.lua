@@ -7,6 +7,18 @@
 --
 -- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
 -- workers report them only for peers that an event has asked them to "watch".
+--
+-- The argument `key` identifies a peer, as in "shop/web/80|10.0.0.1:8080". The dict has the following entries. Some store a second
+-- number in the entry's integer "flags", which dict:get returns as its second result.
+--   ejected/KEY       when the ejection ends; flags: PAUSED, HUNG or 0
+--   times/KEY         the number of recent ejections; flags: when that number is forgotten
+--   failures/KEY      the number of consecutive failures; flags: the time of the first
+--   watch/KEY         until when workers report successes
+--   responded/KEY     when the peer last responded while it was watched
+--   silent since/KEY  when the peer stopped responding to probes
+--   silences/KEY      how often that has happened recently
+--   returned/KEY/MS   exists once a worker has reported the end of the ejection that ended at MS milliseconds
+--   events, event/N   the number of the latest event, and the key that event N is about
 
 -- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such keys store their real end time.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
@@ -175,7 +187,7 @@ function _M:silent_for(key)
     return self.now() - (self.dict:get("silent since/" .. key) or -math.huge)
 end
 
---- Set when the ejection of a silent peer ends. The current time ends it at once.
+--- Set when the ejection of a silent peer ends. To end it at once, pass the current time.
 -- @tparam number stage PAUSED or HUNG
 function _M:set_silence(key, ends_at, stage)
     local lifetime = math.max(0, ends_at - self.now()) + CLOCK_JUMP

@@ -13,17 +13,23 @@ import (
 	"headgate/internal/sorted"
 )
 
+// Stage is the step of a configuration build that decides on which IP addresses objects are served. For example, a new LoadBalancer
+// Service gets 192.0.2.20 from the pool 192.0.2.20-192.0.2.29. The package ipam makes that choice. This file gathers its input, and
+// keeps its result for the next build. A claim is the parsed form of an object, including the addresses that it requests.
+//
+// st.Inputs.Last is the previous snapshot of the Kubernetes objects in MarkIfPoolsChanged, and is the new snapshot afterwards.
+
 // MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
 func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
 	poolsChanged := st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses
 	if poolsChanged || !sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
-		st.Inputs.DirtyStreams = true // This flag also triggers AllocateAddresses.
+		st.Inputs.DirtyStreams = true // This flag covers both the TCP and UDP streams and the addresses.
 	}
 }
 
-// AllocateAddresses assigns IP addresses to Gateways and LoadBalancer Services. Each assignment is a lease. The addresses join the
-// deny-list for backends, so this must run before the hosts are built.
+// AllocateAddresses assigns IP addresses to Gateways and LoadBalancer Services. Each assignment is a lease. No backend may
+// have one of these addresses, so they are added to a deny-list. That must happen before the virtual hosts are built.
 func (st *Stage) AllocateAddresses() {
 	if !st.Inputs.DirtyStreams {
 		return
@@ -36,7 +42,8 @@ func (st *Stage) AllocateAddresses() {
 	// Add the pools that MetalLB's custom resources define to the configured pools.
 	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
-	// Collect the requests, oldest object first. A Gateway's site says whether it shares the hosts' addresses or needs a lease.
+	// Collect the requests, oldest object first. WithStreams includes every object that requests an address.
+	// A Gateway's "site" says whether it shares the edge hosts' addresses or needs a lease.
 	st.Gateways.Sites = map[claim.Key]*site{}
 	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
 		switch {
@@ -51,8 +58,8 @@ func (st *Stage) AllocateAddresses() {
 			}
 		}
 	}
-	// Use the history of freed addresses only if the hosts share it through the cluster. Otherwise their histories could differ, and they
-	// would assign different addresses.
+	// The history of freed addresses lets a recreated object get its former address back. It is used only with ByStatus, where the edge
+	// hosts agree through the objects' status in the cluster. Otherwise their histories could differ, and so would their assignments.
 	if input.ByStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
@@ -60,8 +67,8 @@ func (st *Stage) AllocateAddresses() {
 	}
 	leases, problems := ipam.Allocate(input)
 	if slices.ContainsFunc(input.Claims, input.ServesAtOnce) && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
-		// Some objects are served without waiting for a status update, so nothing else would trigger another build for them. If the leases
-		// have changed, allocate again, so that they can get the addresses that were just released.
+		// An address that was just released is only available to the next allocation. Normally, a status update triggers that allocation.
+		// Some objects are served without waiting for a status, so allocate again right now for them.
 		input.Previous = leases
 		leases, problems = ipam.Allocate(input)
 	}

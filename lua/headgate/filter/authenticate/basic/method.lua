@@ -1,9 +1,12 @@
 --- The HTTP Basic authentication method (basic.Conf in Go). Users and passwords come from a Kubernetes Secret. docs/internals/pdk.md
--- describes the hooks and the request object `r`.
+-- has the full interface.
+--
+-- `conf` holds this method's settings from an EdgePolicy, and `r` is the request. To "withhold" a header means to remove it from the
+-- request, while keeping its value for the access checks. By default, the backend therefore never sees the password.
 local credentials = require "headgate.pdk.credentials"
 local passwords = require "headgate.filter.basicauth.passwords"
 
-local _M = { title = "a password" }
+local _M = { title = "a password" } -- names the method in messages
 
 --- Implement forwardPassword. The Authorization header is normally withheld from the backend; restore it if this method has
 -- authenticated the request.
@@ -22,17 +25,20 @@ end
 
 function _M.new(pdk)
     local check_password, users_of = passwords.checker(pdk)
-    -- `early` allows the router's fast path, which cannot add request headers.
+    -- The hook `early` says whether the method can run on the router's fast path. That path cannot add request headers, which
+    -- forwardPassword needs.
     local hooks = { early = function(conf) return not conf.forwardPassword end }
 
+    -- Prepare the method when a route is loaded. `entry` is the policy's entry on the route. `owner` is the level at which the policy
+    -- is attached, such as the Gateway or the route itself.
     function hooks.build(conf, route, entry, owner)
         passwords.build(conf)
         local policy_namespace = entry.policy:match("^[^/]*") -- entry.policy is "namespace/name"
-        local route_namespace = route.made_by[2] -- made_by identifies the route's Kubernetes object
+        local route_namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name, ... }
         local same_namespace = policy_namespace == route_namespace
 
         -- Report whether the Authorization header belongs to this policy and must be withheld. The header is left for the backend if
-        -- the policy does not know the user, or if the route is in the policy's namespace and the path is exempt.
+        -- the policy does not know the user, or if the route is in the policy's namespace and the policy exempts the path.
         local function recognizes(r)
             local user = r.get("remote_user") -- the user name that nginx has parsed from the header
             if not user then
