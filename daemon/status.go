@@ -33,13 +33,13 @@ const (
 // reporter combines the state of the daemon's parts into the status of the host, for the API, the metrics and systemd.
 // It also derives the host's health level ("grade") for the VIP process, which moves virtual IPs away from unhealthy hosts.
 type reporter struct {
-	env        *environment
-	inputs     *buildInputs
-	plane      *dataPlane
+	env        *environment // the configuration and the file paths
+	inputs     *buildInputs // the source of Kubernetes objects, and the checks of the backends
+	plane      *dataPlane   // nginx, kernel forwarding, and the stream process (relay), which proxies TCP and UDP
 	telemetry  *telemetry
 	components *components
-	syncer     *syncer
-	reloader   *reloader
+	syncer     *syncer   // runs the reconcile loop, which applies the objects to the data plane
+	reloader   *reloader // reloads the configuration file
 
 	grading  grading
 	symptoms symptomState
@@ -50,6 +50,7 @@ type reporter struct {
 // ownStatus returns the status without contacting the host's other processes. It is safe for concurrent use.
 func (rp *reporter) ownStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
 
+// statusAt returns the daemon's status for the given status of the reconcile loop.
 func (rp *reporter) statusAt(loop reconcile.Status) admin.Status {
 	s := assemble.Status(rp.collectReports(loop))
 	s.Grade = assess(s, loop)
@@ -63,7 +64,8 @@ func (rp *reporter) statusWithoutCertificates(loop reconcile.Status) admin.Statu
 	return s
 }
 
-// collectReports gathers the raw state of each part of the daemon.
+// collectReports gathers the raw state of each part of the daemon. It returns a partly filled status, and the reports from which
+// package assemble derives the remaining fields.
 func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assemble.Reports) {
 	base := rp.env.base
 	base.Time = time.Now()
@@ -80,6 +82,7 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 	base.ForwardingError = rp.plane.kernel.FailureMessage() // a lasting error in sending the TCP and UDP services to the kernel, or ""
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
 	base.Conditions = rp.observeSymptoms() // failing routes, sudden losses of routes, and slow builds
+	// Each component adds its own fields to the status.
 	rp.components.all.Status(&base)
 	if rp.inputs.source.conflicts != nil {
 		loop.Problems = slices.Concat(loop.Problems, rp.inputs.source.conflicts())
@@ -89,7 +92,7 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 		HealthChecks: rp.inputs.checker.Stats(), LossGuard: rp.inputs.guard.Condition(),
 	}
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loop.Proxy.MasterPID)
-	// While nginx serves the state that was restored from disk, describe that state.
+	// The state log is the file that stores the routes. While nginx serves the revision that was restored from it, describe that state.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.StoredState = rp.plane.storedState()
 	}
@@ -104,7 +107,8 @@ func (rp *reporter) status(ctx context.Context) admin.Status {
 	return rp.withProcesses(ctx, rp.ownStatus())
 }
 
-// withProcesses adds the state of the VIP process and the stream process. The temporary gateway of a command has neither.
+// withProcesses adds the state of the VIP process and the stream process. A command such as `headgate explain` may start a temporary
+// gateway, which has neither process.
 func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Status {
 	if rp.env.private {
 		return s

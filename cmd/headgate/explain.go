@@ -79,8 +79,11 @@ Exit codes:
 }
 
 func (f *explainFlags) run(cmd *cobra.Command) error {
+	// runningConfig tolerates an invalid configuration file, which is enough to find the running daemon. A temporary proxy is built
+	// from the configuration, so it needs a valid file.
+	useTemporaryProxy := cmd.Flags().Changed("manifests")
 	load := runningConfig
-	if cmd.Flags().Changed("manifests") { // a temporary proxy is built from the configuration, so the file must be valid
+	if useTemporaryProxy {
 		load = func(cmd *cobra.Command) (config.Config, error) { return loadConfig(cmd, config.SourceOptional) }
 	}
 	c, err := load(cmd)
@@ -91,7 +94,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 		return usageError(err)
 	}
 	explainRequest := func(request explain.Query) (explanation explain.Explanation, err error) {
-		if cmd.Flags().Changed("manifests") {
+		if useTemporaryProxy {
 			return daemon.ExplainManifests(cmd.Context(), c, version, request)
 		}
 		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: request}, &explanation)

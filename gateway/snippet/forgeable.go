@@ -15,7 +15,9 @@ import (
 // variable is an nginx variable that the directive reads, such as "http_x_forwarded_for".
 func (x *translation) recordForgeableHeader(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
-	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.currentDirective.Name) {
+	// The set directives count too, because a later condition may test the variable that they assign.
+	decidingDirectives := []string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}
+	if !isHeader || !slices.Contains(decidingDirectives, x.currentDirective.Name) {
 		return
 	}
 	name = textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-"))
@@ -28,6 +30,7 @@ func (x *translation) recordForgeableHeader(variable string) {
 	if x.forgeable == nil {
 		x.forgeable = map[string]failure{}
 	}
+	// A failure whose error is a remark is only a warning: the directive is still translated.
 	x.forgeable[name] = failure{
 		src: x.src, err: remark(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
 			"restrict access by $remote_addr, $host or auth-url instead", x.currentDirective.Line, x.currentDirective.Name, name)),

@@ -22,7 +22,9 @@ import (
 //   - InKernel: a service that the kernel forwards.
 //   - OwnListener: an HTTP listener on the host's own address instead of a virtual IP (VIP).
 //
-// attempts is a list of connection attempts from that test.
+// The first argument of r.warn and r.fail is the fix to suggest. The remaining arguments format the finding.
+
+// attempts is a list of connection attempts from the port test. In each attempt, the host From connects to Address on the host Host.
 type attempts []vipclient.Attempt
 
 func (all attempts) filter(keep func(vipclient.Attempt) bool) attempts {
@@ -92,7 +94,7 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	for _, g := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, shortList(g.addresses()))
 	}
-	// An attempt without From had no host that could have made it.
+	// From is empty if no host could be asked to connect. Such attempts are not listed.
 	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
 	for _, g := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", g[0].From, shortList(g.addresses()), g[0].Outcome)
@@ -142,6 +144,7 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 		return !testedOnVIP
 	})
 	if len(standIns) > 0 && len(r.Config.VIP.All()) > 0 {
+		// Keep only the configured listeners whose port has failed.
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {
 			return !slices.ContainsFunc(standIns, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
@@ -165,7 +168,8 @@ func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 		}
 		// If this host is refused as well, then nothing listens on that address, and the firewall is not the reason.
 		blocked := tried.failedFor(listener.Use).filter(func(a vipclient.Attempt) bool {
-			return a.Outcome != vipclient.Refused || !errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
+			nothingListens := a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
+			return !nothingListens
 		})
 		if len(blocked) > 0 {
 			r.warn(r.fixForClientPorts(ctx, blocked.addresses()), "%s, the port of %s", blocked.describeFailure(), consequences[listener.Use])
@@ -180,7 +184,8 @@ func (r *checker) reportOutbound(ctx context.Context, all attempts) {
 		// A refusal on FlowPort, which syncs connection state, is normal. A host only listens there once it has a TCP or UDP service, and
 		// release 0.1 never does.
 		between := ofHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
-			return a.Outcome != vipclient.Refused || int(a.Address.Port()) != r.Config.VIP.FlowPort
+			refusedOnFlowPort := a.Outcome == vipclient.Refused && int(a.Address.Port()) == r.Config.VIP.FlowPort
+			return !refusedOnFlowPort
 		})
 		if len(between) > 0 {
 			r.fail(r.fixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart",

@@ -31,8 +31,9 @@ type interfaceFamily struct {
 
 // NewPathChecker returns a PathChecker. defaultInterfaces lists the interfaces of the IPv4 default routes in the main routing table.
 func (r *Rules) NewPathChecker(defaultInterfaces []string) *PathChecker {
+	ipv4Table := r.tables[0] // Only IPv4 has a reverse path filter.
 	return &PathChecker{
-		defaultInterfaces: defaultInterfaces, sourceRouted: r.tables[0].sourceRouted, bridges: map[interfaceFamily]int{},
+		defaultInterfaces: defaultInterfaces, sourceRouted: ipv4Table.sourceRouted, bridges: map[interfaceFamily]int{},
 		strictRPFilter: map[string]bool{}, egressByPeer: map[netip.Addr]int{},
 	}
 }
@@ -52,6 +53,9 @@ func (p *PathChecker) Obstacle(s *forward.Service, address netip.Addr, iface str
 // reversePathObstacle detects a strict reverse path filter on an interface that only a source routing rule leads to. The filter runs
 // after DNAT, so it looks up the route back to the client from the pod's address. The rule for the service address does not match that
 // lookup, and the packet is dropped.
+//
+// For example, the default route uses eth0, and only "from 203.0.113.0/24 lookup 100" leads to eth1. A packet for 203.0.113.5 arrives on
+// eth1 and is translated to the pod 10.244.1.7. The route from that pod to the client uses eth0, so the filter rejects the packet.
 func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
 	at := slices.IndexFunc(p.sourceRouted, func(n netip.Prefix) bool { return n.Contains(address) })
 	if at < 0 || slices.Contains(p.defaultInterfaces, iface) {
@@ -59,15 +63,16 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 	}
 	if _, known := p.strictRPFilter[iface]; !known {
 		// The kernel uses the higher of the two settings. 1 is strict, and 2 is loose.
-		p.strictRPFilter[iface] = max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter")) == "1"
+		mode := max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter"))
+		p.strictRPFilter[iface] = mode == "1"
 	}
 	if !p.strictRPFilter[iface] || p.hasRule(s.Peers[0].Address.Addr()) {
 		return Obstacle{}, false
 	}
 	return Obstacle{
-		fmt.Sprintf("the strict reverse path filter of %s drops connections to the services in %s, "+
+		Message: fmt.Sprintf("the strict reverse path filter of %s drops connections to the services in %s, "+
 			"because only a routing rule for that source leads back to their clients", iface, p.sourceRouted[at]),
-		fmt.Sprintf("sysctl -w net/ipv4/conf/%s/rp_filter=2, and put it into /etc/sysctl.d to keep it", iface),
+		Fix: fmt.Sprintf("sysctl -w net/ipv4/conf/%s/rp_filter=2, and put it into /etc/sysctl.d to keep it", iface),
 	}, true
 }
 
@@ -101,9 +106,9 @@ func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) 
 		return Obstacle{}, false
 	}
 	return Obstacle{
-		fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, so the kernel cannot forward connections to pods that it reaches "+
-			"through the same bridge", iface.name, tables),
-		fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, "+
+		Message: fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, "+
+			"so the kernel cannot forward connections to pods that it reaches through the same bridge", iface.name, tables),
+		Fix: fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, "+
 			"and put the first into /etc/sysctl.d to keep it; "+
 			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", tables,
 			iface.name),

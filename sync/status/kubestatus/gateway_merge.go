@@ -80,7 +80,8 @@ func (e *statusEntry) MarshalJSON() ([]byte, error) {
 // normalizedRef returns the entry's parent or ancestor reference with the CRD's defaults filled in, so that references can be compared.
 func (e *statusEntry) normalizedRef() gatewayv1.ParentReference {
 	ref := *cmp.Or(e.Parent, e.Ancestor, &gatewayv1.ParentReference{})
-	ref.Group, ref.Kind = cmp.Or(ref.Group, new(gatewayv1.Group(gatewayv1.GroupName))), cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))
+	ref.Group = cmp.Or(ref.Group, new(gatewayv1.Group(gatewayv1.GroupName)))
+	ref.Kind = cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))
 	return ref
 }
 
@@ -134,7 +135,8 @@ func (m statusMerger) mergeConditions(have, want []metav1.Condition) []metav1.Co
 		apimeta.SetStatusCondition(&out, c)
 	}
 	// Stay within the CRD's limit. If the object already has more conditions, its CRD evidently allows that many.
-	return out[:min(len(out), max(maxConditions, len(have)))]
+	limit := max(maxConditions, len(have))
+	return out[:min(len(out), limit)]
 }
 
 func (m statusMerger) mergeListeners(have, want []listenerStatus) []listenerStatus {

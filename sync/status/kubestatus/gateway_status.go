@@ -75,6 +75,9 @@ func (g *gatewayWriter) syncStatus(ctx context.Context, desired *Desired, item w
 }
 
 // updateStatus compares the status that the watch has observed with the desired status, and writes the difference.
+//
+// It works with two copies of the object. observed is the latest copy from the watch. desired.Snapshot has the possibly older copy from
+// which the daemon computed the desired status. For example, just after an edit, they may have generations 5 and 4.
 func (g *gatewayWriter) updateStatus(
 	ctx context.Context, desired *Desired, item workItem, observed *snapshot.Observed, history *statusHistory,
 ) (requeueAfter time.Duration, err error) {
@@ -82,6 +85,7 @@ func (g *gatewayWriter) updateStatus(
 	if built == nil || built.Metadata().UID != observed.UID || built.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
+	// If the watch still shows the object as it was before our last write, wait for the watch instead of repeating the write.
 	watchLacksLastWrite := observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter
 	if watchLacksLastWrite && time.Since(history.writtenAt) < callTimeout {
 		return callTimeout, nil
@@ -100,8 +104,8 @@ func (g *gatewayWriter) updateStatus(
 	if want != nil {
 		history.wasOurs = true
 	} else {
-		// headgate does not serve the object, so it withdraws its part of the status, if there is one. It does not while Gateways or their
-		// classes cannot be read, because the object may then only appear not to be ours.
+		// headgate does not serve the object, so it withdraws its part of the status, if there is one. While Gateways or GatewayClasses
+		// cannot be read, the status is left alone, because the object may still belong to headgate.
 		want = g.withdrawnStatus(desired.Snapshot, built, have, history)
 		if want == nil || parentsUnread(desired.Snapshot) {
 			return 0, nil
@@ -114,15 +118,17 @@ func (g *gatewayWriter) updateStatus(
 	if confirmed {
 		history.pendingSince = time.Time{}
 	} else {
-		setDefault(&history.pendingSince, time.Now())
+		if history.pendingSince.IsZero() {
+			history.pendingSince = time.Now()
+		}
 		waited := time.Since(history.pendingSince)
-		requeueAfter = min(shortestPoll+waited/4, longestPoll)
+		requeueAfter = min(shortestPoll+waited/4, longestPoll) // poll less often the longer the wait lasts
 		// Wait briefly instead of writing Pending. But write new addresses at once, because no host serves an address until it is in the status.
 		if waited < pendingGrace && equality.Semantic.DeepEqual(have.Addresses, want.Addresses) {
 			return requeueAfter, nil
 		}
 	}
-	merger := statusMerger{desired.Gateways.Controllers, metav1.Now()}
+	merger := statusMerger{controllers: desired.Gateways.Controllers, now: metav1.Now()}
 	fields := merger.changedFields(have, want)
 	if len(fields) == 0 {
 		return requeueAfter, nil

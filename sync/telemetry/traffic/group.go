@@ -20,8 +20,8 @@ import (
 const (
 	// fetchTimeout is the longest that an unresponsive host can delay the result.
 	fetchTimeout = 1500 * time.Millisecond
-	// stepsPerResponse limits a response to half of hostStats.hour, or about 30 minutes. That leaves more than half of the message for
-	// routes.
+	// stepsPerResponse limits the history in one response to another host. A step holds the request counts of 10 seconds, and a host
+	// keeps hourSteps+2 steps, just over an hour. Sending at most half of them leaves more than half of the message for routes.
 	stepsPerResponse = (hourSteps + 2) / 2
 	// spareRoutes is the number of extra routes to request from each host, because a top route of the group may rank lower on one host.
 	spareRoutes = 20
@@ -74,13 +74,12 @@ type statsRequest struct {
 	Routes int    `json:"routes"`
 }
 
-// statsHeader is the JSON part of the response. The binary body holds the steps (Steps is their number), followed by the counts of each
-// route in Labels. Window holds the host's counts for the most recent period, whose length is Seconds.
+// statsHeader is the JSON part of the response. The binary body holds the steps, followed by the counts of each route in Labels.
 type statsHeader struct {
 	Unavailable string  `json:"unavailable,omitempty"`
-	Seconds     float64 `json:"seconds"`
-	Window      counts  `json:"window"`
-	Steps       int     `json:"steps"`
+	Seconds     float64 `json:"seconds"` // the length of the period that Window covers
+	Window      counts  `json:"window"`  // the host's counts in the newest windowSteps steps
+	Steps       int     `json:"steps"`   // how many steps the body holds
 	// Labels identifies the busiest routes and the routes with the most errors.
 	Labels []string `json:"labels"`
 	// Failures is missing in the responses of release 0.4 and older.
@@ -115,7 +114,8 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 				continue
 			}
 			label := ranked[i].label
-			// In JSON, a label also needs quotes, a comma, and escapes for up to four newlines.
+			// Newlines separate the fields of a label, as in "a.test\nshop/web\nweb\n80". In JSON, a label also needs quotes, a comma, and
+			// escapes for up to four newlines.
 			headBytes += len(label) + len(`"\n\n\n\n",`)
 			if len(response.Body)+headBytes > group.MaxBodyBytes {
 				return response
@@ -140,8 +140,9 @@ func (s *hostStats) update(routes int, fetch func(statsRequest) (group.Message[s
 		if err != nil {
 			s.statsHeader = statsHeader{Unavailable: err.Error()}
 			s.routes = nil
+			return
 		}
-		// Stop after an error, after a response that was not full, or if the response brought no newer step.
+		// Stop after a response that was not full, or that brought no newer step.
 		if s.Steps < stepsPerResponse || s.newestStep < since {
 			return
 		}
@@ -232,7 +233,7 @@ func (g *Group) Traffic(ctx context.Context, top int, onlyHost string) (*GroupTr
 	t := &GroupTraffic{Only: onlyHost}
 	var counted []*hostStats
 	for _, name := range names {
-		s := cmp.Or(g.others[name], own)
+		s := cmp.Or(g.others[name], own) // only this host is missing from the map
 		t.Hosts = append(t.Hosts, HostTraffic{name, s.Window.figures(s.Seconds), s.Unavailable})
 		if onlyHost == "" || onlyHost == name {
 			counted = append(counted, s)
@@ -254,8 +255,12 @@ func (t *total) add(c counts, seconds float64) {
 	t.rate += float64(c.Requests) / max(1, seconds)
 }
 
-// figures computes rates and percentiles. It passes the period, in seconds, for which the requests give exactly the summed rate.
-func (t *total) figures() Figures { return t.counts.figures(float64(t.Requests) / t.rate) }
+// figures computes rates and percentiles. counts.figures divides the requests by a period, so this method derives the period from the
+// summed rate. For example, 600 requests at 20 per second give 30 seconds.
+func (t *total) figures() Figures {
+	seconds := float64(t.Requests) / t.rate
+	return t.counts.figures(seconds)
+}
 
 // mergeHostStats merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
 func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {

@@ -25,6 +25,9 @@ import (
 // lookup as a dependency, so that the path is rebuilt when that object changes.
 // For example, the annotation "auth-secret: users" calls Secret. The ref argument is then "users", and the setting argument identifies
 // the annotation for error messages. If the Secret is unusable, env.Refuse records a problem, and the path fails closed.
+//
+// The embedded Builder provides the cluster's objects (Inputs) and the configuration (Options), and collects the dependencies (the
+// Seen lists) and the Problems. claimedPath is the path being built, and its Version is the served version of the Ingress or route.
 type filterWorld struct {
 	*Builder
 	claimedPath *ClaimedPath
@@ -64,7 +67,7 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 	w.SeenSecrets = append(w.SeenSecrets, key)       // Rebuild the path when the Secret changes.
 	w.PeerSecretKeys = append(w.PeerSecretKeys, key) // Have the daemon fetch the Secret by name.
 	switch secret := w.Inputs.Secrets[key]; {
-	case secret == nil || secret.Type == core.TLSSecretType: // TLS Secrets are not accepted, because their number is not limited.
+	case secret == nil || secret.Type == core.TLSSecretType: // A TLS Secret counts as missing: filters accept only Opaque Secrets.
 		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
 		return nil, w.env.RefuseMissing(setting, problem.SecretNotFound, problem.Ref{Kind: "Secret", Key: key}, why)
 	case secret.Draft != nil: // The Secret's manifest has an invalid edit.
@@ -148,11 +151,12 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 	case found.Unreadable != "":
 		return nil, found.Unreadable, !found.Forbidden
 	default:
-		return found.Bounded(), "", true // ConfigMaps from manifest files have not been limited in size yet.
+		// Bounded sets TooLarge on an oversized ConfigMap. ConfigMaps from manifest files have not had that check yet.
+		return found.Bounded(), "", true
 	}
 }
 
-// encodedSize returns the size of the entries in JSON. It assumes that tabs are the only control characters.
+// encodedSize returns the size of the entries as JSON pairs, ["key","value"]. It assumes that tabs are the only control characters.
 func encodedSize(data map[string]string) int {
 	size := 0
 	for key, value := range data {
@@ -209,8 +213,8 @@ func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remot
 func (w *filterWorld) Share(name string, value func() any) {
 	// w.shared has the values that this Builder has registered. w.sharedValues has the values of the whole gateway.
 	existing := cmp.Or(w.shared[name], w.sharedValues.Get(name))
-	collection.Store(&w.shared, name, existing)
-	if w.shared[name] == nil {
+	collection.Store(&w.shared, name, existing) // Store creates the map if it is nil.
+	if existing == nil {
 		w.shared[name] = &model.Shared{Name: name, Value: value()}
 	}
 }
@@ -224,12 +228,15 @@ func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
 // filter. The plugin can then be installed, and add or remove its body hook, without an nginx reload.
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	ingressProfile := w.DefaultProfile
-	httpRouteProfile := ForFilters(w.httpRouteProfile())
 	ingressProfile.Steps = true // Enables the Lua phases that run filters.
-	httpRouteProfile.BodyFilter = true
-	withBody := ingressProfile
-	withBody.BodyFilter = true
-	w.preloaded = []model.Profile{ingressProfile, withBody, httpRouteProfile}
+
+	ingressWithBodyFilter := ingressProfile
+	ingressWithBodyFilter.BodyFilter = true
+
+	httpRouteWithBodyFilter := ForFilters(w.httpRouteProfile())
+	httpRouteWithBodyFilter.BodyFilter = true
+
+	w.preloaded = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
 	return w.Inputs.Last.Plugin(name) // Last is the newest snapshot of all objects.
 }
 
@@ -304,7 +311,8 @@ func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 		return bound, true
 	}
 	for _, own := range r.Options.OwnAddresses {
-		isVirtualIP := r.Denied.Refuse(own) == reach.VIP // A virtual IP can move to another host.
+		// Skip virtual IPs, which can move to another host. The list of denied backend addresses identifies them by the reason VIP.
+		isVirtualIP := r.Denied.Refuse(own) == reach.VIP
 		if own.IsGlobalUnicast() && own.Is4() == bound.Is4() && !isVirtualIP {
 			return own, true
 		}
