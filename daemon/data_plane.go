@@ -33,7 +33,8 @@ type dataPlane struct {
 	// thousands of hosts.
 	storedState func() lastgood.State
 
-	// relay controls the stream process, a user-space TCP proxy. It is nil in the temporary gateway of a command.
+	// relay controls the stream process, a user-space TCP proxy. It is nil in the temporary gateway that a command such as
+	// `headgate explain` starts (env.private).
 	relay *relayproc.Supervisor
 	// kernel sends the TCP and UDP services to the VIP process.
 	kernel *forwarding.Client
@@ -70,7 +71,7 @@ func (dp *dataPlane) close() error {
 }
 
 func (dp *dataPlane) openStateLog() {
-	// Read the time of the last write first, because opening the log may cut off a damaged end.
+	// Read the time of the last write first, because opening the log may truncate a damaged end, which would change that time.
 	written := lastgood.LastWritten(dp.env.paths.StateLog)
 	dp.storedState = sync.OnceValue(func() lastgood.State {
 		state, err := lastgood.ReadState(dp.stateLog, written)
@@ -85,6 +86,7 @@ func (dp *dataPlane) openStateLog() {
 }
 
 // processConfig says how to run nginx: as a child of the daemon in managed mode, or else through its systemd unit.
+// sockets are the Unix sockets on which nginx listens.
 func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Config {
 	c := nginxproc.Config{
 		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
@@ -110,7 +112,7 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 	return c
 }
 
-// loggedObjectKeys returns the keys of all objects in the state log.
+// loggedObjectKeys returns the keys of all objects in the state log, such as "host/shop.test".
 func (dp *dataPlane) loggedObjectKeys() []string {
 	hashByKey, _ := dp.stateLog.Held()
 	return slices.Collect(maps.Keys(hashByKey))

@@ -14,6 +14,9 @@ import (
 
 // chart derives the Kubernetes objects that the official Helm chart of ingress-nginx would create from a release's values. It covers
 // only the parts that a migration reads, and does not run Helm.
+//
+// The embedded Release has the release's Name, the chart's Version, and the Values as a framework.Field, a node of parsed YAML. On a
+// Field, Get follows a dotted path, Key selects one key, and Peek returns the raw value or nil. A framework.Map is a map[string]any.
 type chart struct {
 	framework.Release
 	namespace string
@@ -21,7 +24,7 @@ type chart struct {
 	fullName, controllerName string
 }
 
-// Since version 4.10, version 4.N.P of the chart installs version 1.N of the controller.
+// chartVersion captures "N.P" in the chart version 4.N.P, from 4.10 on. Such a chart installs version 1.N of the controller.
 var chartVersion = regexp.MustCompile(`^v?4\.([1-9]\d\.\d+)$`)
 
 func newChart(r framework.Release) *chart {
@@ -97,7 +100,7 @@ func (c *chart) labels() framework.Map {
 func (c *chart) newManifest(apiVersion, kind, name string, annotations map[string]string, body framework.Map) framework.Map {
 	manifest := framework.Map{"apiVersion": apiVersion, "kind": kind}
 	metadata := framework.Map{"name": name, "annotations": annotations}
-	if kind != "IngressClass" && kind != "ValidatingWebhookConfiguration" {
+	if kind != "IngressClass" && kind != "ValidatingWebhookConfiguration" { // These two kinds are cluster-scoped.
 		metadata["namespace"] = c.namespace
 	}
 	manifest["metadata"] = metadata
@@ -134,6 +137,7 @@ func (c *chart) configMaps() (all []framework.Map) {
 	if allow := c.valueOr("controller.allowSnippetAnnotations", ""); allow != "" {
 		settings["allow-snippet-annotations"] = allow
 	}
+	// Each of these Helm values becomes a separate ConfigMap, whose name ends in suffix. A setting in the main ConfigMap refers to it.
 	for _, headerOption := range []struct{ value, setting, suffix string }{
 		{"controller.addHeaders", "add-headers", "-custom-add-headers"},
 		{"controller.proxySetHeaders", "proxy-set-headers", "-custom-proxy-headers"},

@@ -13,8 +13,9 @@ import (
 const filterGuide = "as 'FRR or BIRD on an edge host' in docs/reference/bgp.md shows"
 
 var (
+	// routerComment matches a line that starts with "!", as FRR's comments do, or the rest of a line after "#".
 	routerComment = regexp.MustCompile(`(?m)^\s*!.*|#.*`)
-	// frrRedistributesAll matches only a statement without a route-map.
+	// frrRedistributesAll matches FRR's "redistribute connected" or "redistribute local", but only without a route-map that filters it.
 	frrRedistributesAll = regexp.MustCompile(`(?m)^\s*redistribute (connected|local)( metric(-type)? \d+)*\s*$`)
 	// birdDirect matches a "protocol direct { ... }" block of BIRD, which may contain one level of nested blocks.
 	birdDirect = regexp.MustCompile(`protocol\s+direct\b[^{]*\{(?:[^{}]|\{[^{}]*\})*\}`)
@@ -24,7 +25,7 @@ var (
 
 // checkRoutingDaemons warns if FRR or BIRD runs on this host and announces the addresses of the loopback interface (lo). headgate
 // keeps its BGP addresses on lo even while it cannot serve them, so that daemon's routes would keep attracting traffic after headgate
-// has withdrawn its own.
+// has withdrawn its own. The first argument of r.warn is the suggested fix.
 func (r *checker) checkRoutingDaemons(context.Context) {
 	// The check applies only if some address is announced by BGP alone, according to the configuration or to MetalLB's objects. r.built
 	// is nil if the objects could not be read.
@@ -55,13 +56,19 @@ func (r *checker) checkRoutingDaemons(context.Context) {
 }
 
 // routerFiles yields the name and the text, without comments, of each readable file that matches a pattern.
+// r.path prepends Host.Root, which is empty for the real host, and lets tests use a fake root directory.
 func (r *checker) routerFiles(patterns ...string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, pattern := range patterns {
 			files, _ := filepath.Glob(r.path(pattern)) // only an invalid pattern can fail
 			for _, file := range files {
 				text, err := os.ReadFile(file)
-				if err == nil && !yield(strings.TrimPrefix(file, r.Host.Root), routerComment.ReplaceAllString(string(text), "")) {
+				if err != nil {
+					continue
+				}
+				name := strings.TrimPrefix(file, r.Host.Root)
+				withoutComments := routerComment.ReplaceAllString(string(text), "")
+				if !yield(name, withoutComments) {
 					return
 				}
 			}

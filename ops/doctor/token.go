@@ -26,6 +26,7 @@ func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Inte
 	previousArea := r.area
 	defer func() { r.area = previousArea }()
 	r.area = "token"
+	// A token that is bound to a Secret becomes invalid when that Secret is deleted.
 	if secret, bound := kubewatch.BoundSecret(config); bound {
 		r.ok("the token can be revoked by itself: kubectl -n %s delete secret %s", shell.Quote(secret.Namespace), shell.Quote(secret.Name))
 	} else {
@@ -94,6 +95,7 @@ func (r *checker) knownNamespaces(ctx context.Context, config *rest.Config) []st
 	names := append([]string{metav1.NamespaceSystem, kubewatch.AccountOf(config).Namespace, r.Config.ACME.SecretNamespace},
 		r.Config.Namespaces...)
 	if client, err := metadata.NewForConfig(config); err == nil {
+		// Use the first of these two resources that the credentials may list.
 		for _, resource := range []string{"namespaces", "services"} {
 			list, err := client.Resource(schema.GroupVersionResource{Version: "v1", Resource: resource}).List(ctx, metav1.ListOptions{})
 			if err != nil {

@@ -14,6 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A Set manages the virtual IPs (VIPs) that headgate puts on this host's interfaces. This file makes sure that the host can also send
+// replies from them, even if an interface has no other address in the VIP's subnet, or no other address at all.
+//
+// A resolvedAddress is a VIP with the index of its interface. s.batch.sendAll sends netlink requests, and returns one result for each.
+// Its argument s.yield lets the process pause during long work.
+
 // loopback is the interface for virtual IPs (VIPs) on which this host accepts packets without announcing them to its neighbours.
 const loopback = "lo"
 
@@ -47,8 +53,9 @@ func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
 //
 // When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see
-// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address. Other hosts also forward draining
-// connections to that address after a VIP has moved. The error wraps [ErrNoLink] if there is no such interface.
+// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address. After a VIP has moved away, its new
+// owner also uses that address to forward the packets of connections that are still open on this host.
+// The error wraps [ErrNoLink] if there is no such interface.
 func (s *Set) PrepareInterface(iface string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +75,7 @@ func (s *Set) PrepareInterface(iface string) error {
 func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
 	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
-	// Add the placeholder, unless one of the cases below applies.
+	// Add the placeholder, unless one of the cases below applies. The placeholder is no VIP, so it counts as a foreign address itself.
 	messageType := unix.RTM_NEWADDR
 	flags := unix.NLM_F_CREATE | unix.NLM_F_EXCL
 	switch {
@@ -167,6 +174,7 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 		return "", nil
 	}
 	// With arp_ignore=2, the kernel ignores ARP requests from outside the subnet of the VIP, which for a /32 means all requests.
+	// hasStricterValue reports whether the administrator has set that value.
 	if r := arpIgnoreRule(iface); r.hasStricterValue() {
 		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
 			iface, vip, sysctlKey(r.path)), nil

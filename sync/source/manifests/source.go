@@ -17,7 +17,8 @@
 //   - A missing or unreadable folder keeps everything. To remove objects, remove their files.
 //
 // This also holds after a restart, because Config.StateDir has a copy of each file's served objects. In addition, an invalid manifest
-// is read on a best-effort basis as a draft, so that any access control in it fails closed.
+// is read on a best-effort basis as a draft, so that any access control in it fails closed. For example, if an edit adds a login to an
+// Ingress but also has a typo, the last good version must not go on serving without that login.
 package manifests
 
 import (
@@ -68,14 +69,14 @@ type Source struct {
 	config  Config
 	log     *slog.Logger
 	changed chan struct{}      // has capacity 1, so that several changes merge into one signal
-	rescans chan chan struct{} // requests from Rescan; Run closes each after a scan that postpones no file
+	rescans chan chan struct{} // each call of Rescan sends a channel, which Run closes once all files are read completely
 	latest  atomic.Pointer[snapshot.Snapshot]
 	health  atomic.Pointer[Health]
 
 	// Only Run's goroutine uses the fields below.
 	folders []*folder
 	seen    *firstSeen // when each object was first seen, which stands in for its creation time
-	unsaved bool       // seen could not be saved
+	unsaved bool       // the last attempt to save the first-seen times failed
 	good    *lastGood  // the copies of the served objects on disk
 }
 
@@ -103,6 +104,7 @@ func New(config Config) (*Source, error) {
 		if slices.ContainsFunc(s.folders, func(f *folder) bool { return f.path == absolute }) {
 			return nil, fmt.Errorf("the folder %s is named twice: name it once", path)
 		}
+		// writerByLease uses a file lease (fcntl(2)) to find out whether another program is still writing a file.
 		s.folders = append(s.folders, &folder{path: absolute, files: map[string]*file{}, saved: s.good, checkWriter: writerByLease})
 	}
 	if len(s.folders) > 1 {
@@ -158,7 +160,7 @@ func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 			reasons = append(reasons, f.reason)
 		}
 		switch f.reason {
-		case previousReasons[i]:
+		case previousReasons[i]: // unchanged, so there is nothing to log
 		case "":
 			s.log.Info("the folder of manifests can be read again", "folder", f.path)
 		default:
@@ -227,6 +229,7 @@ func (s *Source) Run(ctx context.Context) error {
 			waiting = append(waiting, scanned)
 		case <-w.Changed():
 		}
+		// Wait until the changes have stopped for debounceDelay. Settle returns false if ctx ends.
 		if !w.Settle(ctx) {
 			return nil
 		}
@@ -315,7 +318,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 		}
 		byKind[o.id.kind][o.id.key] = o.value
 	}
-	var ignored kindCount
+	var ignored kindCount // counts the objects of kinds that headgate does not read, for one common warning
 	drafts := draftSet{}
 	for _, f := range s.folders {
 		if f.fault != nil {
@@ -354,7 +357,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 		next.Faults = append(next.Faults, *fault)
 	}
 	for _, k := range snapshot.Kinds() {
-		k.Patch(next, byKind[k.Name])
+		k.Patch(next, byKind[k.Name]) // stores the objects of this kind in the snapshot
 	}
 	return next
 }

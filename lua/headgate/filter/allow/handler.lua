@@ -71,6 +71,7 @@ local function rule_matches(entry, rule, r)
 end
 
 --- Try the rules from index i on. This uses tail calls, because LuaJIT compiles short loops badly.
+-- @tparam number status the result if none of the remaining rules matches; the first call passes 403
 -- @treturn number|nil nil if a rule matches; otherwise 403, or 503 if a rule could not be evaluated
 local function rejection_status(entry, i, status, r)
     local rule = entry.rules[i]
@@ -93,13 +94,13 @@ end
 local function reject(verdicts, entry, status, r)
     r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
-    -- `verdicts` records the rejection in the metrics and the logs.
+    -- `verdicts` records the rejection in the metrics and the logs. reasons.of explains in words why the rules do not match.
     verdicts.refused(r, entry.policy, "allow", reason, reasons.of(entry, r),
         user.name(r:claims_of(entry)))
     if status ~= 403 then
         return r:answer(status, "not-loaded") -- sends the standard error page, and logs this reason
     end
-    local has_custom_error_page = r.intercepts and r.intercepts[403]
+    local has_custom_error_page = r.intercepts and r.intercepts[403] -- the set of statuses that have custom pages
     -- The authenticate filter sets route.show_forbidden, a function that returns true if it has sent its page.
     local show_page = not has_custom_error_page and r.route.show_forbidden
     local page_was_sent = show_page and show_page(r)
@@ -130,6 +131,7 @@ function _M.new(pdk)
             for _, rule in ipairs(entry.rules) do
                 compile_rule(rule, route)
             end
+            -- Chain the policies into one function, so that a request needs no loop. conf.check is nil for the first policy.
             conf.check = append_policy_check(pdk.verdicts, conf.check, entry)
         end
     end
