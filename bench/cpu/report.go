@@ -13,6 +13,13 @@ import (
 	"headgate/bench/stage"
 )
 
+// A rowResult holds the measurements of one table row, which compares two proxies ("sides"). It has either samples of CPU time or counts
+// of instructions. Each measurement is an array with one value per side, at these indexes.
+const (
+	baseSide      = 0
+	candidateSide = 1
+)
+
 // instructionNoise is the expected variation in instructions per request between runs of the same headgate (median of three starts).
 // It comes from LuaJIT's random hash seeds.
 const instructionNoise = 200
@@ -56,12 +63,16 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 	}
 	for _, o := range results {
 		s := o.spread()
-		cells := []string{o.key, o.title, o.format(s.Min), o.format(s.Median), o.format(s.Max), o.budgetCell(opts, results)}
+		cells := []string{
+			o.key, o.title, o.format(s.Min), o.format(s.Median), o.format(s.Max),
+			o.budgetCell(opts, results),
+		}
 		if opts.countsInstructions(o.row) {
 			n := o.instructions()
 			addRow(&instructionTable, append(cells, fmt.Sprint(n.Base), fmt.Sprint(n.Candidate))...)
 		} else {
-			addRow(&cpuTable, slices.Concat(cells, o.timeCells(), []string{fmt.Sprint(o.memory[0] >> 20), fmt.Sprint(o.memory[1] >> 20)})...)
+			memoryCells := []string{fmt.Sprint(o.memoryMiB(baseSide)), fmt.Sprint(o.memoryMiB(candidateSide))}
+			addRow(&cpuTable, slices.Concat(cells, o.timeCells(), memoryCells)...)
 		}
 	}
 	for _, o := range results {
@@ -72,8 +83,8 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 			"static ms", "its ms", "ratio")
 		for _, q := range []float64{50, 99, 99.9} {
 			base, candidate, ratio := o.latency.quantile(q / 100)
-			addRow(&latencyTable, fmt.Sprint(o.title, ", p", q), fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)),
-				fmt.Sprintf("%.2f", ratio))
+			addRow(&latencyTable, fmt.Sprint(o.title, ", p", q),
+				fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)), fmt.Sprintf("%.2f", ratio))
 		}
 	}
 	err := heading(ctx, opts).Write(out)
@@ -88,7 +99,7 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 // The rows of -features and -gateway are under "features", and all instruction counts are under "instructions".
 func jsonSummary(opts options, results []rowResult) object {
 	summary := object{"latency_1": nil}
-	for _, row := range defaultRows(nil) {
+	for _, row := range defaultRows(nil) { // Only the keys are needed, so the rows get no TLS certificate.
 		if row.requiredProgram == "" {
 			summary[row.key] = nil
 		}
@@ -99,20 +110,22 @@ func jsonSummary(opts options, results []rowResult) object {
 	features, counts := object{}, object{}
 	for _, o := range results {
 		if opts.countsInstructions(o.row) {
-			counts[o.key], summary["instructions"] = o.instructions(), counts
+			counts[o.key] = o.instructions()
+			summary["instructions"] = counts
 		}
 		switch {
 		case opts.instructions && o.unit == ratioOfCPU: // The row's key is reserved for CPU time, which was not measured.
 		case opts.features || opts.gateway:
-			features[o.key], summary["features"] = o.spread(), features
+			features[o.key] = o.spread()
+			summary["features"] = features
 		default:
 			summary[o.key] = o.spread()
 		}
 		if strings.HasPrefix(o.key, "site_") && !opts.instructions {
-			summary[o.key+"_mib"] = object{"base": o.memory[0] >> 20, "candidate": o.memory[1] >> 20}
+			summary[o.key+"_mib"] = object{"base": o.memoryMiB(baseSide), "candidate": o.memoryMiB(candidateSide)}
 		}
 		if o.site.workers > 1 {
-			summary[o.key+"_busy"] = object{"base": o.minBusyWorkers(0), "candidate": o.minBusyWorkers(1)}
+			summary[o.key+"_busy"] = object{"base": o.minBusyWorkers(baseSide), "candidate": o.minBusyWorkers(candidateSide)}
 		}
 		if o.dropped > dropTolerance {
 			summary[o.key+"_dropped"] = figure.Round(o.dropped, 3)
@@ -122,7 +135,7 @@ func jsonSummary(opts options, results []rowResult) object {
 				_, _, ratio := o.latency.quantile(q)
 				return figure.Round(ratio, 2)
 			}
-			summary["latency_1"] = latencyRatios{ratioAt(0.5), ratioAt(0.99), ratioAt(0.999)}
+			summary["latency_1"] = latencyRatios{P50: ratioAt(0.5), P99: ratioAt(0.99), P999: ratioAt(0.999)}
 		}
 	}
 	return summary
@@ -176,19 +189,21 @@ func heading(ctx context.Context, opts options) figure.Heading {
 func (r rowResult) spread() figure.Spread {
 	var values []float64
 	for _, s := range r.samples {
-		values = append(values, float64(s[1].cpu)/float64(s[0].cpu))
+		values = append(values, float64(s[candidateSide].cpu)/float64(s[baseSide].cpu))
 	}
 	for _, c := range r.counts {
 		if r.unit == extraInstructions {
-			values = append(values, figure.Round(c[1]-c[0], 0))
+			values = append(values, figure.Round(c[candidateSide]-c[baseSide], 0))
 		} else {
-			values = append(values, c[1]/c[0])
+			values = append(values, c[candidateSide]/c[baseSide])
 		}
 	}
 	return figure.SpreadOf(values).Rounded(3)
 }
 
-// minBusyWorkers returns the lowest number of busy workers in any sample. side is 0 for the base and 1 for the candidate.
+func (r rowResult) memoryMiB(side int) int64 { return r.memory[side] / (1024 * 1024) }
+
+// minBusyWorkers returns the lowest number of busy workers that one side had in any sample.
 func (r rowResult) minBusyWorkers(side int) int {
 	fewest := r.site.workers
 	for _, s := range r.samples {
@@ -205,17 +220,18 @@ func (r rowResult) format(value float64) string {
 }
 
 // budgetCell formats the row's budget, with "MISSED" if the median exceeds it.
-// If the row names another row as its twin, the budget is added to that row's median.
+// If the row has a referenceRow, the budget is added to that row's median: a budget of 0.05 and a median of 1.10 give the limit 1.15.
 func (r rowResult) budgetCell(opts options, all []rowResult) string {
 	limit := r.budget
-	if i := slices.IndexFunc(all, func(twin rowResult) bool { return twin.key == r.referenceRow }); i >= 0 {
+	if i := slices.IndexFunc(all, func(other rowResult) bool { return other.key == r.referenceRow }); i >= 0 {
 		limit = figure.Round(limit+all[i].spread().Median, 3)
 	}
 	text := r.format(limit)
 	switch {
 	case r.unit == extraInstructions:
-		limit, text = instructionNoise, fmt.Sprintf("0 (noise: %d)", instructionNoise)
-	case r.budget == 0, opts.instructions && r.unit == ratioOfCPU:
+		limit = instructionNoise
+		text = fmt.Sprintf("0 (noise: %d)", instructionNoise)
+	case r.budget == 0, opts.instructions && r.unit == ratioOfCPU: // There is no budget, or it is for CPU time, which was not measured.
 		return "–"
 	}
 	if r.spread().Median > limit {
@@ -236,13 +252,14 @@ func (r rowResult) instructions() instructionCounts {
 		}
 		medians[i] = figure.SpreadOf(values).Median
 	}
-	return instructionCounts{figure.Round(medians[0], 0), figure.Round(medians[1], 0), figure.Round(medians[1]/medians[0], 3)}
+	base, candidate := medians[baseSide], medians[candidateSide]
+	return instructionCounts{Base: figure.Round(base, 0), Candidate: figure.Round(candidate, 0), Ratio: figure.Round(candidate/base, 3)}
 }
 
 // timeCells returns four table cells: the median CPU times of base and candidate, and then their median latencies.
 func (r rowResult) timeCells() []string {
 	var cpu, latencies []string
-	for i := range len(sample{}) {
+	for _, i := range []int{baseSide, candidateSide} {
 		median := func(metric func(cost) time.Duration) time.Duration {
 			var values []time.Duration
 			for _, s := range r.samples {
@@ -250,7 +267,8 @@ func (r rowResult) timeCells() []string {
 			}
 			return figure.Percentile(values, 0.5)
 		}
-		cpu = append(cpu, fmt.Sprintf("%.2f", median(func(c cost) time.Duration { return c.cpu }).Seconds()*1e6))
+		cpuMicroseconds := median(func(c cost) time.Duration { return c.cpu }).Seconds() * 1e6
+		cpu = append(cpu, fmt.Sprintf("%.2f", cpuMicroseconds))
 		latencies = append(latencies, fmt.Sprintf("%.2f / %.2f",
 			figure.Milliseconds(median(func(c cost) time.Duration { return c.p50 })),
 			figure.Milliseconds(median(func(c cost) time.Duration { return c.p99 }))))

@@ -45,7 +45,9 @@ func costRows() []row {
 		{"build, ms", "build_ms", func(f measurements) float64 { return ms(f.build) }, noBudget},
 		{"cold start, ms", "cold_start_ms", func(f measurements) float64 { return ms(f.coldStart) }, 1000},
 		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f measurements) float64 { return ms(f.ingressChangeCPU) }, 20},
-		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f measurements) float64 { return figure.Milliseconds(f.endpointChangeCPU) }, noBudget},
+		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f measurements) float64 {
+			return figure.Milliseconds(f.endpointChangeCPU)
+		}, noBudget},
 	}
 }
 

@@ -69,6 +69,7 @@ func main() {
 	}.Main())
 }
 
+// existingIngress returns the i-th Ingress that is in the cluster from the start. For i = 3, it routes the host h3.test to the Service s3.
 func existingIngress(i int) *networkingv1.Ingress {
 	ingress := cluster.Ingress(fmt.Sprint("h", i), fmt.Sprint("s", i%serviceCount), cluster.FivePaths()...)
 	if i%warnEvery == 0 {
@@ -77,6 +78,7 @@ func existingIngress(i int) *networkingv1.Ingress {
 	return ingress
 }
 
+// measure fills the cluster and starts a gateway. It then times all writes, registers the webhook, and times them again.
 func measure(ctx context.Context, s *stage.Stage, opts options) (results measurements, err error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster})
 	if err != nil {
@@ -91,6 +93,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 		return results, err
 	}
 	settings := fmt.Sprintf("webhook: {listen: %q, secret: default/headgate-webhook}", webhookAddress)
+	// Start waits until the callback accepts the gateway's status, which means that all routes are loaded.
 	_, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1,
 		ExtraYAML: []string{settings},
@@ -126,6 +129,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 	ingresses := c.Client.NetworkingV1().Ingresses(cluster.Namespace)
 	dry := []string{metav1.DryRunAll}
+	// create returns a write that creates a new Ingress, after edit has adjusted it.
 	create := func(edit func(ingress *networkingv1.Ingress, i int)) func(context.Context, int) error {
 		return func(ctx context.Context, i int) error {
 			ingress := cluster.Ingress(fmt.Sprint("new", i), "s0", cluster.FivePaths()...)
@@ -213,6 +217,10 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		return err
 	}
 	return figure.Result(out, result{
-		opts.ingresses, quantileMs(all.withWebhook, 0.5), quantileMs(all.withWebhook, 0.99), quantileMs(all.withoutWebhook, 0.99), results.errors,
+		Ingresses:  opts.ingresses,
+		P50:        quantileMs(all.withWebhook, 0.5),
+		P99:        quantileMs(all.withWebhook, 0.99),
+		WithoutP99: quantileMs(all.withoutWebhook, 0.99),
+		Errors:     results.errors,
 	})
 }

@@ -37,13 +37,14 @@ Exit codes:
 		return reportUpgrade(cmd, result, err)
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
+	// proxyCommand has set RunE to run the function above as nginx's user. If root starts the command, that happens in a child process.
 	upgradeUnit := withMainPIDUpdate(cmd.RunE)
 	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := loadConfig(cmd, config.SourceOptional)
 		if err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
-			return failed(reportUpgrade(cmd, result, err))
+			return failed(reportUpgrade(cmd, result, err)) // failed gives an error the exit code 1, and returns nil for nil
 		}
 		return upgradeUnit(cmd, args)
 	}
@@ -77,6 +78,7 @@ func withMainPIDUpdate(upgrade runFunc) runFunc {
 	}
 }
 
+// isRunning uses the signal 0, which only tests whether the process exists.
 func isRunning(pid int) bool { return unix.Kill(pid, 0) == nil }
 
 func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) error {

@@ -96,6 +96,8 @@ func coversHost(pattern, name string) bool {
 }
 
 // ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed.
+// For example, with {"/": [shop], "/blog": [blog]}, the namespace shop may have the prefix "/", because a rule for /blog wins over it.
+// For a regex that can match any path, the result is "/blog". Namespaces may be listed as patterns, such as team-*.
 func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 	rulePath := strings.TrimSuffix(extent.Path, "/")
 	// Find the longest delegated prefix of the rule's path by removing one segment at a time.
@@ -104,7 +106,8 @@ func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 		if _, isDelegated := d.Paths[prefix]; isDelegated {
 			break
 		}
-		prefix = prefix[:max(0, strings.LastIndexByte(prefix, '/'))]
+		lastSlash := strings.LastIndexByte(prefix, '/')
+		prefix = prefix[:max(0, lastSlash)]
 	}
 	if !matchesAny(d.Paths[prefix], namespace) {
 		return extent.Path

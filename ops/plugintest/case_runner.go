@@ -52,10 +52,11 @@ type gateway struct {
 // caseRunner runs one test case of a Lua plugin. It has two stub servers: the route's backend, and an external service that the plugin
 // can call.
 type caseRunner struct {
-	*testCase
-	plugin            *snapshot.Plugin
-	namespace, jwtKey string
-	backend, service  *stubServer
+	*testCase        // the case as its author wrote it: the Request to send, the stubs' responses (Backend, Service), and what to Expect
+	plugin           *snapshot.Plugin
+	namespace        string // holds the case's Kubernetes objects, and gives it the host <namespace>.test
+	jwtKey           string // signs the token of a case that has Claims
+	backend, service *stubServer
 }
 
 func newCaseRunner(c *testCase, plugin *snapshot.Plugin, namespace string) *caseRunner {
@@ -110,6 +111,7 @@ func (c *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 		return []string{err.Error()}, c.readPluginLog(g.errorLog)
 	}
 	var lastResponse *message
+	// A case may repeat its request. The expectations then apply to the last one.
 	for range max(1, c.Repeat) {
 		c.backend.lastRequest.Store(nil)
 		var err error

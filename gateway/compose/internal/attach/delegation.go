@@ -20,6 +20,9 @@ import (
 // With delegation, an EdgePolicy says which namespaces may serve which paths of a hostname, for example "/blog belongs to the
 // namespace blog". This file enforces that for routes, Ingresses and TLS streams.
 //
+// An attacher applies the policies to one object, a.version. They come from three places: headgate.yaml (a.defaults), the Gateway, and
+// the object's own references. The types of package claim hold the hosts, paths and streams that the object asks for.
+
 // findDelegatingPolicies returns the policies whose delegation restricts the object. A policy does not restrict its own namespace.
 // Unusable policies are skipped, because they already make all paths fail closed.
 func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (policies []*edgepolicy.Policy) {
@@ -38,11 +41,12 @@ func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (po
 
 // restrictRules disables the matches of a route that lie outside the paths delegated to its namespace. They are treated like invalid
 // matches: they take no requests from other namespaces, but the requests that they protect do not fall through to less protected rules
-// of their own namespace.
+// of their own namespace. For example, if the namespace blog has only /blog, its rule for /shop is disabled.
 func (a *attacher) restrictRules(host *claim.Host) {
 	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
 	namespace := a.version.Meta.Namespace
 	// The namespace may respond to ACME challenges only if the challenge path is known to be delegated to it.
+	// FindDenial returns the delegation that forbids some of the given paths, and one such path. That path is "" if all are allowed.
 	_, deniedChallengePath := protection.FindDenial(delegations, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
 	inheritedPolicies := slices.Concat(a.defaults, host.Policies)
 	if deniedChallengePath != "" || slices.ContainsFunc(inheritedPolicies, a.hasUnknownDelegation) {
@@ -102,7 +106,7 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 
 // hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	if a.needsNoPolicy(ref) {
+	if a.needsNoPolicy(ref) { // The reference names no policy. It only confirms that another product's objects may be ignored.
 		return false
 	}
 	policy := a.policies.byKey[ref.Key]
@@ -138,7 +142,7 @@ func (a *attacher) refuseMatch(p *claim.Path, delegation protection.Delegated, p
 // restrictIngress removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
 // Ingress cannot be limited to some paths: it takes the whole hostname from Gateway API routes, and affects the other Ingresses there.
 func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
-	a.delegatingPolicies = a.findDelegatingPolicies(nil)
+	a.delegatingPolicies = a.findDelegatingPolicies(nil) // An Ingress has no Gateway to inherit policies from.
 	if a.delegatingPolicies == nil {
 		return hosts
 	}
@@ -178,8 +182,8 @@ func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host mode
 	}
 	var policies []*edgepolicy.Policy
 	for _, ref := range refs {
-		fromTrustedGateway := ref.By.Namespace == st.Options.OwnNamespace
-		restrictsIngress := ref.Namespace != ingress.Meta.Namespace // A policy does not restrict its own namespace.
+		fromTrustedGateway := ref.By.Namespace == st.Options.OwnNamespace // By is the Gateway that references the policy.
+		restrictsIngress := ref.Namespace != ingress.Meta.Namespace       // A policy does not restrict its own namespace.
 		p := st.lastGoodPolicies[ref.Key]
 		if p != nil && fromTrustedGateway && restrictsIngress {
 			policies = append(policies, p)

@@ -19,11 +19,14 @@ import (
 
 // Passthrough describes a host whose TLS connections go to a backend without being decrypted (the ssl-passthrough annotation).
 type Passthrough struct {
-	Entry  *core.Entry
-	Stream claim.Stream
+	Entry  *core.Entry  // the Ingress with the annotation
+	Stream claim.Stream // the TCP route to the backend
 }
 
-// choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS. routes[i] is the route of candidates[i].
+// choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS.
+//
+// ib builds one host from its Ingresses, ib.entries, which are sorted oldest first. Of each entry, Served is the version in effect, and
+// Parsed is the newest version. candidates are the paths that these Ingresses ask for, and routes[i] is the route of candidates[i].
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	var chosen *Passthrough
 	for _, e := range ib.entries {
@@ -57,7 +60,7 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 			continue
 		}
 		c := &candidates[rootIndex]
-		chosen = &Passthrough{e, claim.Stream{
+		chosen = &Passthrough{Entry: e, Stream: claim.Stream{
 			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: ib.ServedName(), Class: ib.key.Class,
 			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},
 		}}
@@ -79,7 +82,7 @@ func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
 				older.Served.Key(), ib.Name)
 		}
 	}
-	return ib.whyCannotChangeTLS(e.Served)
+	return ib.whyCannotChangeTLS(e.Served) // for example, because the rule has no hostname
 }
 
 // bypassedAccessControl describes the access control that passthrough for e would skip, or returns "". Only e's namespace counts:
@@ -99,10 +102,11 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), ib.Name)
 		}
-		if other.Clients == nil {
+		if other.Clients == nil { // That Ingress has no IP allow-list.
 			continue
 		}
 		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the other Ingress's list.
+		// It is a subset if intersecting leaves it unchanged. Lists with the same addresses have the same ID.
 		isSubset := e.Clients != nil && e.Clients.Intersect(other.Clients).ID == e.Clients.ID
 		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+

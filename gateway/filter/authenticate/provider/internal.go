@@ -11,7 +11,11 @@ import (
 
 // This file supports identity providers whose public hostname the edge hosts cannot resolve. The edge hosts then connect to
 // the field internalURL, or to their own HTTPS listener. Browsers and tokens keep using the public hostname.
+//
+// Spec holds the provider's settings as the policy has them. A Fetch tells the daemon which keys and endpoints to download from the
+// provider, and lists the servers that it may contact for that.
 
+// checkInternalURL validates the field internalURL, and reports errors to b.
 func checkInternalURL(b *filter.Block, spec Spec) {
 	if spec.InternalURL == "" {
 		return
@@ -43,18 +47,18 @@ func (f *Fetch) ServerOf(u URL) claim.URL {
 	if !f.IsInternal(u) {
 		return u.Server
 	}
-	internal, _ := ParseURL(f.InternalURL) // Read has checked it
+	internal, _ := ParseURL(f.InternalURL) // checkInternalURL has validated it
 	return internal.Server
 }
 
 // addInitialServer resolves the server for the first request to the provider (discovery or jwksURL), adds it to the Fetch,
-// and returns the problems to report.
+// and returns the problems to report. fetched is the result of the daemon's last download, and is empty before the first.
 //
 // If the issuer's hostname does not exist in DNS, this gateway may be serving it, so the gateway's own listener is tried.
 // There is no such fallback for a jwksURL, because a tenant could then request any path from hosts that are deliberately private.
 func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Provider) []problem.Problem {
 	if s.spec.InternalURL != "" {
-		r.setting = s.internalURLField
+		r.setting = s.internalURLField // the policy field about which problems are reported
 		return r.addServer(initialURL)
 	}
 	problems := r.addServer(initialURL)

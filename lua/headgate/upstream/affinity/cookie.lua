@@ -96,6 +96,7 @@ local function mishandles_same_site_none(user_agent)
     local function has(text)
         return user_agent:find(text, 1, true) ~= nil
     end
+    -- Apply the pattern to the text after the product's name. For "Chrome/66.0", version("Chrome/", "^%d+") returns "66".
     local function version(product, pattern)
         local _, last = user_agent:find(product, 1, true)
         local after_product = last and user_agent:sub(last + 1, last + MAX_VERSION_BYTES)
@@ -113,7 +114,7 @@ local function mishandles_same_site_none(user_agent)
     end
     local major, minor, build = version("UCBrowser/", "^(%d+)%.(%d+)%.(%d+)")
     if major then
-        -- Versions before 12.13.2 are affected.
+        -- Versions before 12.13.2 are affected. With three digits for each part, that version is the number 12013002.
         return tonumber(major) * 1000000 + tonumber(minor) * 1000 + tonumber(build) < 12013002
     end
     return false
@@ -143,9 +144,10 @@ function _M:send(value)
     local cookie, ngx = self.cookie, self.ngx
     local parts = { self.name }
     local n = 1
-    local function add(name, attribute)
-        parts[n + 1] = name
-        parts[n + 2] = attribute
+    -- Append two pieces of text. They are joined only at the end, into a value such as "INGRESSCOOKIE=3fa9; Path=/; HttpOnly".
+    local function add(prefix, text)
+        parts[n + 1] = prefix
+        parts[n + 2] = text
         n = n + 2
     end
     if self.compatible then
