@@ -19,8 +19,9 @@ import (
 // appliedManifests returns the component that adds the objects stored by `headgate apply` to those from the cluster.
 func appliedManifests(h *component.Host) component.Component {
 	return component.Component{
-		Name:      "applied-manifests",
-		Layer:     h.Manifests, // The stored objects are laid over the cluster's objects.
+		Name:  "applied-manifests",
+		Layer: h.Manifests, // The stored objects are laid over the cluster's objects.
+		// Tell the store that the proxy now serves its objects, and which problems they have.
 		AfterSync: func(run component.Sync) { h.Manifests.Applied(run.Result.Problems) },
 	}
 }
@@ -31,8 +32,11 @@ func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffr
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
-	// objects already includes the applied manifests. Add the objects of the later components, such as ACME certificates.
-	return applied.Compare(ctx, sy.objects.PreviewAbove(sy.inputs.manifests, objects), sy.plane.control)
+	// Components add their objects to a snapshot in layers. objects already includes the layer of the applied manifests, so add only
+	// the layers above it, such as ACME certificates.
+	allObjects := sy.objects.PreviewAbove(sy.inputs.manifests, objects)
+	proxyClient := sy.plane.control
+	return applied.Compare(ctx, allObjects, proxyClient)
 }
 
 // newStandaloneSource returns an always empty, always healthy source. It is for a host that gets all objects from `headgate apply`.
@@ -49,7 +53,8 @@ func newStandaloneSource() source {
 	}
 }
 
-// noObjects is a reconcile.Source whose snapshot is empty and never changes.
+// noObjects is a reconcile.Source whose snapshot is empty and never changes. Its nil channel never fires, and the result true
+// says that the snapshot is complete.
 type noObjects struct{ empty snapshot.Snapshot }
 
 func (*noObjects) Changed() <-chan struct{}               { return nil }

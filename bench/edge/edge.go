@@ -148,7 +148,7 @@ func (g *Gateway) signalAllAndWait(ctx context.Context, sig syscall.Signal) erro
 		_ = syscall.Kill(pid, sig) // The process may already have exited.
 	}
 	for _, pid := range nginxPIDs {
-		for syscall.Kill(pid, 0) == nil {
+		for syscall.Kill(pid, 0) == nil { // Signal 0 only tests whether the process still exists.
 			if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 				return fmt.Errorf("wait for the end of process %d: %w", pid, err)
 			}

@@ -28,11 +28,13 @@ import (
 //   - The home is the cluster that defines the routes. The other clusters only add endpoints.
 //   - A member is the watcher of one cluster.
 //   - The record holds the shares and the home as set by commands. It is replicated among the gateway hosts of a group.
+//     For example, `headgate clusters shift blue=0` changes the record. The task followGroup exchanges it with the other hosts.
+//   - A loss guard holds back mass deletions in one cluster, because they may come from a faulty API server.
 type Manager struct {
-	*layers.Notifier
-	host    *component.Host
-	channel group.Channel
-	log     *slog.Logger
+	*layers.Notifier // Notify makes the daemon build the proxy's configuration again.
+	host             *component.Host
+	channel          group.Channel
+	log              *slog.Logger
 
 	// state holds the group's record together with this host's list of clusters, so that a reader always sees a matching pair.
 	state    *group.Replicated[state]
@@ -126,8 +128,9 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 		switch {
 		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
 		case previous != nil && previous.watchSettings == watchSettingsOf(c, cluster): // same kubeconfig and namespaces
-			previous.guard.SetLimits(assemble.LossGuard(*c), 0)
-			previous.source.ConfirmKubeconfig()
+			const maxAgeUnset = 0
+			previous.guard.SetLimits(assemble.LossGuard(*c), maxAgeUnset)
+			previous.source.ConfirmKubeconfig() // A reload confirms the file on disk, even if it now leads to another cluster.
 			members[cluster.Name] = previous
 		default:
 			next, err := m.newMember(c, cluster, previous)
@@ -210,7 +213,7 @@ func (m *Manager) runMember(ctx context.Context, watcher *member, running *sync.
 // removeCachesExcept deletes the cached endpoints of clusters that are no longer configured.
 func (m *Manager) removeCachesExcept(members map[string]*member) {
 	stateDir := m.host.Config.StateDir
-	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the folder is usually missing
+	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the parent of all members' folders, which is usually missing
 	for _, entry := range entries {
 		if members[entry.Name()] != nil {
 			continue
@@ -242,8 +245,8 @@ func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 	return slices.Compact(all)
 }
 
-// Accept confirms mass deletions in all clusters. A cluster's loss guard holds such deletions back, because they may come from a
-// faulty API server. Accept returns the report of one guard that was holding something back, or the zero value.
+// Accept confirms the mass deletions that the loss guards of all clusters are holding back.
+// It returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
 	for _, watcher := range m.state.Load().members {
 		report := watcher.guard.Accept()

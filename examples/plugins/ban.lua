@@ -17,7 +17,7 @@ return {
     -- Runs before the request goes to the backend.
     access = function(r, config)
         if r:count("banned " .. r.client) > 0 then
-            r.ctx.banned = true
+            r.ctx.banned = true -- tells log() not to count this response
             r:respond(429, nil, { ["Retry-After"] = config.seconds })
         end
     end,
@@ -27,10 +27,12 @@ return {
         for _, status in ipairs(config.statuses) do
             if r.status == status and not r.ctx.banned then
                 local failures = r:count("failures " .. r.client, 1, config.window)
-                -- The second call starts the ban. It returns 1 only the first time, so a ban is logged once.
-                if failures >= config.failures
-                    and r:count("banned " .. r.client, 1, config.seconds) == 1 then
-                    r:log("warn", r.client .. " is banned for " .. config.seconds .. " s")
+                if failures >= config.failures then
+                    -- Creating this counter starts the ban, which ends when the counter expires.
+                    local is_new_ban = r:count("banned " .. r.client, 1, config.seconds) == 1
+                    if is_new_ban then
+                        r:log("warn", r.client .. " is banned for " .. config.seconds .. " s")
+                    end
                 end
                 return
             end

@@ -6,6 +6,9 @@ import "slices"
 //
 // The Lua router always sets $hg_pool to a TLS keepalive pool, optionally followed by a request target. A pool must not mix connections
 // with and without TLS. So for plain HTTP, the maps replace the pool's name and keep the target.
+//
+// A pool is an upstream block. For example, if $hg_pool is "<TLS pool>/cart", then $headgate_auto is "https://<TLS pool>/cart" for an
+// HTTPS client, and "http://headgate_auto/cart" for an HTTP client.
 func (c conf) writeAutoHTTP(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.AutoHTTP }) {
 		return
@@ -19,6 +22,7 @@ func (c conf) writeAutoHTTP(w *writer) {
 		w.lines(`map $hg_pool $headgate_auto_pool { default headgate_auto; "~^limited_" limited_http; }`)
 	}
 	w.lines(
+		// The target is the part of $hg_pool from its first slash on.
 		`map $hg_pool $headgate_auto_target { default ""; "~^[^/]*(?<headgate_behind_pool>/.*)" $headgate_behind_pool; }`,
 		`map $https $headgate_auto { default http://`+plainPool+`$headgate_auto_target; on https://$hg_pool; }`,
 	)

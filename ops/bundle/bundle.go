@@ -61,7 +61,7 @@ const partTimeout = 90 * time.Second
 // Write collects all files and writes them to w as tar.gz. It fails only if writing fails.
 func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
 	g := &collector{Subject: s, scrubber: newScrubber()}
-	learnSecrets(g.scrubber, s.Config)
+	learnSecrets(g.scrubber, s.Config) // The scrubber must know this host's secrets, so that it can find them in the files.
 	manifest := Manifest{Made: s.Now.UTC(), Files: []string{}, Missing: map[string]string{}}
 	zipped := gzip.NewWriter(w)
 	archive := tar.NewWriter(zipped)

@@ -38,8 +38,9 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		NoRequestID:    !headers.GenerateRequestID,
 		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
 
+		LogFormat: format, LogEscape: c.AccessLog.Escape,
 		// The Brotli settings have the same fields as the gzip settings, so one conversion serves both.
-		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
+		Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
 		TLS: model.TLSSettings{
 			Protocols: tlsConfig.Protocols, Ciphers: tlsConfig.Ciphers, Curves: tlsConfig.Curves, BufferBytes: int64(tlsConfig.BufferSize),
 			SessionCacheBytes: int64(tlsConfig.SessionCacheSize), SessionTimeout: time.Duration(tlsConfig.SessionTimeout),
@@ -98,13 +99,14 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 func defaultProfile(c config.Config) model.Profile {
 	p := retryProfile(c.Upstreams)
 	// Read the annotations of an imaginary Ingress that has none, which yields the defaults. The package "all" knows every annotation.
-	reader := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations())
+	const useDefaultPrefix = ""
+	reader := all.NewReader(useDefaultPrefix).WithDefaults(c.IngressDefaults.Annotations())
 	values, _ := reader.Read(nil)
 	if values.Proxying != nil {
 		compose.ApplyProxySettings(&p, values.Proxying)
 	}
-	// The default profile always buffers request bodies. The proxy recognises a profile that streams them by its name, and the default
-	// profile has no name.
+	// The default profile always buffers request bodies. Only a profile's name tells the proxy that it streams bodies, and the default
+	// profile has no name. So routes that stream bodies need a named profile, even if streaming is the configured default.
 	p.RequestUnbuffered = false
 	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
 	return p

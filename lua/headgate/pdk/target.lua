@@ -3,6 +3,8 @@
 --
 -- `raw` is the path as the client sent it, and `path` is the decoded and normalized path ($uri). To avoid copying,
 -- long values may be spans: string-like views of nginx's memory (span.lua). `r` is the request object.
+--
+-- For example, replacing the prefix /old with /new turns the target /old/a%2Fb?x=1 into /new/a%2Fb?x=1.
 local buffer = require "string.buffer"
 
 local decode_at = require("headgate.http.text").decode_at
@@ -56,7 +58,10 @@ function _M.final_path(r)
     if target == "" then
         target = match(r.get("hg_pool") or "", "/.*")
     end
-    return target and _M.decoded_path(target) or (gsub(r.get("uri"), "//+", "/"))
+    if target then
+        return (_M.decoded_path(target))
+    end
+    return (gsub(r.get("uri"), "//+", "/"))
 end
 
 --- Report whether nginx has resolved "." or ".." segments, by comparing the raw path with the normalized path.
@@ -86,6 +91,7 @@ function _M.has_dot_segments(target, path)
 end
 
 --- Return the rest of the raw path after a number of decoded bytes and any slashes that follow them.
+-- For example, skipping the 4 bytes of "/old" in "/%6Fld//a%20b" gives "a%20b". Repeated slashes count as one byte.
 local function skip_decoded_bytes(raw, bytes_to_skip)
     local position = 1
     local previous_byte = 0
@@ -118,7 +124,7 @@ local function append_escaped(out, text)
     put(out, text:sub(from))
 end
 
---- Append the part of the path after its first n bytes. That part is either empty or begins with one slash.
+--- Append the part of the path after its first n bytes, which are the prefix to replace. That part is either empty or begins with one slash.
 local function append_remainder(out, raw, path, n)
     if n >= #path then
         return
@@ -150,7 +156,7 @@ local out = buffer.new()
 -- @tparam string|nil query replaces the request's query
 -- @return a string or span that is valid until the next call
 function _M.text(r, change, query)
-    local get = r.get
+    local get = r.get -- reads an nginx variable; with span.of, a long value is returned as a span
     change = change or KEEP_WHOLE_PATH
     out:reset():put(change.to)
     if change.prefix then
@@ -190,7 +196,7 @@ function _M.send(r, target)
         send_buffer:reset()
         put(send_buffer, pool)
         put(send_buffer, target)
-        r.phase.set("hg_pool", send_buffer)
+        r.phase.set("hg_pool", send_buffer) -- sets the nginx variable from the buffer
     end
 end
 

@@ -1,5 +1,8 @@
 --- Resolves references to large access checks. To avoid repeating such a check in every route, the daemon pushes it once, as a named
 -- setting. Routes contain only references of the form { stored = name } (see gateway/filter/stored.go).
+--
+-- An example is a policy that allows thousands of users. Its setting is { list = { check } }, and in each route, the list of the filter
+-- is { { stored = name } }. This module replaces that reference with a copy of the check.
 local _M = {}
 
 local NONE = {}
@@ -22,7 +25,7 @@ local function load_setting(deps, name)
     return stored
 end
 
---- Filters prepare their settings in place, so each route needs its own copy. Lists of strings,
+--- Make a deep copy of a check. Filters prepare their settings in place, so each route needs its own copy. Lists of strings,
 -- which make up most of a large check, are never changed and stay shared.
 local function copy(value)
     if type(value) ~= "table" or type(value[1]) == "string" then
@@ -59,11 +62,14 @@ end
 -- @tparam table deps
 --   dict    the shared dict that holds the pushed configuration
 --   decode  decodes JSON
+-- @tparam table|nil pushed a route as decoded from the daemon's JSON
 function _M.resolve(deps, pushed)
     -- In the daemon's JSON, a route with filters is nested under "stepped", and "steps" holds the filters by name.
     local filters = pushed and pushed.stepped and pushed.stepped.steps
     if filters and filters.stored then
-        filters.stored = nil -- a marker, not a filter; it makes workers of release 0.3 fail closed
+        -- `stored` only marks a route that has references.
+        -- Release 0.3 cannot resolve them, takes it for an unknown filter, and fails closed.
+        filters.stored = nil
         for _, conf in pairs(filters) do
             resolve_list(deps, conf.list or NONE)
         end

@@ -56,7 +56,7 @@ func parseV1(b []byte, fallback flow) (flow, []byte, error) {
 	}
 	rest := b[len(line)+len("\r\n"):]
 	words := strings.Split(string(line), " ")
-	switch words[1] {
+	switch words[1] { // This word exists, because the line starts with "PROXY ".
 	case "UNKNOWN":
 		return fallback, rest, nil
 	case "TCP4", "TCP6":
@@ -71,15 +71,16 @@ func parseFlow(words []string) (flow, error) {
 	if len(words) != 4 {
 		return flow{}, errMalformed
 	}
-	var ends [2]netip.AddrPort
+	ips, ports := words[:2], words[2:]
+	var ends [2]netip.AddrPort // the source and the destination
 	for i := range ends {
-		a, err := netip.ParseAddrPort(net.JoinHostPort(words[i], words[i+2]))
+		a, err := netip.ParseAddrPort(net.JoinHostPort(ips[i], ports[i]))
 		if err != nil || a.Addr().Zone() != "" {
 			return flow{}, errMalformed
 		}
 		ends[i] = netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 	}
-	return flow{ends[0], ends[1]}, nil
+	return flow{Client: ends[0], Local: ends[1]}, nil
 }
 
 // parseV2 parses the binary format.
@@ -107,12 +108,15 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 		return fallback, nil, errMalformed
 	}
 	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
+	const portSize = 2
+	ips := b[fixedHeaderSizeV2:]
+	ports := ips[2*ipSize:]
 	address := func(i int) netip.AddrPort {
-		ip, _ := netip.AddrFromSlice(b[fixedHeaderSizeV2+i*ipSize:][:ipSize])
-		port := binary.BigEndian.Uint16(b[fixedHeaderSizeV2+2*ipSize+2*i:])
+		ip, _ := netip.AddrFromSlice(ips[i*ipSize : (i+1)*ipSize])
+		port := binary.BigEndian.Uint16(ports[i*portSize:])
 		return netip.AddrPortFrom(ip.Unmap(), port)
 	}
-	return flow{address(0), address(1)}, b[end:], nil
+	return flow{Client: address(0), Local: address(1)}, b[end:], nil
 }
 
 // proxyHeader encodes a PROXY header. socketType is SOCK_STREAM or SOCK_DGRAM, whose values on Linux equal the protocol's own codes.

@@ -18,7 +18,7 @@ import (
 
 // hostQuota divides the size limit of one host fairly among the namespaces that have paths on it.
 type hostQuota struct {
-	*ingressBuild
+	*ingressBuild                 // the state while the host is built; its HostBytes is the size limit
 	candidates     []candidate    // the Ingress paths of the host
 	routes         []*model.Route // routes[i] belongs to candidates[i]
 	order          []int          // indexes of the candidates, oldest Ingress first
@@ -55,7 +55,7 @@ func (q *hostQuota) measure() {
 	pathBytes, otherBytes := luastate.RouteSizes(sorted, q.DefaultProfile)
 	q.sizes = make([]int64, len(q.order))
 	bytesByNamespace := map[string]int64{}
-	for n, i := range q.order {
+	for n, i := range q.order { // n is a route's position in sorted, and i its position in q.routes.
 		q.sizes[i] = pathBytes[n] + otherBytes[n]
 		bytesByNamespace[q.namespaceOf(i)] += q.sizes[i]
 	}
@@ -68,16 +68,29 @@ func (q *hostQuota) measure() {
 
 func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.Meta.Namespace }
 
-// fitAttempt is one way to spend a quota. The part that does not go to served routes is left for routes that block the dropped paths
-// by a prefix. A shorter prefix needs less space, but also blocks requests that another namespace's "/" would serve.
+// fitAttempt is one way to spend a namespace's quota.
+//
+// A dropped path must return 503. Otherwise its requests could go to another namespace's "/". The routes that block dropped paths need
+// space too, so they match only the first bytes of a path: one route for "/api/v" covers both /api/v1 and /api/v2. A shorter prefix
+// needs less space, but also blocks more requests that the other namespace should serve.
 type fitAttempt struct {
-	servedSixteenths int64
-	prefixLength     int
+	servedSixteenths int64 // the part of the quota for served routes; the remainder is left for the blocking routes
+	prefixLength     int   // the length to which a blocked path is cut
 }
 
 // fitAttempts lists the attempts, best first.
 func fitAttempts() []fitAttempt {
-	return []fitAttempt{{15, 48}, {15, 12}, {12, 48}, {12, 12}, {15, 6}, {15, 3}, {12, 3}, {8, 1}, {0, 1}}
+	return []fitAttempt{
+		{servedSixteenths: 15, prefixLength: 48},
+		{servedSixteenths: 15, prefixLength: 12},
+		{servedSixteenths: 12, prefixLength: 48},
+		{servedSixteenths: 12, prefixLength: 12},
+		{servedSixteenths: 15, prefixLength: 6},
+		{servedSixteenths: 15, prefixLength: 3},
+		{servedSixteenths: 12, prefixLength: 3},
+		{servedSixteenths: 8, prefixLength: 1},
+		{servedSixteenths: 0, prefixLength: 1},
+	}
 }
 
 // fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
@@ -194,7 +207,7 @@ func sizeUpperBound(h *model.Host) int64 {
 		for _, f := range r.Inline {
 			if rewrite, ok := f.(model.RewritePath); ok {
 				for _, part := range rewrite.Parts {
-					textBytes += len(part.Literal) + 2
+					textBytes += len(part.Literal) + len(`""`)
 				}
 			}
 		}
@@ -205,6 +218,7 @@ func sizeUpperBound(h *model.Host) int64 {
 
 // reportDropped reports to each Ingress how many of its paths are dropped. Paths that already returned 503 have been reported before.
 func (q *hostQuota) reportDropped(dropped []bool) {
+	// A core.Entry stands for one Ingress.
 	first := map[*core.Entry]*candidate{}
 	counts := map[*core.Entry]int{}
 	var affected []*core.Entry

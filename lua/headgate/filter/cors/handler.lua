@@ -46,14 +46,17 @@ end
 
 --- Like match_origin, but for strict mode: "*" stands for any number of labels, and a default port is ignored.
 local function match_origin_strict(conf, origin)
-    if conf.any or not origin then
-        return origin and tostring(origin)
+    if not origin then
+        return origin
+    elseif conf.allows_any_origin then
+        return tostring(origin)
     end
     local name = origin:lower()
     local scheme = match(name:sub(1, MAX_STRING), "^https?://")
     if not scheme then
         return nil
     end
+    -- Split "https://a.example:8443" into the host "a.example" and the port ":8443". Without a port, `port` is "".
     local colon = name:find(":", #scheme, true) or #name + 1
     local host, port = name:sub(#scheme + 1, colon - 1), name:sub(colon)
     if not is_valid_host(host) or #port > MAX_STRING or not find(port, "^:?%d*$") then
@@ -95,9 +98,9 @@ function _M.new(pdk)
         for _, origin in ipairs(conf.origins) do
             conf.allowed[origin] = true
         end
-        conf.any = conf.allowed["*"]
-        -- `star` says whether to send a literal "*". Browsers reject that with credentials, so strict mode then echoes the Origin.
-        conf.star = conf.any and not (conf.strict and conf.credentials)
+        conf.allows_any_origin = conf.allowed["*"]
+        -- Decide whether to send a literal "*". Browsers reject that with credentials, so strict mode then echoes the Origin.
+        conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
     end
 
     --- Replace "*" by the value that the preflight asks for. Browsers do not treat "*" as a wildcard in requests with credentials, and
@@ -111,7 +114,7 @@ function _M.new(pdk)
 
     local function handle_request_strict(conf, r)
         local origin = get("http_origin", in_place)
-        r.cors = conf.star and "*" or match_origin_strict(conf, origin)
+        r.cors = conf.sends_wildcard and "*" or match_origin_strict(conf, origin)
         r:note(r.cors and "CORS headers are added to the response"
             or "no CORS headers: the Origin is missing or not in allowOrigins")
         -- A preflight is an OPTIONS request with Origin and Access-Control-Request-Method. Any other request goes on to the backend.
@@ -137,7 +140,8 @@ function _M.new(pdk)
             return conf.expose
         end
         local names = {}
-        for name in pairs((ngx.resp.get_headers(0))) do
+        local response_headers = ngx.resp.get_headers(0) -- 0 lifts the limit on their number
+        for name in pairs(response_headers) do
             names[#names + 1] = name
         end
         table.sort(names)
@@ -159,7 +163,7 @@ function _M.new(pdk)
         if conf.strict then
             return handle_request_strict(conf, r)
         end
-        r.cors = conf.any and "*" or match_origin(conf, get("http_origin", in_place))
+        r.cors = conf.allows_any_origin and "*" or match_origin(conf, get("http_origin", in_place))
         if not r.cors then
             r:note("no CORS headers: the Origin is missing or not in cors-allow-origin")
         elseif get("request_method") == "OPTIONS" then
@@ -173,7 +177,7 @@ function _M.new(pdk)
     -- Add the CORS headers to every response, including the responses that the gateway generates.
     function hooks.header(conf, r)
         local header = ngx.header
-        if not conf.star then
+        if not conf.sends_wildcard then
             vary_on_origin(header)
         end
         if not r.cors then
