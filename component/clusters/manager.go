@@ -128,8 +128,8 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 		switch {
 		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
 		case previous != nil && previous.watchSettings == watchSettingsOf(c, cluster): // same kubeconfig and namespaces
-			const maxAgeUnset = 0
-			previous.guard.SetLimits(assemble.LossGuard(*c), maxAgeUnset)
+			const noAgeLimit = 0 // An outdated copy of this cluster does not make the host degraded.
+			previous.guard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
 			previous.source.ConfirmKubeconfig() // A reload confirms the file on disk, even if it now leads to another cluster.
 			members[cluster.Name] = previous
 		default:

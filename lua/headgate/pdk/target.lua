@@ -124,7 +124,8 @@ local function append_escaped(out, text)
     put(out, text:sub(from))
 end
 
---- Append the part of the path after its first n bytes, which are the prefix to replace. That part is either empty or begins with one slash.
+--- Append the part of the path after its first n bytes, which are the prefix to replace.
+-- That part is either empty or begins with one slash.
 local function append_remainder(out, raw, path, n)
     if n >= #path then
         return

@@ -75,7 +75,7 @@ func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.M
 // needs less space, but also blocks more requests that the other namespace should serve.
 type fitAttempt struct {
 	servedSixteenths int64 // the part of the quota for served routes; the remainder is left for the blocking routes
-	prefixLength     int   // the length to which a blocked path is cut
+	prefixLength     int   // how many bytes a blocking prefix extends beyond the longest served path above it
 }
 
 // fitAttempts lists the attempts, best first.
