@@ -31,6 +31,9 @@ type nameInput struct {
 
 // Operations returns the API operations for sessions, login links and tokens.
 // It may be called before the fields of s are set, because only the handlers use them.
+//
+// s.Keyring stores the tokens, the sessions and the codes of links. api.ExchangeOf gives a handler the HTTP request, the response
+// headers and the authenticated caller. An operation with the role api.Local is available only through the daemon's Unix socket.
 func (s *Site) Operations() []api.Operation {
 	return []api.Operation{
 		api.Read("getSession", "GET /session", "Who is calling, and with which role.", func(ctx context.Context, _ api.None) (api.Caller, error) {
@@ -46,7 +49,8 @@ func (s *Site) Operations() []api.Operation {
 			}).WithRole(api.Local),
 		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.",
 			func(_ context.Context, in api.Paging) (api.Page[auth.Credential], error) {
-				return api.Paginate(in, s.Keyring.List(), auth.Credential.Who), nil
+				searchText := auth.Credential.Who // the text of an item that the request's search words are matched against
+				return api.Paginate(in, s.Keyring.List(), searchText), nil
 			}).WithRole(api.Local),
 		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.",
 			func(_ context.Context, in nameInput) (auth.Credential, error) {
@@ -123,7 +127,8 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 // sessionCookie returns the session cookie without a value. Its name includes the port, because browsers share cookies between ports,
 // and administrators often have SSH tunnels to several hosts on different ports of localhost.
 func (s *Site) sessionCookie(r *http.Request) *http.Cookie {
-	c := &http.Cookie{Name: "headgate" + (&url.URL{Host: r.Host}).Port(), Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	port := (&url.URL{Host: r.Host}).Port() // "" if the Host header has no port
+	c := &http.Cookie{Name: "headgate" + port, Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
 	if s.isViaPublicURL(r) { // the __Host- prefix keeps sibling domains from setting the cookie
 		c.Name = "__Host-" + c.Name
 		c.Path = "/"

@@ -19,6 +19,7 @@ import (
 //
 // The receiver b is the nginx block that is being translated, and b.scope collects its rules. b.template validates and normalizes the
 // variables in a value, and b.summarize describes an action for `headgate explain`.
+
 const (
 	statusMovedPermanently = 301
 	statusFound            = 302
@@ -37,6 +38,7 @@ func (b block) addAction(action model.Action) {
 	}
 }
 
+// set translates "set $name value", and set_escape_uri, which also percent-encodes the value.
 func (b block) set(d directive) error {
 	name, err := b.settableName(d.Args[0])
 	if err != nil {
@@ -150,7 +152,7 @@ func (b block) rewrite(d directive) error {
 		}
 	}
 	var errs [3]error
-	action.Pattern, errs[0] = b.pattern("~", d.Args[0])
+	action.Pattern, errs[0] = b.pattern("~", d.Args[0]) // "~" is nginx's operator for a case-sensitive regex
 	action.Value, errs[1] = b.template(path)
 	action.Query, errs[2] = b.template(query)
 	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
@@ -190,12 +192,16 @@ func (b block) ifDirective(d directive) error {
 	}
 	// A condition that blocks a raw URI is also tested against the normalized path, so that encoding cannot evade it.
 	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
+	// Translate the directives inside the braces into action.Then. The last argument is the block's title in the summary.
 	body := b.inner(inIf, action.Then, "if "+strings.Join(words, " "))
 	body.translateAll(d.Block)
 	b.addAction(action)
 	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
 	thenScope := action.Then
-	changesHeadersOrPath := len(thenScope.Add)+len(thenScope.Set)+len(thenScope.Input)+len(thenScope.Expires)+len(thenScope.Target) > 0
+	changesResponseHeaders := len(thenScope.Add) > 0 || len(thenScope.Set) > 0 || thenScope.Expires != ""
+	changesRequestHeaders := len(thenScope.Input) > 0
+	changesBackendPath := thenScope.Target != ""
+	changesHeadersOrPath := changesResponseHeaders || changesRequestHeaders || changesBackendPath
 	sendsResponse := slices.ContainsFunc(d.Block, named("return"))
 	if b.level == inServer && changesHeadersOrPath && !sendsResponse {
 		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)

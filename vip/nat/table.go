@@ -32,7 +32,7 @@ const (
 // table manages the nftables table that forwards the TCP and UDP services of one address family. Its methods add changes to a pending
 // transaction, which commit sends to the kernel.
 type table struct {
-	family
+	family                         // IPv4 or IPv6; it provides t.table, the nftables library's description of this table
 	yieldCPU     func()            // called during bulk work, so that other goroutines can run
 	reader       *nfnetlink.Socket // for queries; changes go through conn
 	limitsEvents bool              // suppress unneeded conntrack events
@@ -51,11 +51,12 @@ type table struct {
 	// while after their service has been removed.
 	kept       map[string]bool
 	forwarding forwardingScope // where this package has turned IP forwarding on
-	returns    []Return        // where a virtual IP address can be the NAT source
-	// routed lists the virtual IP addresses that are announced over BGP. Among them, all hosts serve the spread addresses at once, and no
-	// host answers ARP for the unanswered ones. ports is this host's range of NAT source ports on the spread addresses.
-	routed, spread, unanswered []addrRange
-	ports                      [2]uint16
+	returns    []Return        // the interfaces whose backends can reply to a virtual IP, so that it can be the NAT source
+
+	routed     []addrRange // the virtual IP addresses that are announced over BGP
+	spread     []addrRange // the routed addresses that all hosts serve at once
+	unanswered []addrRange // the routed addresses for which no host answers ARP
+	ports      [2]uint16   // the lowest and highest NAT source port that this host uses on the spread addresses
 	// sourceRouted lists the networks whose packets are marked for source routing rules.
 	sourceRouted []netip.Prefix
 	drops        dropDetector // notices connections that a firewall drops
@@ -118,6 +119,8 @@ func (t *table) close() {
 // tableAttribute is the attribute that holds the table's name in every kind of message. tableHandle is NFTA_TABLE_HANDLE.
 const tableAttribute, tableHandle = 1, 4
 
+// request builds a netlink message about this table. Its type has the netfilter subsystem in the high byte, and the operation in the
+// low byte. attributes are further netlink attributes, already encoded.
 func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink.Message {
 	return nfnetlink.Message{
 		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.table.Family),
@@ -126,6 +129,7 @@ func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink
 }
 
 // list calls visit for each of the table's objects of one type, such as its chains. A missing table is not an error.
+// filter is an optional encoded attribute that narrows the list, for example to the rules of one chain.
 func (t *table) list(messageType uint16, visit func(nfnetlink.Attributes), filter ...byte) error {
 	err := t.reader.Do(t.request(messageType, unix.NLM_F_DUMP, filter...), func(m nfnetlink.Message) {
 		t.yieldCPU()
@@ -249,7 +253,8 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 			return err
 		}
 	}
-	// Finish the chains that all services share. Once all services are loaded, closed ports may respond with a reset.
+	// Finish the chains that all services share. The rules that respond with a reset on ports without a service are written only now,
+	// because until all services are loaded, they would also reject connections to valid ports.
 	t.refillAffinityChain()
 	t.writeDirectHooks()
 	if t.loading {

@@ -16,7 +16,8 @@ func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.Serv
 	var chosen *snapshot.BackendTLSPolicy
 	for range snapshot.MaxAliases + 1 {
 		// A policy for this port takes precedence over a policy for the whole Service.
-		policy := cmp.Or(c.oldestPolicy(key, port.Name), c.oldestPolicy(key, ""))
+		const wholeService = ""
+		policy := cmp.Or(c.oldestPolicy(key, port.Name), c.oldestPolicy(key, wholeService))
 		if policy != nil {
 			firstInNamespace := chosen == nil || chosen.Namespace != policy.Namespace
 			if firstInNamespace {
@@ -29,7 +30,8 @@ func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.Serv
 		}
 		key = target.Key
 		port = portOfTarget(target, cmp.Or(port.TargetNumber, port.Number)) // the alias's targetPort, if it has one
-		c.services = append(c.services, key)                                // the target's policy lists this Gateway in its status
+		// Record that the route uses the target, so that the status of the target's policy lists the route's Gateway.
+		c.services = append(c.services, key)
 	}
 	return chosen
 }
@@ -50,7 +52,7 @@ func (l *lookup) aliasTarget(alias *snapshot.Service) *snapshot.Service {
 // resolution returns the DNS result for a name, or nil if the name has not been resolved yet.
 func (l *lookup) resolution(name string) *snapshot.Resolution {
 	l.dependOn(resolutionOf, snapshot.Key{Name: name}) // Translate the object again when the result changes.
-	all := l.index.last.Resolutions
+	all := l.index.last.Resolutions                    // the DNS results in the latest snapshot, sorted by name
 	at, found := slices.BinarySearchFunc(all, name, func(r *snapshot.Resolution, name string) int { return strings.Compare(r.Name, name) })
 	if !found {
 		return nil
@@ -67,7 +69,8 @@ func portOfTarget(target *snapshot.Service, number uint16) *snapshot.ServicePort
 			return port
 		}
 	}
-	if port := target.PortWithTarget(number, "", "TCP"); port != nil && target.Type != snapshot.ServiceExternalName {
+	const noName = "" // search only for a numeric targetPort
+	if port := target.PortWithTarget(number, noName, "TCP"); port != nil && target.Type != snapshot.ServiceExternalName {
 		return port
 	}
 	// The target does not list the port. Return an unnamed port, to which only a policy for the whole Service applies.

@@ -19,6 +19,11 @@ import (
 	"headgate/internal/sorted"
 )
 
+// This file publishes the gateway's addresses in status.loadBalancer of the Ingresses that it serves. The gateway hosts elect a leader
+// through a Lease, and only the leader's Writer writes. Its input is a Desired state: a snapshot of the cluster's objects, and the keys
+// of the served Ingresses. A job is one pending write.
+
+// statusDenied is the advice for an administrator if RBAC forbids the write.
 const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
@@ -39,7 +44,7 @@ func sameServed(a, b *Desired) bool {
 // them side by side. That matters with 10,000 Ingresses.
 func (h servedHistory) update(d *Desired) {
 	served := d.Served
-	existingEntries := 0
+	existingEntries := 0 // the number of entries in h whose Ingress still exists
 	for _, ingress := range d.Snapshot.Ingresses {
 		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
 			served = served[1:]
@@ -96,6 +101,7 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 		if !known {
 			continue
 		}
+		// ingressWrites has the resourceVersion on which the last write to each Ingress was based.
 		if tracker.ingressWrites[ingress.UID] == ingress.ResourceVersion {
 			continue // written already; the snapshot has not shown it yet
 		}
@@ -106,7 +112,8 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 			if !sameAddresses(ingress.Published, wanted) { // Published is the current status
 				jobs = append(jobs, w.statusJob(ingress, wanted, tracker))
 			}
-		case w.isOurs(ingress.Published): // no longer served, or its class has no addresses to publish
+		case w.isOurs(ingress.Published):
+			// The status has our addresses, but the Ingress is no longer served, or its class has no addresses to publish. Clear it.
 			jobs = append(jobs, w.statusJob(ingress, nil, tracker))
 		case !isServed:
 			// Another controller writes the status now, or it is empty.
@@ -124,6 +131,7 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 	return jobs
 }
 
+// statusJob returns the job that writes the addresses into the status of an Ingress. Without addresses, it clears the status.
 func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.IngressLoadBalancerIngress, tracker *writeTracker) job {
 	verb := "publish"
 	if len(addresses) == 0 {

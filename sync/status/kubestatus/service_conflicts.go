@@ -81,13 +81,13 @@ func (w *Writer) expireRewriteRecords(needsWrite map[string]bool, now time.Time)
 			delete(w.rewrites, uid)
 			continue
 		}
-		next = earlier(next, r.expiresAt)
+		next = earlier(next, r.expiresAt) // ignores a zero time
 	}
 	w.reportConflicts()
 	return next
 }
 
-// reportConflicts updates the result of Conflicts, and the Events for it. The caller must hold w.mu.
+// reportConflicts updates the list that Conflicts returns, and the Kubernetes Events about these conflicts. The caller must hold w.mu.
 func (w *Writer) reportConflicts() {
 	var conflicts []problem.Problem
 	for r := range maps.Values(w.rewrites) {

@@ -13,6 +13,13 @@ import (
 	"headgate/gateway/problem"
 )
 
+// This file decides which ACME certificates a Gateway listener orders, and which certificate it serves for each hostname of its
+// routes. For example, a listener without a hostname orders a certificate for shop.example.com when an HTTPRoute attaches with that name.
+//
+// A "stored" certificate was obtained through ACME earlier, and its key is the name that it was issued for. l.offered lists the
+// listener's own certificate Secrets. l.Served is the listener as the proxy gets it, and has the list of "entries" that map hostnames
+// to certificates. A versions.Version is the served version of a route object.
+
 // maxOrderedBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
 // must fit into one record of the proxy's state.
 const maxOrderedBytes = 400 << 10
@@ -90,7 +97,7 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 	if r.bytesLeft < 0 {
 		return false
 	}
-	// Only means that these clients get no other certificate, and that no other clients get this one.
+	// The flag Only means that clients that ask for this name get no other certificate, and that no other clients get this one.
 	r.certificates = append(r.certificates,
 		model.NamedCertificate{ID: cert.Model.ID, Names: []model.HostName{name}, Key: cert.Algorithm, Only: true})
 	return true
@@ -104,13 +111,13 @@ func (r *routeCertificates) addPending(name model.HostName) {
 	}
 }
 
-// serveRouteHost orders a certificate for one hostname of a route, and chooses the certificate to serve now. A "stored" certificate
-// was obtained through ACME earlier. A listener with OnlyStored may use those, but orders no new ones.
+// serveRouteHost orders a certificate for one hostname of a route, and chooses the certificate to serve now. A listener with
+// OnlyStored may use stored certificates, but orders no new ones.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
 	}
-	stored := g.Options.ACME.StoredFor(host)
+	stored := g.Options.ACME.StoredFor(host) // the keys to look under: the hostname itself, and the wildcard that covers it
 	var choice certs.Choice
 	// With an order, prefer the stored certificates. Without one, prefer the listener's Secrets, and explain why nothing is ordered.
 	noOrderReason := g.orderForRoute(l, host, route)
@@ -132,13 +139,14 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		return
 	}
 	// No entry is needed if the listener offers the chosen certificate anyway, and no entry for a stored wildcard can override it.
+	// AnyStored is set if some stored certificate matches the host, even if it was not chosen.
 	choseValidStored := choice.Stored() && choice.Rank == certs.Valid
 	wildcardMayOverride := choice.AnyStored && !choseValidStored
 	if slices.Contains(l.offered, choice.Key) && !wildcardMayOverride {
 		return
 	}
-	// A valid wildcard certificate gets one entry for all its hosts, which entries for single hosts override. OnlyStored is an exception,
-	// because there the wildcard entry would also displace the valid Secrets of other hosts.
+	// A valid wildcard certificate is listed once under its own name, such as *.example.com. An entry for a single host still wins over it.
+	// A listener with OnlyStored lists it for each host instead, because the wildcard entry would displace the valid Secrets of other hosts.
 	name := host
 	if choseValidStored && !l.OnlyStored {
 		name = model.HostName(choice.Key.Name)

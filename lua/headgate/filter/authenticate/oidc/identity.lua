@@ -95,7 +95,9 @@ function _M.new(providers)
     local self = {}
 
     --- Check an ID token (OpenID Connect Core, sections 3.1.3.7 and 12.2).
-    -- @tparam table expected has `nonce` except at a refresh, and the old `claims` except at a new login
+    -- @tparam table expected the values that the token must match:
+    --   nonce   the nonce of the browser redirect; nil if a refresh token was used
+    --   claims  the claims of the existing session; nil for a new login
     -- @return the claims about the user; or nil and a failure
     local function read_id_token(conf, provider, r, token, expected)
         if type(token) ~= "string" or token == "" then
@@ -130,6 +132,7 @@ function _M.new(providers)
     --- Add the claims that the provider puts only into its access token, such as Keycloak's roles.
     -- The audience of that token is some API, so azp must show that it was issued to this client.
     local function add_access_token_claims(conf, provider, r, token, user)
+        -- The nil stands for the list of accepted audiences, and turns that check off.
         local token_claims = providers.verify(provider, token, nil, r,
             { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN })
         if not token_claims then -- the token is not a valid JWT
@@ -154,7 +157,7 @@ function _M.new(providers)
             method = "GET", headers = { authorization = "Bearer " .. token },
             timeout = CALL_TIMEOUT,
         })
-        local failure = outage.of_userinfo(response, err)
+        local failure = outage.of_userinfo(response, err) -- nil if the provider is up, even if it rejects the call
         if failure then
             return nil, failure
         end
