@@ -23,14 +23,15 @@ func canariesOf(m *model.Model) canaries {
 	all := canaries{}
 	for _, host := range m.Hosts {
 		for _, route := range host.Routes {
-			filter, _ := model.FilterOf[canary.Filter](route.Filters)
+			filter, _ := model.FilterOf[canary.Filter](route.Filters) // its List is empty if the route has no such filter
 			for _, c := range filter.List {
-				source := c.Source()
+				source := c.Source() // the canary Ingress, with its Service and port
 				key := canaryRoute{string(host.Name), source.Namespace + "/" + source.Name, source.Service}
 				// If a canary belongs to several main Ingresses, use the first, because the proxy does not count them separately.
 				if _, known := all[key]; !known {
 					backend := proxymetrics.Label("canary", source.Namespace+"-"+source.Service+"-"+source.Port)
-					all[key] = canaryLabels{route.Source.Name, backend + label("canary_ingress", source.Name) + ","}
+					ingressLabel := label("canary_ingress", source.Name) // starts with a comma
+					all[key] = canaryLabels{mainIngress: route.Source.Name, labels: backend + ingressLabel + ","}
 				}
 			}
 		}

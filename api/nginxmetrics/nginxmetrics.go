@@ -27,6 +27,7 @@ type Family struct {
 // differ. Dashboards for ingress-nginx need the label "status" on request_duration_seconds_count, but the proxy does not keep buckets
 // for each status.
 func Families() []Family {
+	// Each row has the Name, the Kind, the Help text and the source.
 	return []Family{
 		{prefix + "requests", "counter", "Answered requests, by host, namespace, ingress, service, method and status.", "requests_total"},
 		{
@@ -129,7 +130,8 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		if isCanary {
 			key.Ingress = canary.mainIngress
 		}
-		// The labels are kept in pieces, which are named after the label that follows them. Insert the new ones in alphabetical order.
+		// The formatted labels come in pieces, between which each sample later inserts its own labels, such as method and reason.
+		// BeforeMethod has host, ingress and kind, and BeforeReason has port. Insert the new labels so that the order stays alphabetical.
 		labels := key.Labels()
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
 		labels.BeforeReason = label("namespace", namespace) + labels.BeforeReason

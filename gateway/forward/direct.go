@@ -44,11 +44,13 @@ func (d *Direct) Slots() []netip.AddrPort { return (&Service{Peers: d.Nodes}).Sl
 
 // Has reports whether a node gets new connections.
 func (d *Direct) Has(node netip.Addr) bool {
+	// Like Slots, this wraps the nodes in a temporary Service, to reuse its method.
 	return (&Service{Peers: d.Nodes}).Has(netip.AddrPortFrom(node, 0))
 }
 
 // NodesOf computes Direct.Nodes. pods has one entry for each pod, with the address of the pod's node.
-// Only the healthiest pods in the IP family of serviceIP are counted.
+// Only the healthiest pods in the IP family of serviceIP are counted. For example, two pods on node A and one on node B give A the
+// weight 2 and B the weight 1.
 func NodesOf(pods []model.Peer, serviceIP netip.Addr) (nodes []Peer) {
 	best := usablePeers(pods, serviceIP)
 	slices.SortFunc(best, func(a, b Peer) int { return a.Address.Compare(b.Address) })
@@ -99,7 +101,8 @@ func (v Verdict) Equal(o Verdict) bool {
 		v.Fault == o.Fault && v.Fallback == o.Fallback && slices.Equal(v.LeftOut, o.LeftOut)
 }
 
-// SetMasquerade sets Service.Masquerade for all ports of these addresses. It modifies the services, so use it only on a new plan.
+// SetMasquerade sets Service.Masquerade for all ports of these addresses, so that NAT uses the host's own address as the source.
+// It modifies the services in place, so use it only on a newly built Desired (the desired state of all forwarded ports).
 func (d Desired) SetMasquerade(addresses map[netip.Addr]bool) {
 	if len(addresses) == 0 {
 		return
@@ -109,7 +112,7 @@ func (d Desired) SetMasquerade(addresses map[netip.Addr]bool) {
 	}
 }
 
-// SetDirectReturn sets Service.Direct for the given ports. It modifies the services, so use it only on a new plan.
+// SetDirectReturn sets Service.Direct for the given ports. It modifies the services in place, so use it only on a newly built Desired.
 func (d Desired) SetDirectReturn(ports map[Key]*Direct) {
 	for key, direct := range ports {
 		if s := d.Services[key]; s != nil {

@@ -23,7 +23,7 @@ func knownFlags() map[string]controllerFlag {
 	add := func(level Level, names, note string) {
 		for name := range strings.FieldsSeq(names) {
 			name, isBool := strings.CutSuffix(name, "?")
-			flags[name] = controllerFlag{isBool, note, level}
+			flags[name] = controllerFlag{isBool: isBool, note: note, level: level}
 		}
 	}
 	// These flags need no note, because they are reflected in headgate.yaml, in the report on each Ingress or in the migration plan.
@@ -79,7 +79,9 @@ func (m *migration) reviewFlags() {
 			definition = controllerFlag{
 				note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different,
 			}
-		case definition.note == "" || differsButIsOff: // A flag without a note is converted.
+		case definition.note == "": // The flag is converted.
+			continue
+		case differsButIsOff: // For example, --disable-catch-all=false causes no difference.
 			continue
 		}
 		definition.isBool = false // group by note and level only

@@ -12,6 +12,10 @@ import (
 // This file converts Kong's jwt plugin into a rule's EdgePolicy (r.spec). Field.Note and Field.Differs add a line to the migration
 // report, and Close also makes the affected routes fail closed.
 //
+// In Kong, each consumer (an API client) has credentials, and a token's claim iss selects the credential whose key verifies it. The policy
+// gets one authentication method for each credential and each header or cookie that may hold the token. For example, two credentials,
+// with the token in Authorization or in one cookie, give four methods.
+
 // signer is a consumer's JWT credential.
 type signer struct {
 	issuer string
@@ -44,8 +48,8 @@ func (r *rule) convertJWT(config framework.Field) {
 	anyAlias := false // whether any issuer differs from its consumer's name
 	users := r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 })
 	users = slices.DeleteFunc(users, func(user *consumer) bool { return !r.aclAllows(user) })
-	r.readPreflight(config)
-	optionalClaims := []string{"aud", "sub"}
+	r.readPreflight(config)                  // reports a difference if Kong lets CORS preflight requests pass without a token
+	optionalClaims := []string{"aud", "sub"} // the claims that a token may lack
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
 		optionalClaims = append(optionalClaims, "exp")
 		config.Key("claims_to_verify").Note("expired tokens are refused, although it lacks exp")
@@ -57,6 +61,7 @@ func (r *rule) convertJWT(config framework.Field) {
 		field.Close("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
 	config.Key("realm").AcceptText() // marks the field as handled, whatever its value
+	// This returns false, and makes the rule fail closed, if no consumer is allowed or if there is a second authentication plugin.
 	if !r.prepareAuthentication(len(users)) {
 		return
 	}
@@ -69,7 +74,8 @@ func (r *rule) convertJWT(config framework.Field) {
 				return
 			}
 			anyAlias = anyAlias || s.issuer != user.name
-			// Copy the key into the namespace of the main Gateway, where the policy will be.
+			// Copy the key into the namespace of the main Gateway, where the policy will be. The new Secret has the key under the
+			// entry s.file.
 			mainGateway := r.Gateway("")
 			copyName := s.keyRef.Namespace + "-" + s.keyRef.Secret
 			secret := r.Secret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})
@@ -90,7 +96,7 @@ func (r *rule) convertJWT(config framework.Field) {
 		aclPlugin.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
 	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"} // the request headers that get a claim
-	if anyAlias {
+	if anyAlias {                                                                     // iss cannot stand in for the user name
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
 	}

@@ -166,7 +166,9 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 	}
 	syncRegistrationWithKeys := func() error {
 		next := c.registration.DeepCopy()
-		next.Webhooks[0].ClientConfig = keys.Registration(c.name.Name, nil, Ignore).Webhooks[0].ClientConfig
+		// Only the client configuration is taken from this registration, so its namespaces and failure policy do not matter.
+		generated := keys.Registration(c.name.Name, nil, Ignore)
+		next.Webhooks[0].ClientConfig = generated.Webhooks[0].ClientConfig
 		return c.storeRegistration(ctx, next)
 	}
 	// An earlier rotation may have been interrupted after it wrote the Secret, so bring the registration up to date first.

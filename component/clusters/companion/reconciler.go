@@ -61,13 +61,14 @@ type Reconciler struct {
 
 // entry is the state of the work on one Service.
 type entry struct {
-	Demand               // the ports that this host needs for the Service
+	Demand               // its field Needed lists the Service's ports that this host cannot reach without a companion
 	due        time.Time // zero while there is nothing to do
 	retryDelay time.Duration
 	refusal    string            // why the last write was refused, for the user
 	idle       map[Port]idlePort // the timers of the ports that wait for their removal
 }
 
+// schedule makes the entry due at the given time, unless it is already due earlier.
 func (e *entry) schedule(at time.Time) {
 	if e.due.IsZero() || at.Before(e.due) {
 		e.due = at
@@ -162,7 +163,7 @@ func (r *Reconciler) takeDemands() {
 			e = &entry{}
 			r.entries[key] = e
 		case interrupted:
-			e.idle = nil
+			e.idle = nil // restart the delays before removals
 		case e.equal(demand):
 			continue
 		}
@@ -186,7 +187,8 @@ func (r *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	}
 	e.retryDelay = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retryDelay)
 	e.due = time.Now().Add(e.retryDelay)
-	refusal := explainRefusal(err) // "" if the error is no refusal
+	// A refusal is an error that the administrator must fix, such as a missing permission. It is "" for others, such as a write conflict.
+	refusal := explainRefusal(err)
 	if refusal == "" || refusal == e.refusal {
 		r.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
 		return

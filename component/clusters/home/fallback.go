@@ -56,9 +56,10 @@ type fallbackConfig struct {
 	scope string
 	// secrets lists the Secrets that must be in the copy even if no route references them.
 	secrets []snapshot.Key
-	// enabled reports whether several clusters are configured, and listed whether one of them has this kubeconfig.
+	// enabled reports whether several clusters are configured.
 	enabled func() bool
-	listed  func(kubeconfig string) bool
+	// listed reports whether one of the configured clusters has this kubeconfig.
+	listed func(kubeconfig string) bool
 	// failing reports whether an attempt to read the home has failed.
 	failing func() bool
 	// proxyObjectHashes returns the hash of each configuration object in the proxy, by name. known is false if the proxy's state is
@@ -68,6 +69,7 @@ type fallbackConfig struct {
 }
 
 func newFallback(c fallbackConfig) *fallback {
+	// onDisk starts as true, because an earlier run of the daemon may have left the file.
 	return &fallback{fallbackConfig: c, changed: make(chan struct{}, 1), synced: make(chan struct{}, 1), onDisk: true}
 }
 
@@ -116,12 +118,13 @@ func (f *fallback) inUse() (stored *storedHome, rejected string) {
 	return f.stored, f.rejectReason
 }
 
-// afterSync notes that the proxy has the result of the last snapshot.
+// afterSync schedules a save, once the proxy has the configuration that was built from the last snapshot. If only one cluster is left
+// and the file still exists, that save deletes the file.
 func (f *fallback) afterSync(result *compose.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.onDisk || f.enabled() {
-		f.pending = &gatewayState{f.lastSnapshot, result}
+		f.pending = &gatewayState{objects: f.lastSnapshot, result: result}
 		wakeup.Send(f.synced)
 	}
 }

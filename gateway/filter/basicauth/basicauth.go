@@ -15,9 +15,12 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		// Ignored names the JSON fields that do not change who is admitted.
-		Zero: Filter{}, Access: filter.Restricts, Module: "basicauth.handler", Ignored: []string{"realm", "namespace"},
+		Zero:        Filter{},
+		Access:      filter.Restricts,
+		Module:      "basicauth.handler",            // the Lua module that runs the filter
+		Ignored:     []string{"realm", "namespace"}, // the JSON fields that do not change who is admitted
 		Annotations: slices.Concat(declareAnnotations(), forwardauth.Annotations()), Ingress: fromIngress,
+		// A list of users is sent to the proxy once, as a separate object that all its routes refer to.
 		Shared: []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
 		// The daemon keeps only those entries of Secrets that some filter may read.
 		ReadsKey: func(key string, value []byte) bool {
@@ -72,6 +75,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("satisfy", filter.Either(f.Any, "any", "all"), "all").
 		Add("listed clients skip authentication", filter.OnOff(f.ByAddress), "off")
 	if p := f.Password; p != nil {
+		// The value of a Secret setting is never shown. It is only compared, to detect a change. p.Users is the name of the user list.
 		s = s.Add("auth-type", filter.Either(p.Digest, "digest", "basic"), "").
 			Add("auth-realm", p.Realm, "").
 			Secret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)

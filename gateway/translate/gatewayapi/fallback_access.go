@@ -17,10 +17,11 @@ type ruleAccess struct {
 // isSafeFallbackFor reports whether it is safe to keep serving this route, the last valid version, in place of a newer, invalid
 // version. It is not safe if the newer version adds access checks, or if the old version would expose a rule that the author has
 // removed. For example, an edit adds a login to /admin and has a typo in another rule. The old version would serve /admin without the
-// login.
+// login. faults are the errors of the newer version.
 func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// An unknown field in the newer version might be an access check.
-	if checkUnknownAccessFields(newer.meta, sectionAccessFields, "") != "" {
+	const anyFieldPrefix = ""
+	if errorMessage := checkUnknownAccessFields(newer.meta, sectionAccessFields, anyFieldPrefix); errorMessage != "" {
 		return false
 	}
 	// If the newer version attaches EdgePolicies by annotation, the old version must have the same list.
@@ -40,6 +41,7 @@ func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 			}
 		}
 	}
+	// The route has moved if its parentRefs, which are in common, or its host names have changed.
 	moved := !equality.Semantic.DeepEqual(r.common, newer.common) || !slices.Equal(r.hostnames, newer.hostnames)
 	invalid, _ := invalidRules(faults) // keyed by the rule's index
 	for i, rule := range oldRules {
@@ -76,7 +78,7 @@ func accessOf(o snapshot.Object) []ruleAccess {
 			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: grpcGuards(&rule)})
 		}
 	default: // TCP, UDP and TLS routes have no matches, so each backend counts as a rule
-		for _, ref := range slices.Concat(routeOf(o).backends...) {
+		for _, ref := range slices.Concat(routeOf(o).backends...) { // backends has one list per rule
 			if valueOr(ref.Weight, 1) != 0 {
 				rules = append(rules, ruleAccess{matches: ref.BackendObjectReference})
 			}

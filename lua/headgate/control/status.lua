@@ -1,6 +1,6 @@
 --- Two endpoints of the proxy's control API. GET /v1/state returns the status of nginx, including the configuration revision
 -- that each worker uses. GET /v1/keys lists the stored configuration objects.
-local KINDS = require("headgate.control.apply").KINDS
+local KINDS = require("headgate.control.apply").KINDS -- the set of the kinds of objects, such as "host"
 local checksum = require "headgate.control.checksum"
 local crashes = require "headgate.control.crashes"
 local json = require "headgate.control.json"
@@ -12,6 +12,7 @@ local concat, match, sub = table.concat, string.match, string.sub
 local _M = {}
 
 local KEYS_PER_WRITE = 1000
+local ALL_KEYS = 0 -- tells get_keys() not to limit the number of keys
 
 --- Create the handlers.
 -- @tparam table deps
@@ -50,7 +51,7 @@ function _M.new(deps, reply)
         local list = {}
         local now = deps.now()
         local is_alive = deps.siblings()
-        for _, key in ipairs(meta:get_keys(0)) do
+        for _, key in ipairs(meta:get_keys(ALL_KEYS)) do
             local worker = sub(key, 1, 2) == "w/" and deps.decode(meta:get(key) or "")
             if worker and is_listed(worker, now, is_alive) then
                 list[#list + 1] = worker
@@ -90,7 +91,8 @@ function _M.new(deps, reply)
         return send_json(200, json.with(object, "workers", encode_workers()))
     end
 
-    -- Format a line of GET /v1/keys: "body/<hash>" for an object's content, "<kind>/<name> <hash>" for its name, and "" for other keys.
+    -- Format a line of GET /v1/keys. An object has two entries in the dict. Its content is under "body/<hash>", which is listed as it is.
+    -- Its name, such as "host/shop.test", maps to that hash, and is listed as "host/shop.test <hash>". Other keys give "".
     local function key_line(key)
         local kind = match(key, "^(%l+)/")
         if kind == "body" then
@@ -105,14 +107,14 @@ function _M.new(deps, reply)
 
     local function get_keys()
         ngx.header["Content-Type"] = "text/plain"
-        local keys = dict:get_keys(0)
+        local keys = dict:get_keys(ALL_KEYS)
         for from = 1, #keys, KEYS_PER_WRITE do
             local lines = {}
             for i = from, math.min(from + KEYS_PER_WRITE - 1, #keys) do
                 lines[#lines + 1] = key_line(keys[i])
             end
             ngx.print(concat(lines))
-            ngx.flush(true)
+            ngx.flush(true) -- wait until the lines are sent
         end
     end
 

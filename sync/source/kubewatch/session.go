@@ -49,11 +49,12 @@ type session struct {
 
 	configMaps *configMaps
 
-	reviews           authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
-	recheck           time.Duration                                      // how often a forbidden or missing optional kind is tried again
-	writes            []Permission                                       // the write permissions that the daemon needs; they are checked periodically
-	configuredSecrets []snapshot.Key                                     // Secrets to read even outside the watched namespaces, such as the default certificate
-	previousSecrets   []snapshot.Key                                     // the namespaces in which the previous session had Secrets
+	reviews authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
+
+	recheck           time.Duration  // how often a forbidden or missing optional kind is tried again
+	writes            []Permission   // the write permissions that the daemon needs; they are checked periodically
+	configuredSecrets []snapshot.Key // Secrets to read even outside the watched namespaces, such as the default certificate
+	previousSecrets   []snapshot.Key // the namespaces in which the previous session had Secrets
 
 	changed func()       // called when the tables change
 	lease   snapshot.Key // the Lease on which the hosts share records

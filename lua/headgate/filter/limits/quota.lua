@@ -1,11 +1,15 @@
 --- Counts requests against quotas, which are limits per calendar hour, day or month in UTC. The counts are stored in files, so they
 -- survive a restart. With limit.group, the gateway hosts of a group exchange their counts and enforce the quota together.
+-- For example, with 1,000 requests per day, of which the other hosts have counted 700, this host admits a client until it has counted 300.
+--
+-- In this file, `limit` is one limit of a policy, with the fields `requests` and `per`. `key` identifies a client's counter, and `quota`
+-- is the result of current_period().
 local ceil, floor = math.ceil, math.floor
 
 local _M = {}
 
 local HOUR, DAY = 3600, 86400
-local LOG_SECONDS = 60
+local LOG_SECONDS = 60 -- the minimum time between two error messages in the log
 
 --- Return the end of the "hour", "day" or "month" that contains `now`. Both times are Unix seconds.
 function _M.end_of(per, now)
@@ -26,7 +30,11 @@ function _M.new(pdk)
     local next_log_time = 0
     local self = {}
 
-    --- Return the file name and the current period of a limit.
+    --- Return the state of a limit for the current period:
+    --   file         the name of the file with the counts
+    --   since, ends  when this state was computed, and when the period ends
+    --   evicted()    increments the metric of evicted counts
+    --   requests     how many requests this host may count for the current client; change_count() sets it
     -- @tparam string kind "addresses" or "identities". They use separate files, because an attacker with many IP addresses must not
     -- evict the counts of authenticated clients.
     local function current_period(limit, kind, now)
@@ -43,12 +51,12 @@ function _M.new(pdk)
         return quota
     end
 
-    local count_error = pdk.counter("quota_errors_total")
+    local count_error = pdk.counter("quota_errors_total") -- a function that increments the metric
 
     --- While the file cannot be used, count in shared memory, on top of the `stored` count. Return the total before the change. If the
     -- memory is full too, report the quota as used up.
     local function add_in_memory(store, quota, key, change, stored, now)
-        key = key .. quota.ends
+        key = key .. quota.ends -- each period has its own counter
         local count = store:incr(key, change, 0, quota.ends - now + 1) -- a new counter starts at 0, and expires after the period
         if not count then
             return quota.requests
