@@ -57,6 +57,7 @@ func http2Load() loadPattern {
 }
 
 // handshakeLoad only performs full TLS 1.3 handshakes. It resumes no sessions and sends no requests.
+// It uses 4 clients, each with one handshake at a time.
 func handshakeLoad() loadPattern {
 	connect := func(target side) (func(context.Context) error, func()) {
 		return func(ctx context.Context) error { return handshake(ctx, target) }, func() {}
@@ -67,11 +68,13 @@ func handshakeLoad() loadPattern {
 // cycleThroughRequests returns a connect function whose steps send the site's requests round-robin.
 func cycleThroughRequests(p protocol) func(side) (func(context.Context) error, func()) {
 	return func(target side) (func(context.Context) error, func()) {
-		c, requests := newClient(target, p, nil), target.site.requestsOrDefault()
-		return func(ctx context.Context) error {
-			n := target.sent.Add(1)
-			return c.get(ctx, requests[int(n)%len(requests)], n)
-		}, c.close
+		c := newClient(target, p, nil) // without a TLS session cache
+		requests := target.site.requestsOrDefault()
+		step := func(ctx context.Context) error {
+			serialNumber := target.sent.Add(1)
+			return c.get(ctx, requests[int(serialNumber)%len(requests)], serialNumber)
+		}
+		return step, c.close
 	}
 }
 
@@ -91,7 +94,7 @@ func (l loadPattern) runSteps(ctx context.Context, target side, steps int) error
 func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 	l.runFor = func(ctx context.Context, target side, duration time.Duration) (loadResult, error) {
 		end := time.Now().Add(duration)
-		times := make([][]time.Duration, clients*stepsPerClient)
+		times := make([][]time.Duration, clients*stepsPerClient) // one list for each goroutine, so that no lock is needed
 		g, groupCtx := errgroup.WithContext(ctx)
 		for c := range clients {
 			step, done := l.connect(target)
@@ -112,10 +115,9 @@ func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 			return loadResult{}, err
 		}
 		all := slices.Concat(times...)
+		result := loadResult{requests: len(all) * l.requestsPerStep, p50: figure.Percentile(all, 0.5), p99: figure.Percentile(all, 0.99)}
 		// Wait briefly, because the server finishes its part of the last handshakes after the clients do.
-		return loadResult{
-			len(all) * l.requestsPerStep, figure.Percentile(all, 0.5), figure.Percentile(all, 0.99),
-		}, stage.Wait(ctx, 10*time.Millisecond)
+		return result, stage.Wait(ctx, 10*time.Millisecond)
 	}
 	return l
 }

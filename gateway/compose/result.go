@@ -38,7 +38,7 @@ type Result struct {
 	ListedClasses map[snapshot.Key]string
 	// Shadowed lists the served objects that another controller still owns. Nothing about them is written to the cluster.
 	Shadowed map[string][]snapshot.Key
-	// Report holds the object statuses computed by the source that implements claim.Reporter. It is nil without such a source.
+	// Report holds the computed statuses of Gateway API objects. It is nil if no translator that computes statuses (claim.Reporter) is used.
 	Report claim.Report
 	// Policies has all EdgePolicies, sorted by key.
 	Policies []*edgepolicy.Status
@@ -122,6 +122,7 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	open, closed := b.streams.Streams()
 	m := &model.Model{Streams: open, HostTLS: b.ingresses.HostTLS()}
 	m.LoginDomains = b.references.loginDomains
+	// Each stage of the build fills in its own part of the model.
 	b.placement.AddTo(m)
 	b.conflicts.AddTo(m)
 	b.routing.AddTo(m)
@@ -130,7 +131,8 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 
 	direct := b.streams.PlanDirectReturn()
 	// Add the problems of unreadable inputs. Where headgate lacks the permission to read a Secret, say that instead of "missing".
-	b.state.AllProblems.Set("faults", "", faultProblems(s.Faults))
+	const buildStep, allObjects = "faults", "" // Set replaces the problems that were last stored under these two keys
+	b.state.AllProblems.Set(buildStep, allObjects, faultProblems(s.Faults))
 	problems := problem.ExplainForbiddenSecrets(b.state.AllProblems.List(), s.SecretGrants)
 	gateways := &b.placement.Gateways
 	// Compute the statuses of objects. They may depend on further Secrets and ConfigMaps, which must then be read too.

@@ -17,6 +17,10 @@ import (
 //
 // Request headers have two lists of rules. scope.Input edits the client's headers before authentication, as more_set_input_headers
 // does. scope.Send edits the headers that go to the backend, as proxy_set_header does.
+//
+// b.template validates the variables in a value. A harmlessError is a mistake that cannot affect access control, so it does not make the
+// paths fail closed.
+
 var (
 	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
 	// reservedHeader matches the headers that only the gateway may set, because they delimit messages or prevent request loops.
@@ -57,7 +61,8 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 // scope.Send instead. The summary omits the value, which may be a token.
 func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
 	rule.Variable = model.HeaderVariable(rule.Name)
-	removesInputHeader := rule.Value == "" && list != &b.scope.Send // this must still happen before authentication
+	// A removal stays in scope.Input, because it must happen before authentication.
+	removesInputHeader := rule.Value == "" && list != &b.scope.Send
 	if rule.Variable != "" && !removesInputHeader {
 		list = &b.scope.Send
 		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
@@ -70,6 +75,7 @@ func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
 	}
 }
 
+// proxySetHeader translates `proxy_set_header NAME VALUE` and grpc_set_header.
 func (b block) proxySetHeader(d directive) error {
 	// In a snippet (unlike in a typed headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
 	// directive for the other protocol, such as proxy_set_header for a gRPC backend.
@@ -98,6 +104,7 @@ func (b block) proxySetHeader(d directive) error {
 	return err
 }
 
+// addHeader translates `add_header NAME VALUE [always]`.
 func (b block) addHeader(d directive) error {
 	if len(d.Args) == 3 && d.Args[2] != "always" {
 		return errors.New(`the third argument is not "always"; put the value in quotes`)
@@ -131,6 +138,7 @@ func displayHeader(rule model.HeaderRule) string {
 }
 
 // parseHeadersMoreOptions reads the options of the module headers-more, and returns the other arguments.
+// For example, `-s "404 500" -t text/html "X-A: b"` limits the line "X-A: b" to two statuses and one media type.
 func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []string, err error) {
 	for ; len(args) > 0; args = args[1:] {
 		switch arg := args[0]; {
@@ -227,6 +235,7 @@ func (b block) passHeader(d directive) error {
 	return nil
 }
 
+// expires translates the directive of that name. Its value is a single variable, a keyword, or a time such as "30d" or "-1".
 func (b block) expires(d directive) (err error) {
 	value := strings.Join(d.Args, " ")
 	if !oneVariable.MatchString(value) && !slices.Contains([]string{"off", "epoch", "max"}, value) {
@@ -248,6 +257,7 @@ func (b block) defaultType(d directive) error {
 	return err
 }
 
+// cookieFlags translates `proxy_cookie_flags COOKIE FLAG...`.
 func (b block) cookieFlags(d directive) (err error) {
 	if len(d.Args) == 1 {
 		return nil // "proxy_cookie_flags off"
@@ -272,7 +282,7 @@ func (b block) cookieFlags(d directive) (err error) {
 	if operator == "" {
 		name = "^" + regexp.QuoteMeta(name) + "$"
 	}
-	rule.Pattern, err = b.pattern("~*", name)
+	rule.Pattern, err = b.pattern("~*", name) // "~*" makes the pattern case-insensitive
 	if err != nil {
 		return err
 	}
@@ -287,7 +297,7 @@ func (b block) subFilter(d directive) error {
 	if err = cmp.Or(err, parseErr); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
-	const maxSearchBytes = 255 // see lua/headgate/filter/snippet/response.lua
+	const maxSearchBytes = 255 // nginx compares the text at every byte of the body; filter/snippet/response.lua has the same limit
 	if len(b.scope.Replace) == model.MaxReplacements || from == "" || len(from) > maxSearchBytes {
 		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes",
 			model.MaxReplacements, maxSearchBytes)

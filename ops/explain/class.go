@@ -14,10 +14,12 @@ import (
 //
 // If the user gave no destination address, chooseClass guesses the result of DNS. It prefers the shared addresses if they serve the
 // hostname, and otherwise takes the first class that serves it.
+//
+// e.input is the request that the user has passed to `headgate explain`, and e.hint adds a line of advice to the output.
 func (e *explainer) chooseClass() (model.Class, bool) {
 	classes := e.Settings.Classes
 	servingClasses := e.classesWithHost()
-	chosen := classes.ReachedBy(e.input.destination)
+	chosen := classes.ReachedBy(e.input.destination) // the name of the class that has this address, or "" if none has
 	if !e.input.destination.IsValid() && len(servingClasses) > 0 && !e.sharedAddressesHaveHost() {
 		chosen = servingClasses[0].Name
 	}
@@ -72,7 +74,7 @@ func (e *explainer) findClassListener(class model.Class) (model.Listener, bool) 
 	if slices.Contains(class.Addresses, e.input.destination) {
 		class.Addresses = []netip.Addr{e.input.destination}
 	}
-	listeners := class.Listeners(e.Listeners)
+	listeners := class.Listeners(e.Listeners) // the configured listeners, each narrowed to an address of the class
 	if !e.input.clientOmitted {
 		listeners = slices.DeleteFunc(listeners, func(l model.Listener) bool { return l.Address.Addr().Is4() != e.input.client.Is4() })
 	}

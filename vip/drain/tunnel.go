@@ -37,7 +37,8 @@ type TunnelConfig struct {
 	Host string // this host's name
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
-	// OnRingChange is called from Run when the ring has changed. Its argument divides the NAT source ports among the ring's hosts.
+	// OnRingChange is called from Run when the ring has changed. Its argument lists the host names in ring order. Each host uses
+	// the part of the NAT source ports that corresponds to its position.
 	OnRingChange func(Shares)
 	Log          *slog.Logger
 }
@@ -63,11 +64,12 @@ type TunnelStatus struct {
 // in different subnets. The kernel state never expires, and outlives the process. The methods are safe for concurrent use.
 type Tunnel struct {
 	TunnelConfig
-	self                   hostID
-	wake                   chan struct{} // capacity 1; wakes up Run
-	plan                   atomic.Pointer[Plan]
-	status                 atomic.Pointer[TunnelStatus]
-	checkRequested, joined atomic.Bool // joined: all live hosts have this host in their rings
+	self           hostID        // a hash of this host's name; the ring is sorted by these IDs
+	wake           chan struct{} // capacity 1; wakes up Run
+	plan           atomic.Pointer[Plan]
+	status         atomic.Pointer[TunnelStatus]
+	checkRequested atomic.Bool // Check was called
+	joined         atomic.Bool // all live hosts have this host in their rings
 	// rehashes counts the calls of ExpectRehash. appliedRehashes is the count up to which they have taken effect in the kernel.
 	rehashes, appliedRehashes atomic.Uint64
 
@@ -75,13 +77,14 @@ type Tunnel struct {
 	peers     map[hostID]*peer  // the other hosts, with the results of probing them
 	tables    ringTables        // writes the tunnel's nftables tables
 	linkIndex int               // the VXLAN interface
-	socket    *ether.Socket     // for probes; nil until the interface exists
+	socket    *ether.Socket     // for probes, which are ARP packets; nil until the interface exists
 	written   *layout           // the state in the kernel, or nil if that is unknown
 	shares    Shares            // the last argument of OnRingChange
 	packets   map[string]uint64 // the packet counters as last read from nftables
 	err       error             // the result of the last attempt to configure the kernel
-	// Nothing is written to the kernel before notBefore. checkAt is when the kernel state is verified next.
-	started, notBefore, checkAt time.Time
+	started   time.Time         // when Run began
+	notBefore time.Time         // nothing is written to the kernel before this time
+	checkAt   time.Time         // when the kernel state is verified next
 }
 
 // layout holds all inputs for the tunnel's interface and nftables rules.
@@ -182,7 +185,7 @@ func (t *Tunnel) close() {
 // they have had time to respond to probes.
 func (t *Tunnel) adoptPeers(now time.Time) {
 	t.started = now
-	for id, address := range readRemotes() {
+	for id, address := range readRemotes() { // the hosts in the VXLAN interface's forwarding database
 		t.peers[id] = &peer{Host: Host{Address: address}, since: now, joinStarted: now}
 	}
 	if len(t.peers) > 0 {
@@ -247,7 +250,7 @@ func (t *Tunnel) verifyKernelStateIfDue(now time.Time) {
 // a grace period even if the plan lacks it.
 func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 	members := map[hostID]bool{}
-	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] {
+	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] { // this host takes one of the places
 		id := hostIDOf(h.Name)
 		// Skip this host, and hosts of the other IP family, which the tunnel cannot reach.
 		if id == t.self || h.Address.BitLen() != t.Listen.Addr().BitLen() {

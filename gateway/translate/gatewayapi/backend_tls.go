@@ -16,6 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file translates BackendTLSPolicies. A lookup gives access to other Kubernetes objects, and a routeContext adds the route and the
+// Gateway that are being translated. A fault is an error in one field. It is reported both as a status condition and as a problem.
+
 // The limits that the BackendTLSPolicy CRD sets.
 const (
 	maxPolicyCAs   = 8
@@ -74,7 +77,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	}
 	if parsed.clients[secretKey].tls == nil {
 		whyInvalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
-			ctx.gateway.Key, maxClientChainBytes>>10)
+			ctx.gateway.Key, maxClientChainBytes/1024)
 	}
 	return parsed.clients[secretKey].tls, whyInvalid
 }
@@ -82,7 +85,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 // oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".
 // If several policies have that target, the oldest wins.
 func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.BackendTLSPolicy {
-	for _, p := range l.backendTLSPolicies(service) {
+	for _, p := range l.backendTLSPolicies(service) { // oldest first
 		if !isCrossNamespace(p) && targetsService(p, service, section) {
 			return p
 		}
@@ -111,7 +114,8 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 	var tls model.BackendTLS
 	tls, parsed.refused = readValidation(validation)
 	// Fail closed on unknown fields, because they might ask for stricter verification.
-	if why := checkUnknownAccessFields(&p.Meta, backendTLSFields, ""); why != "" {
+	const anyFieldPrefix = ""
+	if why := checkUnknownAccessFields(&p.Meta, backendTLSFields, anyFieldPrefix); why != "" {
 		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
 	if p.Unreadable {
@@ -194,7 +198,7 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 	if len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs) {
 		refused = targetFaults[0]
 	} else {
-		addProblems(c, refused)
+		addProblems(c, refused) // skips a nil fault
 	}
 	addProblems(c, append(targetFaults, parsed.unresolved)...)
 	if len(p.Spec.Options) > 0 {
@@ -218,12 +222,12 @@ func (l *lookup) checkPolicyTarget(
 		return newFault(field+".namespace", gatewayv1.PolicyReasonInvalid, "a Service of another namespace is not supported; create the policy "+
 			"in the namespace of the Service; until it has one, the routes and Gateways of this namespace send nothing to it")
 	}
-	key := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}
+	key := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)} // safeName quotes an invalid name, for the messages
 	section := string(valueOr(ref.SectionName, ""))
 	service := l.service(key)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
-		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, message).waitsFor(kindService, key)
+		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, message).waitsFor(kindService, key) // records the missing object
 	}
 	if section != "" && !slices.ContainsFunc(service.Ports, func(port snapshot.ServicePort) bool { return port.Name == section }) {
 		return newFault(field, gatewayv1.PolicyReasonTargetNotFound,

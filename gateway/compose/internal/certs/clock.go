@@ -9,8 +9,8 @@ func (st *Stage) Advance(now time.Time) {
 	st.now = now
 	// The steady period, from steadyFrom to steadyUntil, is the time in which no certificate changes its state. A zero steadyUntil
 	// means that the period has no end.
-	periodKnown := !previous.IsZero() // false in the first build
-	periodStarted := !now.Before(st.steadyFrom)
+	periodKnown := !previous.IsZero()           // false in the first build
+	periodStarted := !now.Before(st.steadyFrom) // false if the clock has been set back
 	periodEnded := !st.steadyUntil.IsZero() && !now.Before(st.steadyUntil)
 	if periodKnown && periodStarted && !periodEnded {
 		return
@@ -47,5 +47,6 @@ func (st *Stage) narrowSteadyPeriod(cert *Certificate) {
 
 // transitionTimes returns the times at which the certificate becomes valid, is about to expire, and has expired.
 func (c *Certificate) transitionTimes() [3]time.Time {
+	// A certificate is still valid at NotAfter itself, so it has expired one nanosecond later.
 	return [3]time.Time{c.Model.NotBefore, c.expiringFrom(), c.Model.NotAfter.Add(time.Nanosecond)}
 }

@@ -39,6 +39,7 @@ type Version struct {
 func (v *Version) EachBackendPath(visit func(*claim.Path)) {
 	for i := range v.Hosts {
 		host := &v.Hosts[i]
+		// The fallback serves the requests that match no path of the host.
 		if host.Fallback != nil && host.Fallback.Backend.Service != "" {
 			visit(host.Fallback)
 		}
@@ -78,7 +79,7 @@ func (v *Version) HasGuards() bool { return v.Guards != "" || v.PolicyGuards != 
 
 // ChecksFingerprint returns a string that identifies the object's own access checks and the policies that it references.
 func (v *Version) ChecksFingerprint() string {
-	guards := v.Guards
+	guards := v.Guards // the fingerprint of the object's own checks, to which one entry for each policy is appended
 	for _, ref := range v.Policies {
 		// The policies have not been looked up, so assume the strictest kind of check (Selects), which admits only selected clients.
 		// ref.Invalid is the error of a malformed reference, and otherwise "".
@@ -87,6 +88,7 @@ func (v *Version) ChecksFingerprint() string {
 	return guards
 }
 
+// ID returns the object's identity. Meta.String is "namespace/name".
 func (v *Version) ID() ID {
 	if v.Meta.UID != "" {
 		return ID{v.Kind, v.Meta.UID}
@@ -117,7 +119,7 @@ func New(c *claim.Claim) *Version {
 	if c.Newest != nil {
 		v.NewestVersion = New(c.Newest)
 	}
-	if c.Canary != nil { // A canary's paths only select its main paths, and are never run as regexes.
+	if c.Canary != nil { // A canary Ingress's paths only select paths of the main Ingress, and are never run as regexes.
 		if c.Canary.Pattern != "" {
 			v.Regexes = []string{c.Canary.Pattern}
 		}
@@ -126,7 +128,8 @@ func New(c *claim.Claim) *Version {
 	for _, pattern := range c.Patterns { // regexes in annotations
 		v.Regexes = append(v.Regexes, pattern.Text)
 	}
-	// These patterns come from route matches, and the proxy has not validated them yet.
+	// These patterns come from route matches, and the proxy has not validated them yet. RegexForms returns a pattern as written
+	// and wrapped in a group. Both forms must compile: "a)(b", for example, compiles only when it is wrapped.
 	for _, pattern := range c.Unchecked {
 		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
 	}
@@ -159,7 +162,8 @@ type ID struct{ kind, id string }
 // ObjectName identifies an HTTPRoute or GRPCRoute. Such names sort by "namespace/name".
 type ObjectName string
 
-// ObjectNameOf returns the name of the version's object.
+// ObjectNameOf returns the name of the version's object, such as "shop/web\x00HTTPRoute". The separator sorts before every other
+// character, so the kind only breaks ties.
 func ObjectNameOf(v *Version) ObjectName { return ObjectName(v.Meta.String() + "\x00" + v.Kind) }
 
 // ruleList is a list of paths and the hosts that share it. A route may have 1,024 hosts, which usually all share one list.

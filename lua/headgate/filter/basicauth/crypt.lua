@@ -12,8 +12,9 @@ void ngx_destroy_pool(void *pool);
 intptr_t ngx_crypt(void *pool, const char *key, const char *salt, const char **encrypted);
 ]])
 
+local NGX_OK = 0
 local POOL_BYTES = 4096
--- An ngx_log_t of level 0, which logs nothing.
+-- A pool needs an ngx_log_t. This zeroed array is large enough to act as one, and its log level of 0 means that nothing is logged.
 local silent_log = ffi.new("uintptr_t[32]")
 
 --- @tparam string password must not contain a NUL byte
@@ -24,7 +25,7 @@ function _M.hash(password, stored)
     assert(pool ~= nil, "no memory")
     local out = ffi.new("const char *[1]")
     local status = C.ngx_crypt(pool, password, stored, out)
-    local hash = status == 0 and ffi.string(out[0]) or ""
+    local hash = status == NGX_OK and ffi.string(out[0]) or ""
     C.ngx_destroy_pool(pool)
     return hash
 end

@@ -15,7 +15,7 @@ local function parse_users(decoded)
     return users
 end
 
---- Add the realm as an HTTP quoted string to the settings.
+--- Add the realm as an HTTP quoted string to the settings. Each quote and backslash in the realm is escaped with a backslash.
 function _M.build(conf)
     conf.quoted_realm = '"' .. conf.realm:gsub('["\\]', "\\%0") .. '"'
 end
@@ -27,6 +27,7 @@ local function new_checker(pdk)
     local deps = {
         ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
         dict = ngx.shared.headgate_verdicts, -- holds Digest nonces; a client whose nonce was evicted just gets another
+        -- The hasher queues slow password hashes. `spawn` runs a function in the background, in a timer without delay.
         hasher = hasher.new({
             semaphore = require "ngx.semaphore", spawn = function(f) return pdk.later(0, f) end,
         }),
@@ -51,8 +52,9 @@ end
 -- All callers share one checker, so that a worker has a single queue for slow hashes.
 local current_pdk, checker, user_finder
 
---- @treturn function check(conf, r) returns an HTTP status, the challenge for a 401, and the user name if Basic authentication has
--- succeeded
+--- Return the worker's two functions for checking passwords. They are created once for each `pdk`.
+-- @treturn function check(conf, r) returns an HTTP status (200 for success), the challenge for a 401, and the user name if Basic
+--   authentication has succeeded
 -- @treturn function users_of(conf, r) returns the password hashes by user, or nil if the list is missing
 function _M.checker(pdk)
     if current_pdk ~= pdk then
