@@ -23,8 +23,8 @@ type environment struct {
 	// active is the current configuration. It is replaced as a whole by a reload, or by a change to the ingress-nginx ConfigMap.
 	active atomic.Pointer[activeConfig]
 
-	paths   assemble.Paths
-	machine assemble.Machine
+	paths   assemble.Paths   // the locations of the daemon's files and sockets
+	machine assemble.Machine // this host's nginx installation, and the files that were created for it
 	log     *slog.Logger
 	// base has the fields of the status that never change, such as the version and the PID.
 	base admin.Status
@@ -58,6 +58,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	if err != nil {
 		return machine, "", err
 	}
+	// If the stored default certificate was unusable, Prepare has set it aside and created a new one.
 	if refused := machine.Certificate.SetAsideErr; refused != nil {
 		env.log.Warn("a new default certificate was made: the one that was there cannot be used", "err", refused)
 	}
@@ -65,6 +66,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	return machine, found.Binary, nil
 }
 
+// hostName returns the name under which the other gateway hosts know this host.
 func (env *environment) hostName() string {
 	name, _ := env.config.Gossip.Name() // A missing name is only fatal for the VIP process.
 	return cmp.Or(name, "localhost")

@@ -19,6 +19,9 @@ const ProxyProtocol = ServicePrefix + "/proxy-protocol"
 const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
+//
+// Doc, Values, Default and Example are texts for the manual. Parse stores the value in the Service's parsed annotations, of the type
+// Values. Boolean and Word build such a function from a setter, and v.balancing() returns the load-balancing settings to modify.
 func streamFamily() []Annotation {
 	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. " +
 		"HTTP and UDP are not affected."

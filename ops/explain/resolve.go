@@ -5,11 +5,12 @@ import (
 	"net/netip"
 )
 
-// WithDNSLookup calls explain for q, and uses DNS if the result is only a guess. That happens for a URL such as tcp://db.example:5432,
-// because TCP and UDP services on the same port differ only in their IP address.
+// WithDNSLookup calls explain, which says how the gateway would handle the request q, and uses DNS if the result is only a guess.
+// That happens for a URL such as tcp://db.example:5432, because TCP and UDP services on the same port differ only in their IP address.
+// The result then has the hostname in Unresolved.
 //
-// WithDNSLookup then calls explain again for each address of the name, until it finds a service. If it finds none, it returns the
-// guess, because the name may point to a router in front of this host.
+// WithDNSLookup then calls explain again for each of the name's first maxListed addresses, until it finds a service.
+// If it finds none, it returns the guess, because the name may point to a router in front of this host.
 func WithDNSLookup(
 	q Query, explain func(Query) (Explanation, error), lookup func(name string) ([]netip.Addr, error),
 ) (Explanation, error) {
@@ -20,7 +21,8 @@ func WithDNSLookup(
 	addresses, lookupErr := lookup(guess.Unresolved)
 	for i := range addresses[:min(len(addresses), maxListed)] {
 		addresses[i] = addresses[i].Unmap()
-		if q.Address = addresses[i].String(); q.Check() != nil { // the address and the client have different IP families
+		q.Address = addresses[i].String()
+		if q.Check() != nil { // The query is invalid if this address and the client IP are of different IP families.
 			continue
 		}
 		if explanation, err := explain(q); err != nil || explanation.Reason != NoListener {

@@ -11,6 +11,10 @@ import (
 
 // This file chooses the Kubernetes nodes that get new connections with direct server return. If a node fails the probes of any gateway
 // host, all hosts exclude it, because they must all hash a flow to the same node.
+//
+// With direct server return, a gateway host passes a client's packets to a node unchanged, and the node responds directly from the
+// service address. Some networks drop such packets, which the probes detect. manager.checks holds this host's probes, and
+// manager.members holds what the other hosts have reported.
 
 // fault identifies a node that fails a probe.
 type fault struct {
@@ -61,7 +65,7 @@ func (manager *Manager) collectProbeResults() probeResults {
 	}
 	for key, c := range manager.checks.all {
 		if c.lastOutcome == passed {
-			results.ruledOut[key.fault()] = true
+			results.ruledOut[key.fault()] = true // the fault that this probe looks for
 		}
 	}
 	return results

@@ -3,7 +3,7 @@
 local bit = require "bit"
 local ffi = require "ffi"
 
-local new_array = require "headgate.ffi.array"
+local new_array = require "headgate.ffi.array" -- like ffi.new for an array of variable length, but avoids a bug in LuaJIT's compiler
 
 local _M = {}
 
@@ -12,7 +12,7 @@ pcall(ffi.cdef, "int SHA1_Update(void *state, const void *text, size_t length);"
 pcall(ffi.cdef, "int SHA1_Final(unsigned char *digest, void *state);")
 
 local BLOCK_BYTES, DIGEST_BYTES = 64, 20
--- Room for a SHA_CTX, which has 96 bytes and no pointers.
+-- Room for a SHA_CTX, which has 96 bytes and no pointers, so that it can be copied as plain bytes.
 local STATE, STATE_BYTES = ffi.typeof("uint64_t[16]"), 128
 local SELF_TEST_MESSAGE = ("probe"):rep(30)
 

@@ -7,6 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file moves the data of a proxied TCP connection between its two sockets: Front leads to the client, and Back to the backend.
+// A loop is an epoll event loop that serves many connections. They all share its read buffer and its pipe for splice(2).
+
 const (
 	// A read copies up to readSize bytes through user space. If it fills the buffer, the following data is moved with splice(2), up to
 	// spliceSize at a time. So a connection buffers at most spliceSize bytes per direction for a slow receiver.
@@ -63,7 +66,7 @@ func (c *connection) copy(l *loop) {
 	l.pump(&c.Front, &c.Back, &c.service.bytesIn)
 	l.pump(&c.Back, &c.Front, &c.service.bytesOut)
 	if c.Front.Done && c.Back.Done {
-		c.end(l, served)
+		c.end(l, served) // Close the connection, and record a successful outcome.
 		return
 	}
 	c.Front.forwardFIN(&c.Back)
@@ -95,14 +98,14 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		if useSplice {
 			n := l.spliceOnce(from, to)
 			from.count(n, total)
-			useSplice = n > 0
+			useSplice = n > 0 // splice returns 0 for any error and at the end of the data. The ordinary read below tells these apart.
 			continue
 		}
 		n, errno := receive(from.FD, l.buffer[:readSize])
 		switch {
 		case errno == unix.EAGAIN:
 			from.readable = false
-		case n == 0:
+		case n == 0: // the end of the data, or any other error
 			from.Done = true
 		default:
 			from.count(n, total)
@@ -110,7 +113,8 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			unsent := to.write(l.buffer[:n])
 			from.Pending = bytes.Clone(unsent)
 			useSplice = n == readSize
-			from.readable = useSplice || from.mustDrain // A short read has emptied the socket.
+			// After a full buffer, more data may be waiting. A short read has emptied the socket, unless mustDrain is set.
+			from.readable = useSplice || from.mustDrain
 		}
 	}
 	// More data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections. That fails only for a

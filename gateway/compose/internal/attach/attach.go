@@ -23,12 +23,16 @@ import (
 // example, if a Gateway references a policy with an IP allow-list, and its HTTPRoute references a policy with a login, then each path
 // of the route gets both filters. Each such feature is a "block" of its policy.
 // If a policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/policies.md.
+//
+// "The configuration" is the file headgate.yaml, and a "host" is a virtual host. In a claim.PolicyRef, By is the object that has the
+// reference, and is empty for a reference in the configuration. policy.status.Served is the version of a policy that is in use, or nil
+// if it has no valid version.
 type attacher struct {
 	*Stage
 	version *versions.Version
-	// defaults are the policies that the host's configuration applies to the object.
+	// defaults are the policies that the configuration applies to the object.
 	defaults []claim.PolicyRef
-	// backendPolicies are the policies that the host's configuration attaches to Services.
+	// backendPolicies are the policies that the configuration attaches to Services.
 	backendPolicies map[snapshot.Key][]claim.PolicyRef
 	// These caches save memory: hosts that shared a list of paths or filters also share its copy. A list is identified by the address of
 	// its first element.
@@ -85,6 +89,8 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 // attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
 // applies.
 func (st *Stage) attachToVersion(original *versions.Version) *attacher {
+	// Normally an object references its policies. Also add a reference for each policy that names the object as its target instead.
+	// That form is not supported, but must not be ignored silently.
 	version := st.withTargetingPolicies(original)
 	// The default policies of the configuration apply to objects with HTTP hosts, or with streams on a Gateway.
 	var defaults []claim.PolicyRef
@@ -108,11 +114,11 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	for i := range claimCopy.Hosts {
 		host := &claimCopy.Hosts[i]
 		host.Paths = a.attachToPaths(host.Paths, host.Policies)
-		if host.Fallback != nil {
+		if host.Fallback != nil { // the path for requests that match no other path
 			attached := a.attachToPaths([]claim.Path{*host.Fallback}, host.Policies)
 			host.Fallback = &attached[0]
 		}
-		a.warnOfLoginLoop(host)
+		a.warnOfLoginLoop(host) // warns if an identity provider's login page itself requires a login at that provider
 		// A policy can delegate hostnames and paths to certain namespaces. Enforce that per host for a Gateway API route, whose hosts have a
 		// listener, and after the loop for an Ingress.
 		if host.Listener != "" {
@@ -188,6 +194,8 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	out := &claim.Attached{}
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
+		// After a migration, an entry of the configuration may name no policy, and only confirm that some objects of the old gateway can
+		// be ignored.
 		if a.needsNoPolicy(ref) {
 			continue
 		}
@@ -195,7 +203,8 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		// Mentions has one entry per reference, whereas Policies and Names have one per policy.
 		out.Mentions = append(out.Mentions, ref.String())
 		firstReference := !slices.Contains(out.Policies, ref.Key)
-		// Add each policy that restricts access to the fingerprint. An unusable (nil) policy is included, because it might do so.
+		// Add each policy that restricts access to out.Guards, the fingerprint by which the protection of two paths is compared.
+		// An unusable (nil) policy might restrict access too, and strength rates it as the strictest.
 		mayRestrictAccess := policy == nil || policy.status.Served.HasChecks()
 		if firstReference && mayRestrictAccess {
 			out.Guards += protection.Entry(ref.String(), policy.strength())
@@ -207,6 +216,7 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		}
 		out.Closed = cmp.Or(out.Closed, closedReason)
 		if policy != nil {
+			// Copy the blocks, and note in each access check who attached it. A Gateway's checks run before those of its routes.
 			attached := edgepolicy.AttachedBy(ref, policy.blocks)
 			if !firstReference {
 				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check })
@@ -251,8 +261,8 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
 	case policy == nil:
 		why = "there is no " + name
-	// ref.By is the object that has the reference, and needs the policy to be shared with its namespace. It is empty for a reference in
-	// the host's configuration, which may use any policy.
+	// An object needs the policy to be shared with its namespace, while the configuration may use any policy. If the policy has no
+	// valid version, its newest version decides.
 	case ref.By.Kind != "" && !cmp.Or(policy.status.Served, policy.newest).SharedWith(ref.By.Namespace):
 		reason = problem.PolicyNotShared
 		why = name + " is not shared with namespace " + ref.By.Namespace

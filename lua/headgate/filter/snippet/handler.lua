@@ -1,5 +1,9 @@
 --- The filter that interprets nginx configuration snippets and headgate.io annotations. The daemon compiles both into a program
--- (model.Rules in Go), so they need no change to nginx.conf. docs/internals/pdk.md describes the hooks and the request object `r`.
+-- (model.Rules in Go), so they need no change to nginx.conf.
+--
+-- The proxy calls the hook `build` once for a route's settings, `conf`. For a request `r`, it calls first, prepare, limit, access,
+-- choose and send, in this order; each of them ends the request by returning true. For the response, it calls received, header and
+-- log. The hook `target` tells the proxy in advance which path `send` will set.
 --
 -- The files of this folder keep a request's state in r.snippet:
 --   scope     the current block (server, location or if), whose headers and limits apply
@@ -14,6 +18,8 @@
 --   page      true if the request fetches an error page
 --   status    the status to send with that page
 --   diverted  true if that page comes from the backend of another route
+--
+-- "auth-url" is the annotation with which an external server authorizes each request.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local original_headers = require "headgate.filter.snippet.claims"
@@ -48,6 +54,7 @@ local function state_of(conf, r)
     return state
 end
 
+--- Prepare a route's program, and derive conf.pages and conf.replaced from it and from the route's other filters.
 local function build(conf, route)
     scopes.prepare(conf.program)
     local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
@@ -62,7 +69,7 @@ local function build(conf, route)
     local auth = route.steps.auth or EMPTY
     local auth_url = auth.external or EMPTY
     for i, name in ipairs(auth_url.copied or EMPTY) do
-        conf.replaced[i] = text.header_variable(name)
+        conf.replaced[i] = text.header_variable(name) -- "X-User" becomes "http_x_user"
     end
 end
 
@@ -91,7 +98,7 @@ local function target_of(_, r)
     end
     -- The backend must speak HTTP (no `pool`) or HTTPS, rather than gRPC for example.
     if not pool or pool:find("https", 1, true) then
-        return text.encode(target, actions.UNSAFE)
+        return text.encode(target, actions.UNSAFE) -- percent-encodes every byte that is not visible ASCII
     end
 end
 
@@ -102,7 +109,7 @@ function _M.checks() end
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = { build = build, access = access.check, target = target_of }
-    hooks.limit, hooks.log = access.limits(pdk)
+    hooks.limit, hooks.log = access.limits(pdk) -- `limit` enforces limit_req and limit_conn, and `log` frees the limit_conn slots
 
     -- Run the program's actions, such as set, if, return and rewrite. This happens before access control.
     function hooks.first(conf, r)
@@ -128,14 +135,17 @@ function _M.new(pdk)
         state.authorization = conf.pages and get("http_authorization") or nil
         r.intercepts = conf.program.intercepts
         r.is_page = state.page
-        return flow.route(conf, r)
+        return flow.route(conf, r) -- runs the program
     end
 
-    -- Apply the request header rules that come before authentication.
+    -- Apply the request header rules that come before authentication. headers.each calls its last argument for each rule in the
+    -- named list of the current block and of the blocks around it.
     function hooks.prepare(_, r)
         headers.each(r, r.snippet.scope, "input", headers.input)
     end
 
+    -- Report, without side effects, whether the program would reject `r`. The router asks this for other ways in which a backend might
+    -- interpret an ambiguous path.
     function hooks.refuses(conf, r)
         return dry_run.refuses(flow.route, conf, r, pdk.trusts_headers)
     end
@@ -169,6 +179,7 @@ function _M.new(pdk)
         end
     end
 
+    -- Serve the first error_page rule that covers the status of a failed request.
     function hooks.error(conf, r)
         for _, rule in ipairs(state_of(conf, r).scope.errorPages or EMPTY) do
             if rule.statuses[r.status] then
@@ -181,10 +192,11 @@ function _M.new(pdk)
         response.edit_backend_headers(r, state_of(conf, r).scope)
     end
 
+    -- Apply the response header rules. Unlike `received`, this also runs for responses that the gateway generates.
     function hooks.header(conf, r)
         local state = state_of(conf, r)
         -- If a backend has successfully served an error page, send it with the status that the error_page rule has chosen.
-        local page_from_this_route = r.is_page and r.forwarded
+        local page_from_this_route = r.is_page and r.forwarded -- `forwarded`: the request went to a backend
         local page_from_backend = page_from_this_route or state.diverted
         if state.status and page_from_backend and ngx.status < 300 then
             ngx.status = state.status
