@@ -21,7 +21,7 @@ import (
 // Each part holds pointers to the parts that it uses, and may only use parts that are listed above it. No part refers back to the daemon.
 type daemon struct {
 	env        *environment      // the host and its configuration
-	plane      *dataPlane        // nginx, the stream process and the VIP process
+	plane      *dataPlane        // nginx, the stream process (TCP and UDP), and the process that manages the virtual IPs
 	inputs     *buildInputs      // the objects and the state of the backends
 	telemetry  *telemetry        // metrics, traffic statistics and traces
 	translator *configTranslator // turns a configuration into build options
@@ -54,7 +54,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	d.closers = append(d.closers, socket.Close)
 
 	var nginxBinary string
-	env.machine, nginxBinary, err = env.prepareMachine(ctx)
+	env.machine, nginxBinary, err = env.prepareMachine(ctx) // finds nginx, and creates the files that it needs to start
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	site := openDashboard(ctx, env)
+	site := openDashboard(ctx, env) // the dashboard's listener, and the keyring with the API tokens
 	d.closers = append(d.closers, func() error {
 		site.Listener.Close()
 		return nil
@@ -109,7 +109,7 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 	return &component.Host{
 		Name:             env.hostName(),
 		Version:          env.base.Version,
-		Private:          env.private,
+		Private:          env.private,                      // true in the temporary gateway of a command such as `headgate explain`
 		FirstStart:       d.plane.stateLog.Revision() == 0, // Nothing has ever been sent to nginx.
 		Log:              env.log,
 		Paths:            env.paths,

@@ -30,7 +30,7 @@ const (
 // runner runs benchmarks, and keeps two files for each in its folder: the result as NAME.json, and the whole output as NAME.txt.
 type runner struct {
 	folder string
-	origin origin
+	origin origin   // the commit and the machine of this run
 	skip   []string // names of benchmarks
 	// kept holds results from an earlier commit that are reused instead of running their benchmarks.
 	kept     results
@@ -107,7 +107,7 @@ func (r runner) savedResults(plan []benchmark) (map[string]result, error) {
 	for _, b := range plan {
 		var earlier result
 		switch err := readJSON(r.file(b, ".json"), &earlier); {
-		case errors.Is(err, fs.ErrNotExist):
+		case errors.Is(err, fs.ErrNotExist): // not measured yet
 		case err != nil:
 			return nil, err
 		case earlier.Origin != r.origin:

@@ -22,10 +22,13 @@ type pod struct {
 
 func startPod(t testing.TB) *pod {
 	// Use Ethernet's TCP segment size. With the large segments of loopback, the kernel would buffer megabytes of each stalled upload.
+	const ethernetMSS = 1460
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460) })
+		return c.Control(func(fd uintptr) {
+			_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, ethernetMSS)
+		})
 	}}
-	config.SetMultipathTCP(false)
+	config.SetMultipathTCP(false) // The option is meant for plain TCP, but Go's listeners use Multipath TCP by default.
 	listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	p := &pod{address: listener.Addr().String()}

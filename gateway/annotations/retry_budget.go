@@ -30,7 +30,8 @@ func retryBudget() Annotation {
 	}
 }
 
-// ParseRetryBudget reads a percentage from 1 to 100, with or without "%", or "off". It never gives the zero value.
+// ParseRetryBudget reads a percentage from 1 to 100, with or without "%", or "off".
+// A valid value never gives the zero RetryBudget, which stands for the default.
 func ParseRetryBudget(value string) (model.RetryBudget, error) {
 	if value == "off" {
 		return model.RetryBudget{Unlimited: true}, nil

@@ -6,6 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// An Ingress class can have its own IP addresses, for example to keep the hosts of a class "internal" off the public address.
 // Lua separates the Ingress classes, so nginx.conf normally does not mention them. The exception is a host with its own TLS settings,
 // such as client certificates. nginx selects those settings by address and server name, so each class's addresses then need their own
 // server blocks.
@@ -33,7 +34,7 @@ func (c conf) classListeners() []model.Listener {
 func (c conf) writeClassSessionCache(w *writer, l model.Listener) {
 	size := c.http.TLS.SessionCacheBytes
 	classIndex := slices.IndexFunc(c.settings.Classes, func(class model.Class) bool { return class.Name == c.classOf(l) })
-	// hostTLS.sessions is a suffix for cache names. It is empty if no host verifies clients, and then sharing one cache is safe.
+	// sessionCacheSuffix is empty if no host verifies clients, and then sharing one cache is safe.
 	if classIndex < 0 || size == 0 || c.hostTLS.sessionCacheSuffix == "" {
 		return
 	}

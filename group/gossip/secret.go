@@ -87,6 +87,7 @@ func ReadSecretFile(path string) ([]Secret, error) {
 	return ring.Secrets, err
 }
 
+// readKeyring reads the secrets of a file together with its metadata lines, which record past rotations of the secret.
 func readKeyring(path string) (keyring, error) {
 	b, err := readPrivateFile(path)
 	if err != nil {
@@ -111,7 +112,7 @@ func readPrivateFile(path string) ([]byte, error) {
 	switch mode := info.Mode(); {
 	case !mode.IsRegular():
 		return nil, fmt.Errorf("read the gossip secret: %s is not a regular file", path)
-	case mode.Perm()&^0o640 != 0:
+	case mode.Perm()&^0o640 != 0: // some permission beyond 0640 is set
 		return nil, fmt.Errorf("read the gossip secret: %s has mode %04o, so that others can read or change it: run chmod 0640 %s",
 			path, mode.Perm(), path)
 	case info.Size() > maxSecretFileBytes:

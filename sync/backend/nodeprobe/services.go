@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// batchSize is the number of paths that are probed together. A batch starts every half interval. That limits the cost in a large
-	// cluster, where each Service is then probed less often.
+	// batchSize is the number of paths that are probed together. Two batches start per Config.Interval.
+	// That limits the cost in a large cluster, where each Service is then probed less often.
 	batchSize = 64
 	// healthyIntervals is the number of intervals between two probes of a Service that responds.
 	healthyIntervals = 3
@@ -138,7 +138,7 @@ func (s *Services) syncEntries(wanted *reach.ServiceProbes) {
 	defer s.mu.Unlock()
 	entries := make(map[pathKey]*pathEntry, len(paths))
 	for _, path := range paths {
-		key := pathKey{path.Backend.Upstream, path.VIP}
+		key := pathKey{upstream: path.Backend.Upstream, vip: path.VIP}
 		e := s.entries[key]
 		if e == nil {
 			e = &pathEntry{}
@@ -245,6 +245,7 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// An attempt is inconclusive if it was canceled, or if this host lacked resources. Such a round says nothing about the network.
 	if !slices.Contains(round.Outcomes, inconclusive) && !slices.Contains(round.ControlOutcomes, inconclusive) {
 		entry.monitor.RecordRound(entry.path, round)
 	}
@@ -272,6 +273,7 @@ func (s *Services) connectAll(ctx context.Context, source reach.Source, targets 
 	return outcomes
 }
 
+// publish updates the result of Failing, and calls Config.Changed if it differs from before.
 func (s *Services) publish() {
 	s.mu.Lock()
 	failing := s.collect(reach.ServiceVerdict.Failing)

@@ -88,7 +88,8 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		}
 	}
 	testedPath := path
-	// Test a copy that avoids the proxy's folder, where nginx's user could have planted symlinks.
+	// nginx -t creates files, and nginx's user could have planted symlinks in the proxy's folder. So test a copy of the configuration
+	// whose paths avoid that folder.
 	if p.cfg.ProxyDir != "" {
 		var err error
 		if testedPath, err = p.isolatedCopy(path); err != nil {
@@ -124,6 +125,7 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 }
 
 // errorLine matches an error message of nginx. The line begins with "nginx:", or with a timestamp once nginx has read error_log.
+// Examples are "nginx: [emerg] unknown directive" and "2025/01/02 10:00:00 [emerg] 7#7: unknown directive".
 var errorLine = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|alert|error)\] (?:\d+#\d+: )?(.*)$`)
 
 // parseTestOutput extracts the message and the line number from the output of `nginx -t` for the file at path.

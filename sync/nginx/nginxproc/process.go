@@ -128,8 +128,9 @@ func (p process) wait(ctx context.Context) error {
 	defer stop()
 	// Go's poller calls the function again whenever the pidfd may be readable, until it returns true.
 	err = conn.Read(func(fd uintptr) bool {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-		return err == nil && n == 1
+		const noWait = 0
+		readableCount, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, noWait)
+		return err == nil && readableCount == 1
 	})
 	if ctx.Err() != nil {
 		return ctx.Err()

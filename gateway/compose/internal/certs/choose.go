@@ -46,6 +46,7 @@ type Choice struct {
 }
 
 // Stored reports whether the chosen certificate was obtained and stored by headgate's ACME client.
+// Such certificates appear as Secrets in the pseudo-namespace claim.IssuedNamespace.
 func (c Choice) Stored() bool { return c.Key.Namespace == claim.IssuedNamespace }
 
 // Choose picks the certificate for a host. It is the only place that compares certificates, for Ingresses and Gateways alike.
@@ -58,6 +59,7 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 	for i, key := range candidates {
 		best.Seen = candidates[:i+1]
 		isFromACME := key.Namespace == claim.IssuedNamespace
+		// Read returns nil, nil for a missing Secret. For a broken Secret, it returns an error and the last good certificate, if any.
 		cert, err := st.Read(key)
 		rank := Absent
 		switch {

@@ -13,14 +13,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file loads the server certificates and the client CAs of Gateway listeners. Each listener has two results: l.Served is what the
+// proxy gets, and faults holds the messages for the listener's Kubernetes status. A "closed" listener serves nothing.
+// g is the build in progress, and g.Gateways is the result of the previous build.
+
 // maxAuthorityBytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.
 const maxAuthorityBytes = 256 << 10
 
 // readCertificates loads the certificates of a Gateway listener. If it needs one and none is usable, the listener is closed.
 func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFaults) {
-	l.offered = g.chooseOffered(l)
+	l.offered = g.chooseOffered(l) // the Secrets in certificateRefs, or one certificate from ACME
 	for _, key := range l.offered {
-		g.seenSecrets[key] = struct{}{}
+		g.seenSecrets[key] = struct{}{} // Build again when this Secret changes.
 		// Read returns nil, nil for a missing Secret. For an invalid Secret, it returns the error with the last good certificate, if any.
 		cert, err := g.certs.Read(key)
 		if cert == nil || err != nil {
@@ -56,7 +60,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 	terminatesTLS := l.Protocol == claim.ListenHTTPS || hasCertificateSource
 	switch {
 	case l.Protocol == claim.ListenHTTPS && l.Order != "": // The ACME order is still pending.
-		l.Served.Waiting = []model.HostName{l.Host}
+		l.Served.Waiting = []model.HostName{l.Host} // Until it completes, clients get a self-signed certificate.
 	// The listener terminates TLS, and cannot expect ACME certificates for its routes. Its status says that it is closed. It stays in
 	// service only if a broken Secret is listed, because the proxy may still have that certificate.
 	case terminatesTLS && !l.OrdersForRoutes:
@@ -79,7 +83,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 			faults.Authority = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, parsed.err)
 		case size+len(parsed.ca) > maxAuthorityBytes:
 			faults.Authority = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some",
-				bundle.From, maxAuthorityBytes>>10)
+				bundle.From, maxAuthorityBytes/1024)
 		default:
 			texts = append(texts, parsed.ca)
 			hashes = append(hashes, parsed.hash)
@@ -124,6 +128,7 @@ type portName struct {
 }
 
 // overlappingCertificates finds the listeners that share a port and have certificates that are valid for the same hostname.
+// For example, two listeners on port 443 overlap if one has a certificate for shop.example.com, and the other for *.example.com.
 func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) map[model.ListenerID]bool {
 	holders := g.listenersByCertificateName(listeners)
 	overlapping := map[model.ListenerID]bool{}
@@ -142,7 +147,7 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 		_, parent, _ := strings.Cut(certName.name, ".")
 		wildcardHolders := holders[portName{certName.port, "*." + parent}]
 		markOverlap(ids, wildcardHolders)
-		if len(wildcardHolders) == 1 { // Several holders of one wildcard already overlap with each other.
+		if len(wildcardHolders) == 1 { // Several listeners with the same wildcard already overlap with each other.
 			markOverlap(wildcardHolders, ids)
 		}
 	}
