@@ -21,10 +21,13 @@ const (
 	holdCommand = "hold"
 	// allIdle is the line that the helper prints once all of its WebSockets are open and idle.
 	allIdle = "IDLE"
+	// noTCPKeepAlive turns off TCP keepalive probes, so that an idle WebSocket causes no traffic.
+	noTCPKeepAlive = -1
 )
 
 // holdWebSockets opens a batch of WebSockets through the proxy, acting as both client and backend. It exchanges one message on each,
 // and keeps them open until the process is stopped. It only retains the TCP connections, so that the TLS state can be freed.
+// batchJSON comes from the benchmark's main process. It gives the number of WebSockets, the message size in bytes, and whether to use TLS.
 func holdWebSockets(ctx context.Context, batchJSON string) error {
 	var s batch
 	if err := json.Unmarshal([]byte(batchJSON), &s); err != nil {
@@ -33,7 +36,7 @@ func holdWebSockets(ctx context.Context, batchJSON string) error {
 	// This channel is never read. It keeps both ends of each WebSocket reachable, so that the garbage collector does not close them.
 	retained := make(chan net.Conn, 2*s.Sockets)
 	defer runtime.KeepAlive(retained)
-	listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(ctx, "tcp", s.backend())
+	listener, err := (&net.ListenConfig{KeepAlive: noTCPKeepAlive}).Listen(ctx, "tcp", s.backend())
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
@@ -53,7 +56,7 @@ func holdWebSockets(ctx context.Context, batchJSON string) error {
 		return err
 	}
 	_, err = fmt.Fprintln(os.Stdout, allIdle)
-	return errors.Join(err, <-serveErr)
+	return errors.Join(err, <-serveErr) // blocks until the process is stopped, unless the backend fails
 }
 
 // echoOnce reads one message and sends it back in a single write, so that it fills the proxy's buffer. The client reports any error.
@@ -64,13 +67,14 @@ func echoOnce(conn net.Conn, size int) {
 	}
 }
 
+// openWebSocket connects to the proxy, upgrades the connection, sends the message, and reads its echo.
 func (b batch) openWebSocket(ctx context.Context, message []byte, retained chan<- net.Conn) error {
 	port := "80"
 	if b.TLS {
 		port = "443"
 	}
 	host := b.name() + ".test"
-	conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", net.JoinHostPort(b.address(), port))
+	conn, err := (&net.Dialer{KeepAlive: noTCPKeepAlive}).DialContext(ctx, "tcp", net.JoinHostPort(b.address(), port))
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}

@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// SecretKey is the entry of the Secret that holds the Keys.
+// SecretKey is the entry of the Secret that holds the Keys, the credentials of the admission webhook. They consist of the
+// previous, current and next generation of a CA and of a secret URL path.
 const SecretKey = "keys.json"
 
 // timeoutSeconds is how long the API server waits for the admission webhook's response.

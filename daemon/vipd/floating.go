@@ -25,6 +25,9 @@ const acceptDuration = 20 * time.Second
 // floatingIPs supports hosting providers at which a virtual IP (VIP) is moved by an API call. The administrator's program vip.hook
 // makes that call on the new owner. This type connects the logic in vip/floating to that program, to the other hosts and to the
 // kernel. It implements floating.Group.
+//
+// For example, a VIP moves from edge1 to edge2. edge2 runs the hook, and its assignment is "pending" until the hook succeeds. Meanwhile
+// the provider may still send the traffic to edge1, so edge1 keeps accepting it, and polls edge2 for the state of the assignment.
 type floatingIPs struct {
 	process   *Process
 	addresses map[string][]netip.Addr // by VIP name; immutable
@@ -38,7 +41,7 @@ func (p *Process) openFloatingIPs() {
 	if len(p.config.VIP.Hook) == 0 {
 		return
 	}
-	// The hook applies to the configured VIPs that are announced by ARP (OnLink). The connection drainer, p.flows, has that list.
+	// The hook applies to the configured VIPs that are announced by ARP (OnLink). The connection drainer already has that list.
 	f := &floatingIPs{process: p, addresses: p.drainer.configured.vips, timeout: time.Duration(p.config.VIP.HookTimeout)}
 	var names []string
 	for _, g := range p.config.OnLink().All() {
@@ -147,7 +150,8 @@ func (f *floatingIPs) status() *vipclient.Hook {
 }
 
 // finishDrain waits for the hooks of the new owners after this host has given up its VIPs, and returns notes for the administrator.
-// If a hook does not succeed in time, it undoes the drain. before is the status from before the drain.
+// If a hook does not succeed in time, it undoes the drain. A drain is the administrator's command to move all VIPs off this host.
+// before is the status from before that command.
 func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) (notes string, err error) {
 	if f == nil {
 		return "", nil
@@ -184,7 +188,7 @@ func (f *floatingIPs) undoDrain(ctx context.Context, vips []string) error {
 	ctx, cancel := context.WithTimeout(ctx, vipclient.MoveTimeout)
 	defer cancel()
 	p := f.process
-	if _, err := p.undrain(ctx, vipclient.Order{}); err != nil {
+	if _, err := p.undrain(ctx, vipclient.Order{}); err != nil { // An Order holds a command's arguments, and undrain has none.
 		return err
 	}
 	for _, vip := range vips {

@@ -32,7 +32,7 @@ const (
 func (p *Process) servePortCheck(w http.ResponseWriter, r *http.Request) {
 	p.services.readDrops() // take a baseline, so that earlier drops are not attributed to the check
 	report := vipclient.PortCheck{Host: p.host, Began: time.Now(), Unasked: map[string]string{}}
-	if p.gossip != nil {
+	if p.gossip != nil { // Without gossip, there are no other hosts to test with.
 		p.checkPorts(r.Context(), &report)
 	}
 	report.Drops = p.services.readDrops()
@@ -42,11 +42,11 @@ func (p *Process) servePortCheck(w http.ResponseWriter, r *http.Request) {
 // checkPorts tests both directions concurrently. This host connects to the ports of the other hosts (outbound), and asks those hosts
 // to connect to its own ports (inbound).
 func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
-	targets := p.portCheckTargets(ctx)
+	targets := p.portCheckTargets(ctx) // the ports to test, each with the host that serves it
 	for _, address := range slices.SortedFunc(maps.Keys(targets), netip.AddrPort.Compare) {
 		if target := targets[address]; target.Host == p.host {
 			report.Inbound = append(report.Inbound, vipclient.Attempt{Target: target.Target})
-		} else if !target.inboundOnly() {
+		} else if !target.inboundOnly() { // Some ports, such as the webhook's, are tested only when the doctor runs on their host.
 			report.Outbound = append(report.Outbound, vipclient.Attempt{Target: target.Target})
 		}
 	}
@@ -80,8 +80,12 @@ func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b *vipclient.Attempt) int {
-		// After those come the listeners on the hosts' own addresses, then VIP ports that a process serves, then forwarded ports.
-		order := []vipclient.Use{vipclient.BetweenHosts, vipclient.OwnListener, vipclient.InProcess, vipclient.InKernel}
+		order := []vipclient.Use{
+			vipclient.BetweenHosts,
+			vipclient.OwnListener, // a listener on a host's own address
+			vipclient.InProcess,   // a port of a virtual IP that a process serves
+			vipclient.InKernel,    // a port that the kernel forwards
+		}
 		return cmp.Compare(slices.Index(order, a.Use), slices.Index(order, b.Use))
 	})
 	return list

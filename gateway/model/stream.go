@@ -18,7 +18,7 @@ type Stream struct {
 	Transport Transport      `json:"Transport"`
 	// ServerName selects TLS connections by SNI. With "", the stream has its port to itself.
 	ServerName HostName `json:"ServerName"`
-	// Upstream is in Model.Upstreams, and its ClientIP is the session affinity. With "", connections are refused.
+	// Upstream references an entry of Model.Upstreams, which has the peers and the session affinity. With "", connections are refused.
 	Upstream UpstreamID `json:"Upstream"`
 	// Sources are the only clients that may connect; nil means all, and empty means none.
 	Sources []netip.Prefix `json:"Sources"`
@@ -127,8 +127,9 @@ type ServiceAddress struct {
 	Interface string `json:"Interface"`
 }
 
-// BypassedNodePorts returns the sorted NodePorts that lead to the healthy pods of a UDP stream, for pods that are now reached directly.
-// These NodePorts get no new flows. They keep the flows that began while the pods were still reached through them.
+// BypassedNodePorts returns the sorted NodePorts whose existing UDP flows must be kept, although they get no new flows.
+// For example, the gateway first reached a pod through the NodePort on its node, and now reaches the pod's IP directly. The flows that
+// began through the NodePort stay valid for as long as that pod is healthy.
 func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
 	if s.Transport != UDP {
 		return nil

@@ -55,7 +55,11 @@ const (
 	controlEvery = 20
 )
 
-// ServiceMonitor turns the rounds of one ServicePath into a verdict. The zero value has seen no round.
+// ServiceMonitor turns the probe rounds of one ServicePath into a verdict. A ServicePath is a Service together with the way in which
+// traffic enters it, such as an Ingress or a load balancer's address. The zero value has seen no round.
+//
+// For example, a new NetworkPolicy drops the gateway's packets. Both the Service's port and the control port then time out. After three
+// such rounds, the state becomes ServiceBlocked, and the advice shows the rule that the policy lacks.
 type ServiceMonitor struct {
 	// Verdict has no State before the first result.
 	Verdict ServiceVerdict
@@ -81,11 +85,11 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 		*m = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, VIP: path.VIP, Source: round.Source.Address}}
 	}
 	controlAnswered := slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
-	rejectedNow := slices.Contains(round.Outcomes, ProbeRejected)
+	rejectedNow := slices.Contains(round.Outcomes, ProbeRejected) // an ICMP error, as a firewall sends it
 	switch {
 	case slices.Contains(round.Outcomes, ProbeConnected):
 		m.recordSuccess(ServiceOpen, round)
-	case slices.Contains(round.Outcomes, ProbeRefused):
+	case slices.Contains(round.Outcomes, ProbeRefused): // a TCP reset from the pod
 		m.recordSuccess(ServiceRefusing, round)
 	case controlAnswered && !rejectedNow && !m.sawRejection: // the pod is reachable, but its accept queue is full
 		m.recordSuccess(ServiceFull, round)
@@ -110,14 +114,14 @@ func (m *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
 }
 
 func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
-	m.roundsUntilControlProbe = 0 // the fixed NetworkPolicy may allow other ports, so recheck the control port
+	m.roundsUntilControlProbe = 0 // Once the user has corrected the NetworkPolicy, the control port may behave differently.
 	m.failures++
 	if m.failures < confirmRounds {
 		return
 	}
 	b := path.Backend
 	from := round.Source.Address.String() + " (an edge host)"
-	if round.Source.Interface != "" { // the source is a VIP
+	if round.Source.Interface != "" { // Interface is set only if the source is a VIP.
 		from = round.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
 	}
 	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",

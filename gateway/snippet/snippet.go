@@ -30,16 +30,16 @@ const (
 const (
 	maxBytes      = 64 << 10
 	maxDirectives = 2000
-	maxPatterns   = 200
-	maxHeaders    = 300
+	maxPatterns   = 200 // regular expressions
+	maxHeaders    = 300 // rules that change a header
 	maxFindings   = 20
-	maxSummary    = 60
+	maxSummary    = 60 // lines in the human-readable summary of the rules
 )
 
 // Ingress is the input of a translation.
 type Ingress struct {
 	Server, Configuration, ModSecurity string // the texts of the three snippet annotations
-	// Annotations are all annotations of the Ingress. Only those listed by Typed are read.
+	// Annotations are all annotations of the Ingress. Only the typed annotations are read.
 	Annotations map[string]string
 	// SnippetsDisabled turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
 	SnippetsDisabled bool
@@ -70,10 +70,10 @@ type Finding struct {
 
 // Setting is a directive that is equivalent to an annotation.
 type Setting struct {
-	Source, Directive string
-	Global            bool
-	Annotation, Value string
-	// Summary is its line for model.Rules.Summary.
+	Source, Directive string // the snippet's name, and the directive in it
+	Global            bool   // the snippet is one of the administrator's
+	Annotation, Value string // the equivalent annotation, such as proxy-read-timeout, and its value
+	// Summary is the setting's line in the human-readable summary of the rules.
 	Summary string
 	// Required means that the paths must respond with 503 if the value is invalid.
 	Required bool
@@ -99,7 +99,7 @@ type Result struct {
 	Patterns map[string]string
 	// HostWide is set if server-snippet restricts access. In ingress-nginx, such a restriction applied to the whole hostname.
 	HostWide bool
-	// Engine is the SecRuleEngine in lower case, or "".
+	// Engine is the value of ModSecurity's SecRuleEngine in lower case, such as "detectiononly", or "".
 	Engine    string
 	CoreRules bool // whether the OWASP Core Rule Set is enabled
 	Findings  []Finding
@@ -218,10 +218,15 @@ type translation struct {
 	patternCount, headerCount int
 }
 
+// translate translates the sources of one Ingress together with the global snippets. With an empty Ingress and no sources, it
+// translates only the global snippets.
 func (t *Translator) translate(in Ingress, own []source) *Result {
-	// With auth-url or custom error pages, the paths do not inherit the server's add_header or error_page, respectively.
-	x := &translation{in: in, program: &model.Program{OwnAdd: in.HasAuthURL, OwnErrorPages: in.ErrorPages}, definitions: newDefinitions()}
-	x.Rules.Program = x.program
+	program := &model.Program{
+		OwnAdd:        in.HasAuthURL, // With auth-url, the paths do not inherit the server's add_header directives.
+		OwnErrorPages: in.ErrorPages, // With custom error pages, they do not inherit its error_page directives.
+	}
+	x := &translation{in: in, program: program, definitions: newDefinitions()}
+	x.Rules.Program = program
 	x.Patterns = map[string]string{}
 	if in.SnippetsDisabled {
 		own = slices.DeleteFunc(own, x.ignoreSnippet) // also reports each ignored snippet

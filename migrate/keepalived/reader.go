@@ -44,13 +44,19 @@ type line struct {
 
 // reader is the preprocessor of keepalived.conf. It removes comments, evaluates @id conditions, substitutes $parameters and follows
 // includes. See "Conditional configuration" and "Parameter substitution" in keepalived.conf(5).
+//
+// For example, on the host with the ID lb1, these lines become the single line "priority 150":
+//
+//	@lb1 $PRIO=150
+//	@^lb1 $PRIO=100
+//	priority $PRIO # a comment
 type reader struct {
-	id       string
-	include  func(from, pattern string) ([]Source, error)
-	params   map[string]string // multi-line values contain \n
-	findings findings
-	lines    []line
-	budget   struct{ bytes, expanded, files int } // how much of each limit is left
+	id       string                                       // this host's configuration ID, for @id conditions
+	include  func(from, pattern string) ([]Source, error) // reads included files; nil if includes are not followed
+	params   map[string]string                            // multi-line values contain \n
+	findings findings                                     // the messages for the migration report
+	lines    []line                                       // the output
+	budget   struct{ bytes, expanded, files int }         // how much of each limit is left
 }
 
 func newReader(o Options) *reader {
@@ -87,7 +93,7 @@ func (r *reader) readFile(s Source, depth int) error {
 func stripComments(s Source) ([]line, error) {
 	var lines []line
 	for i, b := range bytes.Split(s.Text, []byte("\n")) {
-		at := Place{s.Name, i + 1}
+		at := Place{File: s.Name, Line: i + 1}
 		if j := bytes.IndexFunc(b, isForbiddenControlCharacter); j >= 0 {
 			return nil, &SyntaxError{at, fmt.Sprintf("it contains the byte 0x%02x: this is not a text file, and not a keepalived.conf", b[j])}
 		}
@@ -127,8 +133,10 @@ func uncomment(text string) (rest, mistake string) {
 			b.WriteByte(text[i])
 		case !quoted && (c == '#' || c == '!'):
 			rest = strings.TrimRight(b.String(), " \t")
-			if slashes := len(text) - len(strings.TrimRight(text, `\`)); slashes%2 == 1 {
-				rest += ` \` // keep the line continuation after a comment
+			// An odd number of backslashes at the end of the comment continues the line, so keep that continuation.
+			trailingBackslashes := len(text) - len(strings.TrimRight(text, `\`))
+			if trailingBackslashes%2 == 1 {
+				rest += ` \`
 			}
 			return rest, ""
 		default:
@@ -187,7 +195,7 @@ func (r *reader) evalCondition(l line) (applies bool, text string) {
 	}
 	id, negated := strings.CutPrefix(id, "^")
 	end := strings.IndexAny(id, " \t")
-	if end < 0 {
+	if end < 0 { // Nothing follows the condition.
 		return false, ""
 	}
 	isThisHost := r.id != "" && id[:end] == r.id

@@ -22,9 +22,10 @@ const oldWorkerMargin = 2 * time.Minute
 // its state when it begins to shut down, so the copying continues until no such request can arrive any more.
 func (l *Loop) adaptToOldWorkers(proxyState luapush.State, now time.Time) {
 	copying := !l.copyChecksUntil.IsZero()
+	supportsReferences := proxyState.StoredChecks
+	runsOtherRelease := proxyState.LuaBuild != l.cfg.Layout.LuaBuild
 	switch {
-	// nginx runs older Lua code that does not support the references
-	case !proxyState.StoredChecks && proxyState.LuaBuild != l.cfg.Layout.LuaBuild:
+	case !supportsReferences && runsOtherRelease:
 		if !copying {
 			l.encoder = luastate.NewEncoder()
 			// Limit the copies to the size of the shared memory. That suffices, because the old release fit all its copies into it.
@@ -36,7 +37,7 @@ func (l *Loop) adaptToOldWorkers(proxyState luapush.State, now time.Time) {
 		if l.encoder.HasCopiedChecks() {
 			l.debounce.noteChange(now) // schedule a pass that replaces the copies with references
 		}
-		l.encoder = luastate.NewEncoder()
+		l.encoder = luastate.NewEncoder() // A new encoder writes references again.
 		l.copyChecksUntil = time.Time{}
 	}
 }

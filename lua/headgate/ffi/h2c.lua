@@ -64,7 +64,7 @@ local has_active_counter = pcall(function() return C.h2c_stat_active end) -- onl
 local function can_restart(c)
     -- layout.socket() returns the fields of a connection whose offset depends on the nginx build.
     local socket = layout.socket(c)
-    local has_tls = c.ssl[0] ~= nil or c.ssl[1] ~= nil
+    local has_tls = c.ssl[0] ~= nil or c.ssl[1] ~= nil -- depending on the nginx build, either of these slots holds the TLS state
     if socket.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
     end
@@ -126,7 +126,7 @@ local function clone_connection(old, fd)
     local log = copy(old.log, ffi.sizeof("headgate_log"))
     c.pool = pool
     c.log, pool.log, c.read.log, c.write.log = log, log, log, log
-    c.io = old.io
+    c.io = old.io -- the functions for sending and receiving, and the listening socket
     c.type = old.type
     c.sockaddr = copy(old.sockaddr, old.socklen)
     c.socklen = old.socklen

@@ -109,13 +109,15 @@ const maxPeersBytes = 64 << 20
 // View fetches the state of one upstream. For an unknown upstream, it returns a *ResponseError with status 404.
 func (c *Client) View(ctx context.Context, upstream string) (UpstreamPeers, error) {
 	var v UpstreamPeers
-	return v, c.getPeers(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &v)
+	err := c.getPeers(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &v)
+	return v, err
 }
 
 // Overview fetches the summaries of the active upstreams.
 func (c *Client) Overview(ctx context.Context) (Overview, error) {
 	var o Overview
-	return o, c.getPeers(ctx, "/v1/peers", &o)
+	err := c.getPeers(ctx, "/v1/peers", &o)
+	return o, err
 }
 
 func (c *Client) getPeers(ctx context.Context, path string, v any) error {

@@ -47,7 +47,8 @@ type Options struct {
 	// Companions adds writing the NodePort Services that headgate creates to reach pods, and an admission policy that forbids writing any
 	// other Service.
 	Companions bool
-	// EndpointsOnly limits reading to Services, EndpointSlices, Nodes and the nodes' pod address blocks. ForEndpoints sets it.
+	// EndpointsOnly limits reading to Services, EndpointSlices, Nodes and the nodes' pod address blocks. That is enough for an
+	// additional cluster, which only supplies endpoints.
 	EndpointsOnly bool
 	// Account is the subject of the role bindings. Its name is the prefix of all role names.
 	Account Account
@@ -109,14 +110,15 @@ func (r Rule) OnlyName() string {
 	return r.Names[0]
 }
 
-// The name suffixes of the roles. If headgate is limited to some namespaces, the regular rules of each namespace go into one edgeRole.
+// The name suffixes of the roles. For example, "read" becomes the role headgate-read.
+// If headgate is limited to some namespaces, the regular rules of each namespace go into one edgeRole.
 const (
 	readRole               = "read"
 	optionalRole           = "optional"
 	secretsRole            = "secrets"
 	statusRole             = "status"
 	leaseRole              = "lease"
-	classesRole            = "classes"
+	classesRole            = "classes" // for cluster-scoped kinds, such as IngressClass
 	edgeRole               = "edge"
 	configMapsRole         = "configmaps"
 	defaultCertificateRole = "default-certificate"
@@ -182,7 +184,7 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 	case kind.Name == "Ingress" && o.Status:
 		r.Verbs = []string{"get", "list", "watch"}
 		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
-	// With a list of namespaces there is no readRole, so cluster-scoped kinds need their own.
+	// With a list of namespaces there is no readRole, so cluster-scoped kinds need a ClusterRole of their own.
 	case !kind.Namespaced && len(o.Namespaces) > 0:
 		r.role = classesRole
 	}
@@ -274,6 +276,7 @@ func (a Account) ReadRole() string { return a.Name + "-" + readRole }
 // SecretsRole is the name of the ClusterRole for Secrets. It is bound either in the whole cluster or in the granted namespaces.
 func (a Account) SecretsRole() string { return a.Name + "-" + secretsRole }
 
+// leaseRules allows the leader election among the edge hosts. The Lease also records which Ingresses without a class are served.
 func leaseRules(o Options) []Rule {
 	return []Rule{
 		{

@@ -9,7 +9,8 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// addTLS copies the TLS material that the streams need from the model into the table of the stream process: the server certificates,
+// addTLS completes table, the configuration of the process that proxies TCP and TLS routes (streams).
+// It copies the TLS material that the streams need from the routing model: the server certificates,
 // and the settings for TLS to backends (identities). A certificate is marked Keep if its Secret is broken. In that case the
 // certificate from the previous table stays in use.
 func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
@@ -38,5 +39,7 @@ func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
 			}
 		}
 	}
-	table.OnlyTLS13 = len(table.Certificates) > 0 && m.Settings.HTTP != nil && !slices.Contains(m.Settings.HTTP.TLS.Protocols, "TLSv1.2")
+	// Streams that terminate TLS follow the minimum TLS version of the HTTPS listeners.
+	terminatesTLS := len(table.Certificates) > 0
+	table.OnlyTLS13 = terminatesTLS && m.Settings.HTTP != nil && !slices.Contains(m.Settings.HTTP.TLS.Protocols, "TLSv1.2")
 }

@@ -11,18 +11,23 @@ import (
 )
 
 // Stage is the build stage that resolves conflicts between virtual hosts. It keeps its results between builds.
+//
+// A build turns the Kubernetes objects into the model, which is the proxy's configuration. For example, an Ingress and an HTTPRoute both
+// ask for shop.example.com on one port. This stage gives the hostname to the older object. If the losing route requires a login for /admin
+// and the winner does not, this stage also makes /admin fail closed.
 type Stage struct {
-	*core.State
-	policies  *attach.Stage
-	ingresses *ingresshost.Stage
-	rules     *rulehost.Stage
-	placement *placement.Stage
+	*core.State // shared by all stages
+	// This stage reads the results of these earlier stages.
+	policies  *attach.Stage      // the EdgePolicies
+	ingresses *ingresshost.Stage // the virtual hosts of Ingresses
+	rules     *rulehost.Stage    // the virtual hosts of Gateway API routes
+	placement *placement.Stage   // the addresses and listeners of Gateways
 
 	// names tracks which object gets each hostname on shared ports.
 	names hostNames
 	// solverHosts holds copies of listeners' hosts with routes for ACME challenges added. While a copy exists, it replaces the original.
 	solverHosts map[model.HostName]map[model.ListenerID]*model.Host
-	// closedHosts caches the hosts that were checked for requests that would bypass the access control of a losing route.
+	// closedHosts caches each host as it is after the requests that would bypass a losing route's access control were made to fail closed.
 	closedHosts map[model.HostKey]*closedHost
 	// hosts is the sorted list of hosts in the previous model.
 	hosts []*model.Host
@@ -43,10 +48,10 @@ func New(
 	}
 }
 
-// AddTo applies the changed hosts, and sets the hosts and Gateways of a model.
+// AddTo merges the hosts that this build has changed into the sorted list of all hosts, and sets the hosts and Gateways of a model.
 func (st *Stage) AddTo(m *model.Model) {
 	st.hosts = collection.Merge(st.hosts, st.ChangedHosts, (*model.Host).Key)
 	collection.Reset(&st.ChangedHosts)
 	m.Hosts = st.hosts
-	m.Gateways = st.names.model
+	m.Gateways = st.names.model // the Gateways, including which listener gets each contested hostname
 }
