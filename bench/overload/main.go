@@ -19,7 +19,7 @@ import (
 
 // options holds the settings of a benchmark run.
 type options struct {
-	headgate    string
+	headgate    string // the path of the headgate binary
 	protocols   []flood.Protocol
 	proxies     []string
 	workers     []int
@@ -46,7 +46,8 @@ func main() {
 	}
 	opts.protocols = []flood.Protocol{flood.HTTP1, flood.TLS, flood.HTTP2}
 	opts.proxies = []string{headgateName, haproxyName, tunedHAProxyName}
-	os.Exit(stage.Program{ //nolint:forbidigo // main exits
+	// stage.Program is the shared frame of the benchmarks. Its Main method parses the flags, calls Run, and returns the exit code.
+	program := stage.Program{
 		Name: "bench-overload", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
 			flags.Func("protocol", "measure only http1, tls or http2", keepOnly(&opts.protocols))
@@ -63,7 +64,8 @@ func main() {
 			}
 			return errors.Join(err, report(ctx, out, opts, r)) // Report the completed cases even if another case failed.
 		},
-	}.Main())
+	}
+	os.Exit(program.Main()) //nolint:forbidigo // main exits
 }
 
 // keepOnly returns a flag handler that reduces the list to the entry that the user names.
@@ -82,8 +84,8 @@ func keepOnly[T any](list *[]T) func(string) error {
 // result is printed as JSON on the last line. The first five fields summarize headgate's floods, as the worst value or the sum.
 type result struct {
 	NeighbourOKPercent float64 `json:"neighbour_ok_percent"`
-	P99Ratio           float64 `json:"neighbour_p99_ratio"`
-	Moves              int     `json:"moves"` // failovers of the virtual IP
+	P99Ratio           float64 `json:"neighbour_p99_ratio"` // the neighbour's p99 latency during the flood, divided by its quiet p99
+	Moves              int     `json:"moves"`               // failovers of the virtual IP
 	Reloads            int     `json:"reloads"`
 	WebSocketsCut      int     `json:"websockets_cut"`
 
@@ -91,6 +93,7 @@ type result struct {
 	Queues []queueRow `json:"queues"`
 }
 
+// report prints a table of the floods and a table of the queue tests, followed by the result as JSON, whose summary fields it computes.
 func report(ctx context.Context, out io.Writer, opts options, r result) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-overload"), Machine: stage.Machine(),
@@ -116,7 +119,8 @@ func report(ctx context.Context, out io.Writer, opts options, r result) error {
 			r.WebSocketsCut += row.WebSocketsCut
 		}
 	}
-	floods.Row()
+	floods.Row() // a blank line after the table
+	// A queue is fair if Fewest and Most, the lowest and highest number of successful requests of any client, are close together.
 	var queues figure.Table
 	queues.Row("queue", "workers", "requests", "served", "fewest a client", "most a client", "peak at the pod")
 	for _, row := range r.Queues {

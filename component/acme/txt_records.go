@@ -32,26 +32,28 @@ func (l *recordLocks) acquire(ctx context.Context, record string) (release func(
 		l.mu.Lock()
 		released, isHeld := l.held[record]
 		if !isHeld {
-			break // l.mu stays locked until the deferred Unlock below
+			if l.held == nil {
+				l.held = map[string]chan struct{}{}
+			}
+			l.held[record] = make(chan struct{})
+			l.mu.Unlock()
+			return func() { l.release(record) }, nil
 		}
 		l.mu.Unlock()
 		select {
-		case <-released:
+		case <-released: // try again, because another waiting order may get the record first
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// release frees the record, and wakes all orders that wait for it.
+func (l *recordLocks) release(record string) {
+	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.held == nil {
-		l.held = map[string]chan struct{}{}
-	}
-	l.held[record] = make(chan struct{})
-	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		close(l.held[record])
-		delete(l.held, record)
-	}, nil
+	close(l.held[record])
+	delete(l.held, record)
 }
 
 // dnsSolver limits how many TXT records are added concurrently, because each addition may run an external program.
@@ -64,6 +66,7 @@ func (m *Manager) newDNSSolver() dnsSolver {
 	return dnsSolver{Solver: m.dns.NewSolver(), adding: m.addingRecords}
 }
 
+// Present waits for a free slot in the semaphore, and then adds the challenge's TXT record.
 func (s dnsSolver) Present(ctx context.Context, c acme.Challenge) error {
 	select {
 	case s.adding <- struct{}{}:

@@ -31,37 +31,41 @@ func (c conf) writeControlServer(w *writer) {
 // writeUnavailableServers writes internal servers that respond with 503, one for each backend protocol in use.
 // The balancer sends a request there if its Service has no endpoint.
 func (c conf) writeUnavailableServers(w *writer) {
-	c.writeUnavailableServer(w, c.unavailableSocket)
+	c.writeUnavailableServer(w, unavailableListener{socket: c.unavailableSocket})
+	// A profile is a set of nginx directives that routes share. It includes the protocol with which they reach their backends.
 	uses := func(protocols ...model.Protocol) bool {
 		return slices.ContainsFunc(c.profiles, func(p profile) bool { return slices.Contains(protocols, p.Protocol) })
 	}
-	// Older nginx versions enable HTTP/2 with a listen option. Newer versions need a directive, so the option is left empty.
-	http2 := literal("http2")
-	if c.hasHTTP2Directive {
-		http2 = ""
-	}
 	if uses(model.ProtocolGRPC) {
-		c.writeUnavailableServer(w, c.unavailableHTTP2Socket, http2)
+		c.writeUnavailableServer(w, unavailableListener{socket: c.unavailableHTTP2Socket, http2: true})
 	}
 	if uses(model.ProtocolHTTPS, model.ProtocolGRPCS) && c.defaultCertificate.text != "" {
-		c.writeUnavailableServer(w, c.unavailableTLSSocket, "ssl", http2)
+		c.writeUnavailableServer(w, unavailableListener{socket: c.unavailableTLSSocket, tls: true, http2: true})
 	}
 }
 
-// writeUnavailableServer writes one such server. options are for its listen directive. Any option, even an empty one, implies HTTP/2.
-func (c conf) writeUnavailableServer(w *writer, socket path, options ...literal) {
+// unavailableListener is the Unix socket of a server that responds with 503, and the protocols that it accepts.
+type unavailableListener struct {
+	socket     path
+	tls, http2 bool
+}
+
+// writeUnavailableServer writes a server block that responds to every request with 503.
+func (c conf) writeUnavailableServer(w *writer, endpoint unavailableListener) {
 	w.block(func() {
-		listen := []value{path{"unix:" + socket.text}}
-		for _, o := range options {
-			if o != "" {
-				listen = append(listen, o)
-			}
+		listen := []value{path{"unix:" + endpoint.socket.text}}
+		if endpoint.tls {
+			listen = append(listen, literal("ssl"))
+		}
+		// Older nginx versions enable HTTP/2 with a listen option. Newer versions have a separate directive.
+		if endpoint.http2 && !c.hasHTTP2Directive {
+			listen = append(listen, literal("http2"))
 		}
 		w.directive("listen", listen...)
-		if len(options) > 0 && c.hasHTTP2Directive {
+		if endpoint.http2 && c.hasHTTP2Directive {
 			w.lines("http2 on;")
 		}
-		if slices.Contains(options, "ssl") {
+		if endpoint.tls {
 			w.directive("ssl_certificate", c.defaultCertificate)
 			w.directive("ssl_certificate_key", c.defaultKey)
 		}

@@ -35,14 +35,17 @@ func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 		return nil
 	}
 	f := &gatewayv1.HTTPCORSFilter{
-		AllowMethods: splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(settings.Methods)),
-		MaxAge:       int32(min(max(1, settings.MaxAge), math.MaxInt32)),
-		AllowHeaders: splitList[gatewayv1.HTTPHeaderName](settings.Headers), ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](settings.Expose),
+		AllowMethods:  splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(settings.Methods)),
+		MaxAge:        int32(min(max(1, settings.MaxAge), math.MaxInt32)), // Gateway API requires a positive int32.
+		AllowHeaders:  splitList[gatewayv1.HTTPHeaderName](settings.Headers),
+		ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](settings.Expose),
 		// An Ingress sends a literal "*", which browsers reject for requests with credentials. The filter would echo each origin instead,
 		// and so allow credentials from all of them.
 		AllowCredentials: pointerOrNil(settings.Credentials && !slices.Contains(settings.Origins, "*")),
 	}
-	for _, origin := range splitList[string](strings.Join(settings.Origins, ",")) {
+	// Join and split the origins to remove duplicates, and to reduce a list with "*" to that entry.
+	origins := splitList[string](strings.Join(settings.Origins, ","))
+	for _, origin := range origins {
 		if origin != "*" && !strings.HasPrefix(origin, "http://") && !strings.HasPrefix(origin, "https://") {
 			addFinding(&t.Lost, p.ingress, "cors-allow-origin %s: Gateway API knows only http and https", origin)
 			continue

@@ -68,6 +68,11 @@ type Config struct {
 }
 
 // Set manages the owned addresses. It is safe for concurrent use.
+//
+// Its methods compare three lists of addresses:
+//   - wanted: the addresses that the caller asks for, each a resolvedAddress.
+//   - owned: the addresses in the state file, each an entry. The list is a ledger.
+//   - existing: the addresses that the kernel has now, each a kernelAddress. The list is an inventory.
 type Set struct {
 	statePath string
 	log       *slog.Logger
@@ -165,7 +170,7 @@ func (s *Set) Apply(desired []Address) error {
 	// The kernel drops the routes of an interface that loses its last IPv4 address. So an interface whose only IPv4 addresses are VIPs
 	// gets a permanent link-local placeholder address.
 	foreign := s.findForeign(existing)
-	prepared := map[int]bool{}
+	prepared := map[int]bool{} // by interface index
 	for _, target := range wanted {
 		if target.IP.Is4() && !prepared[target.index] {
 			prepared[target.index] = true
@@ -714,7 +719,7 @@ func toNetlinkAddr(target resolvedAddress) *netlink.Addr {
 		ValidLft:  forever,
 	}
 	if target.Lifetime > 0 {
-		a.ValidLft = int((target.Lifetime + time.Second - 1) / time.Second)
+		a.ValidLft = int((target.Lifetime + time.Second - 1) / time.Second) // in seconds, rounded up
 	}
 	if target.IP.Is6() {
 		a.Flags |= unix.IFA_F_NODAD

@@ -13,6 +13,9 @@ import (
 	"headgate/gateway/snippet"
 )
 
+// This file parses the values of the annotations for external authentication, such as auth-signin and auth-cache-duration.
+// A model.Template is a string with nginx variables, such as "https://${host}/login", that the proxy expands for each request.
+
 // withReturnAddress appends the request's URL to the sign-in URL as the query parameter param, unless that is already set.
 // As in ingress-nginx, it is appended even after a fragment, where single-page applications read it.
 func withReturnAddress(signIn model.Template, param string) model.Template {
@@ -36,7 +39,7 @@ func withReturnAddress(signIn model.Template, param string) model.Template {
 var signInURL = regexp.MustCompile(`^(/|(https?|\$\{(scheme|pass_access_scheme)\})://[^/ ])[^ ]*$`)
 
 func parseSignIn(value string) (model.Template, error) {
-	// these variables appear in Vouch Proxy's documented setup
+	// Allow three extra variables, because the documented setup of Vouch Proxy, a single sign-on server, uses them.
 	t, err := model.ParseTemplate(value, "auth_resp_err", "auth_resp_failcount", "auth_resp_jwt")
 	if err == nil && !signInURL.MatchString(string(t)) {
 		err = errors.New("the value is not a valid URL; write one that begins with http://, https://, $scheme:// or /, without spaces")
@@ -44,8 +47,10 @@ func parseSignIn(value string) (model.Template, error) {
 	return t, err
 }
 
+// parameterName matches a name that can be used as a query parameter without escaping, such as "rd".
 var parameterName = regexp.MustCompile(`^[A-Za-z0-9._~-]{1,64}$`)
 
+// parseText parses a template that may use only the standard variables.
 func parseText(value string) (model.Template, error) { return model.ParseTemplate(value) }
 
 func parseResponseHeaders(value string) ([]string, error) {
@@ -55,7 +60,7 @@ func parseResponseHeaders(value string) ([]string, error) {
 		if name == "" {
 			continue
 		}
-		if _, err := model.ParseTemplateHeader(name, ""); err != nil {
+		if _, err := model.ParseTemplateHeader(name, ""); err != nil { // with an empty value, only the name is validated
 			return nil, err
 		}
 		if strings.EqualFold(name, "Host") {
@@ -81,11 +86,12 @@ func parseSnippet(value string) (pairs [][2]string, _ error) {
 var (
 	// cacheRule captures the statuses and the duration of a rule such as "200 202 1h 30m".
 	cacheRule = regexp.MustCompile(`^((?:(?:[1-5][0-9]{2}|any) +)*)((?:[0-9]{1,6}(?:ms|[smhdwMy]) *)+)$`)
-	timePart  = regexp.MustCompile(`([0-9]+)([A-Za-z]+)`)
+	// timePart captures the number and the unit of one part of a duration, such as "30m".
+	timePart = regexp.MustCompile(`([0-9]+)([A-Za-z]+)`)
 )
 
 // parseCacheTimes parses a list in the syntax of nginx's proxy_cache_valid, such as "200 202 10m, 401 30s".
-// It returns [status, milliseconds] pairs.
+// It returns [status, milliseconds] pairs, in which status 0 stands for "any".
 func parseCacheTimes(value string) ([][2]int64, error) {
 	const maxBytes = 256
 	var times [][2]int64
@@ -95,13 +101,13 @@ func parseCacheTimes(value string) ([][2]int64, error) {
 			return nil, fmt.Errorf("%s is not a list of cache times; write statuses and then a time with its unit, in at most %d bytes",
 				problem.Quote(value), maxBytes)
 		}
-		statuses := strings.Fields(parts[1])
+		statuses, duration := strings.Fields(parts[1]), parts[2]
 		if len(statuses) == 0 {
 			statuses = []string{"200"}
 		}
 		for _, word := range statuses {
 			status, _ := strconv.Atoi(word) // "any" gives 0
-			times = append(times, [2]int64{int64(status), parseNginxDuration(parts[2]).Milliseconds()})
+			times = append(times, [2]int64{int64(status), parseNginxDuration(duration).Milliseconds()})
 		}
 	}
 	return times, nil

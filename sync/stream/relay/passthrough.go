@@ -13,11 +13,13 @@ import (
 //
 //	HOST [SOURCE DESTINATION SOURCE_PORT DESTINATION_PORT] "\n" TLS records with the ClientHello
 //
-// HOST is either a hostname in the format of model.HostKey.Text, or "@" followed by the ID of a Gateway's TLS listener. The addresses
-// are present if nginx has read them from a PROXY header.
+// HOST is a hostname such as "db.example.com", with "/@CLASS" appended if it is specific to an Ingress class. For a Gateway, HOST is "@"
+// followed by the ID of the TLS listener. The addresses are present if nginx has read them from a PROXY header.
+//
+// The relay, headgate's TCP and UDP proxy, then forwards the connection to a backend without decrypting it.
 const passthroughSocket = "passthrough.sock"
 
-// Both types are file descriptors that an event loop watches.
+// Both types are file descriptors that an event loop watches. When one is readable, the loop calls its ready method with the epoll events.
 type (
 	handoverListener int // the listening passthroughSocket
 	handoverConn     int // one connection from nginx, whose message has not been read yet
@@ -38,7 +40,8 @@ func (c handoverConn) register(l *loop) {
 
 // ready reads nginx's message, and takes over the client's socket.
 func (c handoverConn) ready(l *loop, _ uint32) {
-	control := make([]byte, unix.CmsgLen(4)) // room for one descriptor; the kernel closes any others
+	const descriptorBytes = 4
+	control := make([]byte, unix.CmsgLen(descriptorBytes)) // room for one descriptor; the kernel closes any others
 	n, controlLength, flags, _, err := unix.Recvmsg(int(c), l.buffer, control, unix.MSG_CMSG_CLOEXEC)
 	if errors.Is(err, unix.EAGAIN) {
 		return
@@ -50,7 +53,8 @@ func (c handoverConn) ready(l *loop, _ uint32) {
 	}
 	fds, _ := unix.ParseUnixRights(&messages[0])
 	for _, fd := range fds {
-		if flags&unix.MSG_TRUNC != 0 || !l.takeOver(fd, l.buffer[:n]) {
+		truncated := flags&unix.MSG_TRUNC != 0
+		if truncated || !l.takeOver(fd, l.buffer[:n]) {
 			closeFD(fd)
 		}
 	}
@@ -60,19 +64,22 @@ func (c handoverConn) ready(l *loop, _ uint32) {
 func (l *loop) takeOver(fd int, message []byte) bool {
 	line, hello, _ := bytes.Cut(message, []byte("\n"))
 	words := strings.Split(string(line), " ")
+	host, proxyHeaderFields := words[0], words[1:]
 	from, err := unix.Getpeername(fd)
-	addresses := flow{addrPort(from), localAddress(fd)}
-	s := l.relay.findHandoverService(words[0], addresses.Local, hello)
+	addresses := flow{Client: addrPort(from), Local: localAddress(fd)}
+	s := l.relay.findHandoverService(host, addresses.Local, hello)
 	if err != nil || s == nil {
 		return false
 	}
 	// Use the addresses from nginx's PROXY header only if the socket's peer is a trusted proxy.
-	if fromHeader, err := parseFlow(words[1:]); err == nil && containsAddr(l.relay.trusted, addresses.Client.Addr()) {
+	if fromHeader, err := parseFlow(proxyHeaderFields); err == nil && containsAddr(l.relay.trusted, addresses.Client.Addr()) {
 		addresses = fromHeader
 	}
 	noDelay(fd)
 	c := newConnection(fd, addresses, l.now)
+	// nginx has already read the ClientHello from the client's (front) socket, so queue it as the first data for the backend.
 	c.Front.Pending = bytes.Clone(hello)
-	l.startBalanced(func(l *loop) { c.start(l, s) })
+	// Run the connection on this event loop, or on a much less busy one.
+	l.startBalanced(func(chosen *loop) { c.start(chosen, s) })
 	return true
 }

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Stage is the build stage that turns Ingresses into virtual hosts. It keeps the hosts between builds.
+// Stage is the step of a build that turns Ingresses into virtual hosts. A build converts the Kubernetes objects into the proxy's
+// configuration. For example, all Ingress rules for shop.example.com become one virtual host. Stage keeps the hosts between builds.
 type Stage struct {
 	*core.State
 	certs   *certs.Stage
@@ -42,19 +43,21 @@ func New(state *core.State, certificates *certs.Stage, routes *routing.Stage) *S
 
 // Built is the result of building one virtual host.
 type Built struct {
+	// Output has the host's routes, and the objects that they depend on.
 	routing.Output
 	// server requests an nginx server block with special TLS settings. It is nil if the host uses the defaults.
 	server *serverRequest
-	// order is nil unless ACME provides the certificate.
+	// order requests a certificate for the host from ACME. It is nil if the certificate comes from elsewhere.
 	order *claim.Order
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *Passthrough
-	// Lost holds the protected paths that are not served, because an older Ingress has the same path or their regex is invalid. A later
-	// stage keeps their requests from reaching unprotected routes. It is nil for almost all hosts.
+	// Lost holds the paths with access control that are not served, because an older Ingress has the same path
+	// or their regex is invalid. A later stage keeps their requests from reaching unprotected routes: for example, a request for a
+	// password-protected /admin must not fall through to a public /. It is nil for almost all hosts.
 	Lost *model.Host
 	// Protected is set if a route has access control beyond the global configuration.
 	Protected bool
 }
 
-// HostTLS returns the hosts that have a TLS handshake of their own, and the nginx servers for them.
+// HostTLS returns the hosts with special TLS settings, such as client certificates or ciphers, and their nginx server blocks.
 func (st *Stage) HostTLS() model.HostTLS { return st.servers.list }

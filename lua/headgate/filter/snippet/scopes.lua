@@ -14,12 +14,16 @@ local EMPTY = {}
 local HOST_HEADER = { ["${http_host}"] = true, ["${best_http_host}"] = true }
 -- A scope that does not set one of these fields inherits it from the enclosing scope.
 local INHERITED = {
-    "access", "rates", "inFlight", "rateStatus", "inFlightStatus", "target", "hide", "add",
-    "expires", "contentType", "cookies", "replace", "replaceTypes", "errorPages", "noLog",
+    "access", -- allow and deny
+    "rates", "inFlight", "rateStatus", "inFlightStatus", -- limit_req and limit_conn, and the statuses with which they reject
+    "target", -- the path of proxy_pass
+    "hide", "add", "expires", "contentType", "cookies", -- changes to the response headers
+    "replace", "replaceTypes", -- sub_filter and sub_filter_types
+    "errorPages", "noLog",
 }
 
---- Return an escape function for templates. $uri and regex captures come from the decoded path, so their characters in `class` must be
--- percent-encoded again.
+--- Return a function that escapes the value of the template variable `name`. $uri and regex captures such as $1 come from the decoded
+-- path, so they must be percent-encoded again. `class` is a Lua character class of the characters to encode: "[?]" turns "a?" into "a%3F".
 local function new_escaper(class)
     return function(value, name)
         if name == "uri" or find(name, "^%d") then
@@ -32,10 +36,12 @@ end
 local escape_for_path = new_escaper("[%%?#\\]")
 local escape_for_query = new_escaper("[%%?#&+;]")
 
+-- The URL of a redirect has only $uri escaped. Regex captures are inserted unchanged.
 local function escape_for_redirect(value, name)
     return name == "uri" and escape_for_path(value, name) or value
 end
 
+-- Turn { 404, 500 } into { [404] = true, [500] = true }. A nil list gives nil.
 local function set_of(list)
     local set = list and {}
     for _, member in ipairs(list or EMPTY) do
@@ -108,7 +114,7 @@ function _M.prepare(program)
     program.named = {}
     program.intercepts = {}
 
-    local function prepare(scope, outer)
+    local function prepare_scope(scope, outer)
         compile_templates(scope, compile)
         for _, page in ipairs(scope.errorPages or EMPTY) do
             for status in pairs(page.statuses) do
@@ -125,7 +131,7 @@ function _M.prepare(program)
         end
         for _, action in ipairs(scope.actions or EMPTY) do
             if action.scope then
-                prepare(action.scope, scope)
+                prepare_scope(action.scope, scope)
             end
         end
     end
@@ -134,7 +140,7 @@ function _M.prepare(program)
         for _, location in ipairs(scope.locations or EMPTY) do
             -- A server-level location with proxy_pass leads to the Ingress's backend, so it inherits from program.paths.
             local goes_to_backend = location.proxies and scope == program.server
-            prepare(location, goes_to_backend and program.paths or scope)
+            prepare_scope(location, goes_to_backend and program.paths or scope)
             prepare_locations(location)
             if location.match == "@" then
                 program.named["@" .. location.path] = location
@@ -150,9 +156,9 @@ function _M.prepare(program)
     if program.ownErrorPages then
         paths.errorPages = paths.errorPages or EMPTY
     end
-    prepare(program.http)
-    prepare(program.server, program.http)
-    prepare(paths, program.server)
+    prepare_scope(program.http)
+    prepare_scope(program.server, program.http)
+    prepare_scope(paths, program.server)
     prepare_locations(program.server)
     prepare_locations(paths)
 end
@@ -163,22 +169,23 @@ end
 --   path: the request's path
 --   skipped: the set of locations to ignore
 --   match(path, pattern): runs a regex
---   fold(prefix), whole(path): normalize a prefix and a whole path for comparison
--- @tparam number min_length shorter prefixes are ignored, because the route's own path is a better match
+--   normalize_prefix(prefix), normalize_path(path): prepare a prefix and a whole path for comparison, for example by lowercasing
+-- @tparam number min_length shorter prefixes are ignored, because the route's own path is a better match. For example, the route
+--   /api/v1 beats `location /api`. It is math.huge for a route with an exact path, which only an exact location beats.
 local function choose_location(scope, query, min_length)
-    local path = query.whole(query.path)
+    local path = query.normalize_path(query.path)
     local longest
     -- First look for an exact match and the longest prefix. candidate.match is nginx's modifier: "=", "" or "^~" for a prefix, or "~".
     for _, candidate in ipairs(scope.locations or EMPTY) do
         if not query.skipped[candidate] then
-            if candidate.match == "=" and query.whole(candidate.path) == path then
+            if candidate.match == "=" and query.normalize_path(candidate.path) == path then
                 return candidate
             end
             local is_prefix = candidate.match == "" or candidate.match == "^~"
             local length = #candidate.path
-            if is_prefix and length >= min_length and sub(path, 1, length) == query.fold(candidate.path) then
+            if is_prefix and length >= min_length and sub(path, 1, length) == query.normalize_prefix(candidate.path) then
                 longest = candidate
-                min_length = length + 1
+                min_length = length + 1 -- only a longer prefix can replace this one
             end
         end
     end
@@ -212,11 +219,13 @@ end
 -- @tparam boolean|nil loose ignore letter case and a trailing slash
 function _M.locations(conf, path, match, loose)
     local program = conf.program
-    -- A route with a regex path ignores case, and so do its locations. Otherwise tostring leaves the path unchanged.
+    -- A route with a regex path ignores case, and so do its locations.
     local ignores_case = loose or conf.pathType == "regex"
-    local fold = ignores_case and lower or tostring
+    local fold_case = ignores_case and lower or tostring -- tostring returns a string unchanged
     local query = {
-        path = path, match = match, skipped = {}, fold = fold, whole = loose and lower_with_slash or fold,
+        path = path, match = match, skipped = {},
+        normalize_prefix = fold_case,
+        normalize_path = loose and lower_with_slash or fold_case,
     }
     local min_length = conf.pathType == "exact" and math.huge or #conf.path
     -- Each call returns the best location that has not been returned yet.
