@@ -28,8 +28,11 @@ func (all results) bars() ([]bar, error) {
 		row, program string // key in the benchmark's results; name of the proxy
 		position     int    // selects a version if the benchmark used several of this proxy
 	}{
-		{"site_nginx", "nginx", 0}, {"site_haproxy", "HAProxy", 0}, {"site_haproxy3", "HAProxy", 1},
-		{"site_traefik", "Traefik", 0}, {"site_caddy", "Caddy", 0},
+		{row: "site_nginx", program: "nginx"},
+		{row: "site_haproxy", program: "HAProxy"},
+		{row: "site_haproxy3", program: "HAProxy", position: 1},
+		{row: "site_traefik", program: "Traefik"},
+		{row: "site_caddy", program: "Caddy"},
 	} {
 		// The benchmark reports headgate's time divided by the other proxy's, or NaN if it did not measure that proxy.
 		ratio, valueErr := all.value("site." + rival.row + ".median")
@@ -42,9 +45,10 @@ func (all results) bars() ([]bar, error) {
 		}
 	}
 	slices.SortStableFunc(bars, func(a, b bar) int { return cmp.Compare(a.Cost, b.Cost) })
+	highestCost := bars[len(bars)-1].Cost
 	for i := range bars {
 		bars[i].Y = i * barDistance
-		bars[i].Width = int(math.Round(longestBar * bars[i].Cost / bars[len(bars)-1].Cost))
+		bars[i].Width = int(math.Round(longestBar * bars[i].Cost / highestCost))
 	}
 	return bars, nil
 }

@@ -96,7 +96,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	if f.strict {
 		faults += report.Warnings
 	}
-	return printWithFaults(cmd, format, report, printer, faults)
+	return printWithFaults(cmd, format, report, printer, faults) // exits with 1 if there are any faults
 }
 
 // classIsConfigured reports whether a configuration file or a flag determines which Ingress classes headgate serves.

@@ -64,8 +64,8 @@ func (t PolicyTarget) Selects(set map[string]string) bool {
 	return err != nil || selector.Matches(labels.Set(set))
 }
 
-// Foreign reports whether the kind is a policy or filter of another product. Its Name then ends in its group, because products share
-// names.
+// Foreign reports whether the kind is a policy or filter of another product. Its Name then ends in its group, as in
+// "AuthorizationPolicy.security.istio.io", because different products use the same names for their kinds.
 func (k Kind) Foreign() bool { return k.Feature == ForeignPolicies || k.Feature == ForeignFilters }
 
 // BareName is the value of kind in a manifest.
@@ -93,6 +93,8 @@ func ForeignKind(apiVersion, name string) (Kind, bool) {
 	return kinds[0], true
 }
 
+// foreignKinds returns a Kind for each kind of policy of each known gateway product. A PolicyKind describes such a policy: its API
+// names, and a function that tells whether a spec restricts access. The Kind is the form in which headgate watches and stores it.
 func foreignKinds() []Kind {
 	var kinds []Kind
 	for _, product := range gatewayControllers() {
@@ -267,6 +269,7 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	if t.Name != "" {
 		return t, true
 	}
+	// An invalid selector leaves t.Selector empty, which selects everything.
 	written := decodeLeniently[metav1.LabelSelector](entry)
 	if selector, err := metav1.LabelSelectorAsSelector(&written); err == nil {
 		t.Selector = selector.String()
@@ -276,6 +279,6 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	}
 	// An entry without a name counts only if it is a selector.
 	inSelectorField := strings.Contains(strings.ToLower(field), "sel") // such as targetSelectors
-	hasLabelConditions := written.Size() > 0
+	hasLabelConditions := written.Size() > 0                           // Size is the encoded size, which is 0 without matchLabels and matchExpressions.
 	return t, inSelectorField || hasLabelConditions
 }

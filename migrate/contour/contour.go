@@ -38,6 +38,7 @@ func Product() framework.Product {
 			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Harmless: []string{"spec"}},
 			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Harmless: []string{"spec"}},
 		},
+		// An installation is recognized by its controller name (which has the same prefix as its annotations), class, image or chart.
 		Controllers: []string{annotationPrefix}, Classes: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
 		GuardingValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
@@ -79,7 +80,7 @@ func convert(conversion *framework.Conversion) {
 	for _, r := range c.Routes() { // so far, these are the Gateway API routes that were copied from the input
 		for _, rule := range r.Rules {
 			if r.IsHTTP() {
-				c.addGlobalAuth(rule)
+				c.addGlobalAuth(rule) // Contour's globalExtAuth, if set, requires external authorization on all routes.
 			}
 		}
 		if r.Kind == "GRPCRoute" && c.hasGlobalAuth() {
@@ -90,8 +91,8 @@ func convert(conversion *framework.Conversion) {
 	for _, ingress := range c.Ingresses() {
 		c.convertIngress(ingress)
 	}
-	c.readServices()
-	c.delegatePaths(hosts)
+	c.readServices()       // converts the annotations of the backends
+	c.delegatePaths(hosts) // confines each namespace to the prefixes at which a root HTTPProxy includes it
 	// Link each route to the Contour installation that serves its class.
 	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {

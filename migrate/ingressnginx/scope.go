@@ -12,6 +12,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file finds out which Ingresses an ingress-nginx controller serves, and configures headgate to serve the same ones.
+// m.controller has the controller's command-line flags, and m.file is the headgate.yaml that is being generated. m.input holds the
+// objects that were read from files or from a cluster, and m.objects is their snapshot.
+
 // These are ingress-nginx's defaults for --ingress-class and --controller-class. The key takeOverIngressNginx in headgate.yaml makes
 // headgate serve both names.
 const (
@@ -77,8 +81,8 @@ func (m *migration) assumeClass() {
 	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
-// setClassNames configures headgate to serve the same ingress class and controller names as ingress-nginx. Each configuration key is
-// recorded with its origin, a text that tells the user where the value comes from.
+// setClassNames configures headgate to serve the same ingress class and controller names as ingress-nginx. setKey takes the key,
+// then its origin (a text that tells the user where the value comes from), and then the values. It returns false for an invalid value.
 func (m *migration) setClassNames() {
 	names := []string{m.controller.flag("controller-class")}
 	origin := "--controller-class"
@@ -173,7 +177,7 @@ func (m *migration) references(ing *snapshot.Ingress) []reference {
 		if !strings.Contains(name, "/") {
 			name = ing.Namespace + "/" + name
 		}
-		key, valid := config.ParseKey(name)
+		key, valid := config.ParseKey(name) // An empty name, as from a missing annotation, is not valid.
 		r := reference{Ref: Ref{kind, key}, annotation: annotation}
 		if valid && !slices.Contains(all, r) {
 			all = append(all, r)

@@ -15,6 +15,9 @@ import (
 
 // instance is a parsed vrrp_instance block of keepalived.conf. The translator methods in this file fill it, and add a finding for each
 // setting that is left out or behaves differently in headgate.
+//
+// A finding is a message for the user about a Place, which is a line of the file. Its kind is LeftOut (not converted), Differs, or Note
+// (no action is needed). displayName makes a word from the file safe to quote in such a message.
 type instance struct {
 	place          Place
 	name           string
@@ -116,7 +119,7 @@ func (t *translator) readInstanceStatement(inst *instance, s *statement) {
 			t.reportKeyword(s, t.keywords.instance)
 		}
 	default:
-		t.reportKeyword(s, t.keywords.instance) // prints the keyword's remark from keywords.go
+		t.reportKeyword(s, t.keywords.instance) // headgate has no counterpart, so add the finding that this table has for it
 	}
 }
 
@@ -208,8 +211,8 @@ func (t *translator) readUnicastPeers(inst *instance, s *statement) {
 	}
 }
 
-// addHost adds the address of a member. Like keepalived, it ignores everything after "-" or "/" (inet_stosockaddr in lib/utils.c);
-// people often append the prefix length.
+// addHost adds the address of one of the hosts that share the VIPs. Like keepalived, it ignores everything after "-" or "/"
+// (inet_stosockaddr in lib/utils.c); people often append the prefix length.
 func (t *translator) addHost(inst *instance, at Place, text string) {
 	first, _, ranged := strings.Cut(text, "-")
 	if !ranged {

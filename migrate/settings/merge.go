@@ -4,6 +4,9 @@ import (
 	"headgate/config"
 )
 
+// A File is the headgate.yaml that a migration generates. It embeds the effective config.Config, including all defaults, while
+// f.entries holds only the keys that will be written.
+
 // Keys lists the keys of the generated headgate.yaml, in the order in which they were first set.
 func (f *File) Keys() []string {
 	var keys []string
@@ -27,6 +30,7 @@ func (f *File) Lookup(key string) (origin string, values []string) {
 // DeriveClasses sets the key ingressClasses, and validates the resulting configuration.
 func (f *File) DeriveClasses(origin string, classes []config.IngressClass) error {
 	f.IngressClasses = classes
+	// WriteList adds an entry for the key, with the value that was just stored in the Config.
 	if err := f.WriteList("ingressClasses", origin); err != nil {
 		return err
 	}

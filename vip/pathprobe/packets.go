@@ -26,6 +26,18 @@ const (
 	ackFlag   = 0x10
 )
 
+// These are the byte offsets of the fields in a TCP header.
+const (
+	tcpSourcePortOffset      = 0
+	tcpDestinationPortOffset = 2
+	tcpSequenceOffset        = 4
+	tcpAcknowledgmentOffset  = 8
+	tcpHeaderLengthOffset    = 12
+	tcpFlagsOffset           = 13
+	tcpWindowOffset          = 14
+	tcpChecksumOffset        = 16
+)
+
 // segment is a TCP segment without data.
 type segment struct {
 	from, to               netip.AddrPort
@@ -33,6 +45,7 @@ type segment struct {
 	flags                  byte
 }
 
+// isSynAck reports whether SYN and ACK are set, and RST is not.
 func (s segment) isSynAck() bool { return s.flags&(synFlag|ackFlag|resetFlag) == synFlag|ackFlag }
 
 // respondsTo reports whether s accepts or refuses a SYN.
@@ -46,14 +59,14 @@ func (s segment) respondsTo(syn segment) bool {
 func (s segment) packet() []byte {
 	const window = 1024
 	tcp := make([]byte, tcpHeaderBytes)
-	binary.BigEndian.PutUint16(tcp[0:], s.from.Port())
-	binary.BigEndian.PutUint16(tcp[2:], s.to.Port())
-	binary.BigEndian.PutUint32(tcp[4:], s.sequence)
-	binary.BigEndian.PutUint32(tcp[8:], s.acknowledged)
-	tcp[12] = tcpHeaderBytes / 4 << 4 // the header length in 32-bit words, in the upper four bits
-	tcp[13] = s.flags
-	binary.BigEndian.PutUint16(tcp[14:], window)
-	binary.BigEndian.PutUint16(tcp[16:], transportChecksum(s.from.Addr(), s.to.Addr(), unix.IPPROTO_TCP, tcp))
+	binary.BigEndian.PutUint16(tcp[tcpSourcePortOffset:], s.from.Port())
+	binary.BigEndian.PutUint16(tcp[tcpDestinationPortOffset:], s.to.Port())
+	binary.BigEndian.PutUint32(tcp[tcpSequenceOffset:], s.sequence)
+	binary.BigEndian.PutUint32(tcp[tcpAcknowledgmentOffset:], s.acknowledged)
+	tcp[tcpHeaderLengthOffset] = tcpHeaderBytes / 4 << 4 // the header length in 32-bit words, in the upper four bits
+	tcp[tcpFlagsOffset] = s.flags
+	binary.BigEndian.PutUint16(tcp[tcpWindowOffset:], window)
+	binary.BigEndian.PutUint16(tcp[tcpChecksumOffset:], transportChecksum(s.from.Addr(), s.to.Addr(), unix.IPPROTO_TCP, tcp))
 	return ipPacket(s.from.Addr(), s.to.Addr(), unix.IPPROTO_TCP, tcp)
 }
 
@@ -82,11 +95,11 @@ func parseSegment(p []byte) (segment, bool) {
 		return segment{}, false
 	}
 	return segment{
-		from:         netip.AddrPortFrom(from, binary.BigEndian.Uint16(tcp[0:])),
-		to:           netip.AddrPortFrom(to, binary.BigEndian.Uint16(tcp[2:])),
-		sequence:     binary.BigEndian.Uint32(tcp[4:]),
-		acknowledged: binary.BigEndian.Uint32(tcp[8:]),
-		flags:        tcp[13],
+		from:         netip.AddrPortFrom(from, binary.BigEndian.Uint16(tcp[tcpSourcePortOffset:])),
+		to:           netip.AddrPortFrom(to, binary.BigEndian.Uint16(tcp[tcpDestinationPortOffset:])),
+		sequence:     binary.BigEndian.Uint32(tcp[tcpSequenceOffset:]),
+		acknowledged: binary.BigEndian.Uint32(tcp[tcpAcknowledgmentOffset:]),
+		flags:        tcp[tcpFlagsOffset],
 	}, true
 }
 
@@ -100,6 +113,7 @@ func unreachablePacket(source netip.Addr, about segment) []byte {
 		icmpHeaderBytes                = 8
 	)
 	to := about.from.Addr()
+	// The ICMP header has the type, the code and the checksum, followed by four unused bytes. The undelivered packet comes after it.
 	icmp := append(make([]byte, icmpHeaderBytes), about.packet()...)
 	if to.Is4() {
 		icmp[0] = unreachable4
@@ -148,7 +162,7 @@ func checksum(data []byte) uint16 {
 	for word := range slices.Chunk(data, 2) {
 		sum += uint32(binary.BigEndian.Uint16(word))
 	}
-	for sum > 0xffff {
+	for sum > 0xffff { // Add the carries back into the low 16 bits.
 		sum = sum>>16 + sum&0xffff
 	}
 	return ^uint16(sum)

@@ -7,6 +7,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- __asm__ gives nginx's symbols private names, so that these declarations cannot conflict with those of another module.
 pcall(ffi.cdef, [[
 /* The first fields of ngx_module_t */
 typedef struct { uintptr_t ctx_index, index; const char *name; } headgate_module;
@@ -65,18 +66,19 @@ function _M.find_handlers(settings)
     -- This is nginx's conf_ctx[http.index]->main_conf[upstream.ctx_index], the main settings of the upstream module.
     -- They begin with the hash table of header handlers.
     local http_context = ffi.cast("void ****", settings)[http.index]
-    local main_conf = http_context[0]
+    local main_conf = http_context[0] -- the first field of ngx_http_conf_ctx_t
     local handlers = main_conf[upstream.ctx_index]
     return find_handler(handlers, HEADERS[1]) and find_handler(handlers, HEADERS[2])
 end
 
+-- Call nginx's handler for an entry of HEADERS, as if the backend had sent that header.
 local function handle(request, header)
     header.handler.handle(request, header.line, header.handler.offset)
 end
 
 --- Turn off buffering for a request's response. Call this in the header filter, and only if the start-up check of the cache's
 -- structures has passed (layout.fits.cache), which includes find_handlers().
--- @param request a headgate_request
+-- @param request a pointer to nginx's ngx_http_request_t, which we declare as headgate_request
 function _M.apply(request)
     if request.upstream ~= nil then
         handle(request, HEADERS[1])

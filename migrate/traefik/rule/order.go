@@ -5,6 +5,12 @@ import (
 	"slices"
 )
 
+// Two orders matter in this file. "Priority" is Traefik's order, and says which target should get a request. "Rank" is the order of
+// Gateway API, and says which match would really get it. A claim "steals" a request that it wins by rank although it loses by priority.
+//
+// A Match is a set of requests, given by host, path, method, headers and query. One match "covers" another if it contains all of
+// the other's requests. A Path is the set of paths that satisfy all of its required matchers and none of its excluded matchers.
+
 // Claim says that the requests of a match should go to a target, such as a Traefik router.
 type Claim[T any] struct {
 	Match
@@ -34,6 +40,7 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 			barePath := c
 			barePath.Path = NewPath(Exact, text)
 			barePath.position = math.MaxInt
+			// It competes with the rank of the prefix. With nil, no targets count as interchangeable.
 			o.addOverlapClaims(&barePath, c.rank(), nil)
 		}
 	}
@@ -41,6 +48,7 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 	return o.claims
 }
 
+// ordering holds the claims that Order has produced so far.
 type ordering[T any] struct {
 	claims          []Claim[T]
 	interchangeable func(first, second T) bool
@@ -54,8 +62,8 @@ func (m Match) rank() []int {
 		host = math.MaxInt
 	}
 	kind, text := m.Path.ToGatewayAPI()
-	pathKind := slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind)
-	hasMethod := min(1, len(m.Method)) // 0 or 1
+	pathKind := slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind) // an exact path ranks highest
+	hasMethod := min(1, len(m.Method))                                    // 0 or 1
 	return []int{host, pathKind, len(text), hasMethod, len(m.Headers), len(m.Query)}
 }
 
@@ -101,6 +109,7 @@ func (o *ordering[T]) add(c Claim[T]) {
 		if !stolen || eitherTargetOK {
 			continue
 		}
+		// Exclude the existing claim's paths from c. Use the result only if it is really smaller, or the loop would never end.
 		narrowed, ok := c.Path.subtract(existing.Path)
 		if ok && !narrowed.covers(c.Path) {
 			c.Path = narrowed
@@ -112,7 +121,7 @@ func (o *ordering[T]) add(c Claim[T]) {
 }
 
 // addOverlapClaims protects each higher-priority claim from c, by adding a claim for their overlap that outranks c. If that is
-// impossible, it sets c.StealsFrom.
+// impossible, it sets c.StealsFrom. rank is the rank with which c competes, and interchangeable may be nil.
 func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(first, second T) bool) {
 	for i := range len(o.claims) {
 		common, stolen := steals(c, rank, &o.claims[i])
@@ -126,14 +135,18 @@ func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable 
 		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && slices.Compare(common.rank(), rank) <= 0 {
 			// The overlap does not outrank c yet. Write it as a deliberately redundant regular expression, because that outranks both a prefix
 			// and a shorter regular expression.
-			common.Path = Path{slices.Concat(higher.Path.required, c.Path.required), slices.Concat(higher.Path.excluded, c.Path.excluded)}
+			common.Path = Path{
+				required: slices.Concat(higher.Path.required, c.Path.required),
+				excluded: slices.Concat(higher.Path.excluded, c.Path.excluded),
+			}
+			// Every path starts with "/", so this matcher only makes the expression longer.
 			common.Path.required = append(common.Path.required, pathMatcher{kind: StringPrefix, text: "/", literalPrefix: "/"})
 		}
 		if slices.Compare(common.rank(), rank) <= 0 || len(o.claims) > maxClaims {
 			c.StealsFrom = &higher.Target
 			continue
 		}
-		higher.Match = common
+		higher.Match = common // higher is a copy, so this makes a new claim with the same target and priority.
 		o.add(higher)
 	}
 }

@@ -13,6 +13,7 @@ function _M.new(pdk)
     local self = {}
 
     --- Count a request of the client that `key` identifies.
+    -- @tparam table limit allows `requests` requests `per` "second" or "minute". Its `store` holds the state of each client's bucket.
     -- @treturn number|false how many more requests are allowed right now; false if this request exceeds the limit
     -- @treturn number the seconds until the bucket is full again; after a rejection, until the next request is allowed
     function self.take(limit, key)
@@ -26,7 +27,7 @@ function _M.new(pdk)
         local allowed, used = rate.take(limit.store, key, limit.bucket, pdk.now())
         if not allowed then
             -- `used` is nil if the request lost a race with another worker or host. Assume an empty bucket then.
-            -- One token is refilled every seconds / requests seconds.
+            -- `excess` is the number of tokens that must be refilled first. Each takes seconds / requests, such as 1 s at 60 per minute.
             local excess = (used or requests) + 1 - requests
             return false, ceil(excess * seconds / requests - EPSILON)
         end
