@@ -279,6 +279,7 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	}
 	// An entry without a name counts only if it is a selector.
 	inSelectorField := strings.Contains(strings.ToLower(field), "sel") // such as targetSelectors
-	hasLabelConditions := written.Size() > 0                           // Size is the encoded size, which is 0 without matchLabels and matchExpressions.
+	// Size is the encoded size, which is 0 without matchLabels and matchExpressions.
+	hasLabelConditions := written.Size() > 0
 	return t, inSelectorField || hasLabelConditions
 }
