@@ -40,7 +40,8 @@ type pair struct {
 	hosts  []*host
 }
 
-// host runs headgate's four processes with default settings. There is no systemd, so the daemon starts nginx and the stream process.
+// host runs headgate's four processes with default settings. They are the daemon, the VIP process, nginx, and the stream process for
+// TCP and UDP. There is no systemd, so the daemon starts the last two.
 type host struct {
 	*viplab.Host
 	binary   string // the path of headgate
@@ -48,6 +49,8 @@ type host struct {
 	vip      *labhost.Process
 }
 
+// startPair creates the virtual network, in which each machine is a network namespace, and starts the pods and both hosts.
+// viplab.Address4(n) is the address of machine number n, and viplab.Web4() is the VIP.
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 	lab := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
 	servePods(t, lab.Join(t, podMachine))
@@ -63,12 +66,14 @@ func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 	return p
 }
 
+// start writes the host's configuration, and starts its VIP process and its daemon. other is the address of the second host.
 func (h *host) start(t testing.TB, api *cluster.Cluster, other netip.Addr) {
 	h.Namespace.AddRoute(t, viplab.Interface, netip.MustParsePrefix(podNetwork), viplab.Address4(podMachine))
 	// The kubeconfig has a loopback address, so relay that address from the host's network namespace to the API server.
 	listener := listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://"))
 	apiServer := &apiserver.Cluster{URL: api.URL}
 	apiServer.Relay(t, listener)
+	// %[8]s is the VIP. It also forms the address pool, so LoadBalancer Services share it.
 	h.settings = fmt.Sprintf(`kubeconfig: %q
 stateDir: %q
 runtimeDir: %q
@@ -155,10 +160,11 @@ func (h *host) reconfigure(t testing.TB, n int) {
 	h.runHeadgate(t, "reload")
 }
 
-// moveVIP hands the VIP to the other host.
+// moveVIP hands the VIP to the other host. The soak test passes each periodic action the number of its earlier runs, which moveVIP and
+// scrape do not need.
 func (p *pair) moveVIP(t testing.TB, _ int) {
 	from, to := p.hosts[0], p.hosts[1]
-	if from.Owner() != from.Name {
+	if from.Owner() != from.Name { // Owner returns the name of the VIP's owner, as that host sees it
 		from, to = to, from
 	}
 	from.Order(t, "move", vipclient.Order{VIP: "web", Host: to.Name})

@@ -29,6 +29,9 @@ import (
 // After moves from A to B to C, all three hosts may have connections. They form a ring, in which each host forwards to the next, until
 // the packet finds its socket. If no ring is possible, they form a chain of previous owners: C forwards to B, and B to A.
 // The "speaker" is the state machine that moves the VIPs, and calls the drainer.
+//
+// A VIP has a name, and may consist of many addresses. A "holder" is another host that may have connections for a VIP. Its field Owner
+// is false once it has handed the VIP over.
 type drainer struct {
 	yieldCPU          func()         // called between kernel updates
 	kernel            *drain.Drainer // programs the kernel; nil if draining is off
@@ -45,7 +48,7 @@ type drainer struct {
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
 	ringMembers map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
 	nextHops    map[string]nextHop
-	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host
+	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host; tells new connections from old ones
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // whether this host owns each VIP
@@ -162,6 +165,7 @@ func distinctValues(names map[string]string) []string {
 
 // onTransition updates draining when this host gains or loses a VIP. It runs in the speaker's goroutine, because the kernel must be
 // ready before the addresses are announced or removed.
+// transition.From and To are this host's states, where Active means that it owns the VIP. Member is the previous or the next owner.
 func (d *drainer) onTransition(transition speaker.Transition) {
 	now := time.Now()
 	d.mu.Lock()
@@ -174,6 +178,7 @@ func (d *drainer) onTransition(transition speaker.Transition) {
 	switch {
 	case d.kernel == nil, len(d.addresses(transition.VIP)) == 0: // Draining is off, or does not apply to this VIP.
 	case transition.Reason == speaker.HandedOver && transition.From == speaker.Active: // This host hands the VIP over.
+		// Keep holds the addresses on the loopback interface until the given time.
 		if err := d.kernel.Keep(d.addresses(transition.VIP), now.Add(d.keepDuration)); err != nil {
 			d.log.Warn("open connections may not survive the move", "vip", transition.VIP, "err", err)
 		}
@@ -184,7 +189,7 @@ func (d *drainer) onTransition(transition speaker.Transition) {
 		d.forwardToNextInRing(transition.VIP, d.applyNow)
 	case transition.Reason == speaker.HandedOver: // Without a ring, forward to the previous owner.
 		d.forward(transition.VIP, transition.Member, drain.Ring{TakeoverID: d.takeoverIDs[transition.VIP]}, d.applyNow)
-	case transition.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
+	case transition.Reason == speaker.OwnerCrashed: // This host replaces a crashed owner. Any earlier forwarding expires on its own.
 		delete(d.nextHops, transition.VIP) // The crashed host rejoins the ring after its restart.
 		d.forwardToCrashedOwner(forwardUpdate{
 			vip: transition.VIP, targets: d.addressesOf(string(transition.Member)), until: now.Add(min(d.keepDuration, crashGrace)),
@@ -329,8 +334,8 @@ func (d *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 		if a.Is6() != vips[0].Is6() {
 			continue
 		}
-		// A link-local address needs its interface as the zone. It can be IPv4 too, if the host has no other address on that link.
-		// Only IPv6 addresses can have a zone, so convert it to that form.
+		// A link-local address needs its interface as the zone. That includes 169.254.x.x, which a host uses if it has no other IPv4
+		// address on the link. netip allows a zone only on IPv6 addresses, so use the IPv4-mapped form, ::ffff:169.254.x.x.
 		if a.IsLinkLocalUnicast() {
 			a = netip.AddrFrom16(a.As16()).WithZone(d.current.Load().interfaces[update.vip])
 		}

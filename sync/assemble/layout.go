@@ -39,13 +39,15 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		NginxVersion: m.Version,
 		ModSecurity:  m.Features.ModSecurity, CoreRules: m.Features.CoreRules, Brotli: m.Features.Brotli,
 		User: m.Worker.User, Group: m.Worker.Group,
-		OpenFiles: m.OpenFiles, InGroup: c.InGroup(), CAPaths: m.CAPaths,
+		InGroup:   c.InGroup(), // this host shares virtual IPs with other edge hosts
+		OpenFiles: m.OpenFiles, CAPaths: m.CAPaths,
 		PIDFile: pid, TempDir: p.Temp, ControlSocket: p.ControlSocket,
 		ErrorLog: p.ErrorLog, ErrorQueue: p.ErrorQueue, StateLog: p.StateLog, TLSDir: p.TLS,
 		AccessLog: accessLogPath(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
 		// Gateway API routes retry after a read timeout only if the administrator has written the retry conditions explicitly.
+		// IsExplicitDefault detects the case that the value alone does not reveal: the setting is written, but equals its default.
 		ExplicitRetries: c.IsExplicitDefault(config.NextUpstreamKey),
 	}
 }

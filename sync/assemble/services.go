@@ -10,6 +10,7 @@ import (
 
 // withServices adds the options for TCP and UDP traffic: Services of type LoadBalancer, ingress-nginx's tcp-services and udp-services
 // ConfigMaps, the virtual IP of the Kubernetes control plane, and the reserved ports.
+// Each entry of options.Sources is a translator that reads one kind of Kubernetes object for the build of the routing model.
 func withServices(c config.Config, options compose.Options) compose.Options {
 	if lb := c.LoadBalancer; lb.Enabled() {
 		options.Sources = append(options.Sources, services.LoadBalancers{Class: lb.Class, WithoutClass: lb.WithoutClass})
@@ -23,6 +24,7 @@ func withServices(c config.Config, options compose.Options) compose.Options {
 			options.Addresses.Pools = append(options.Addresses.Pools, p.Parsed())
 		}
 	}
+	// Each of these two settings is the "namespace/name" of a ConfigMap, or empty.
 	tcp, hasTCP := config.ParseKey(c.Compat.IngressNginx.TCPServices)
 	udp, hasUDP := config.ParseKey(c.Compat.IngressNginx.UDPServices)
 	classes := classPortMaps(c) // an Ingress class may have its own tcp-services and udp-services ConfigMaps

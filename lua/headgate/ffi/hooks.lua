@@ -52,16 +52,24 @@ return function(interface, exports)
     void ERR_clear_error(void);
     ]])
 
-    -- Constants of nginx and OpenSSL.
-    local OK, ERROR, INVALID_HEADER, EARLY_HINTS, LOG_ERR = 0, -1, 40, 41, 4
-    local TIMED_OUT, TIMER_SET = C.HEADGATE_TIMED_OUT, C.HEADGATE_TIMER_SET
-    local VERIFY_NONE, VERIFY_PEER, SET_SERVER_NAME = 0, 1, 55
-    local SUBJECT_ALT_NAME, DNS, URI, IP, NAME_MISMATCH = 85, 2, 6, 7, 62
+    -- Constants of nginx.
+    local OK, ERROR = 0, -1 -- NGX_OK and NGX_ERROR
+    local INVALID_HEADER, EARLY_HINTS = 40, 41 -- further results of nginx's parser for response headers
+    local LOG_ERR = 4 -- NGX_LOG_ERR
+    local TIMED_OUT, TIMER_SET = C.HEADGATE_TIMED_OUT, C.HEADGATE_TIMER_SET -- bits in the flags of an event
+    -- Constants of OpenSSL.
+    local VERIFY_NONE, VERIFY_PEER = 0, 1 -- SSL_VERIFY_NONE and SSL_VERIFY_PEER
+    local SET_SERVER_NAME = 55 -- SSL_CTRL_SET_TLSEXT_HOSTNAME
+    local SUBJECT_ALT_NAME = 85 -- NID_subject_alt_name
+    local DNS, URI, IP = 2, 6, 7 -- the types of a subject alternative name: GEN_DNS, GEN_URI and GEN_IPADD
+    local NAME_MISMATCH = 62 -- X509_V_ERR_HOSTNAME_MISMATCH
+
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
     -- The range of word offsets in ngx_http_upstream_t at which the "protocol" struct may begin.
     local FIRST_WORD, LAST_WORD = 80, 160
-    local ADDRESS, WORDS, PROTOCOL = ffi.typeof("uintptr_t"), ffi.typeof("void **"),
-        ffi.typeof("protocol *")
+    local ADDRESS = ffi.typeof("uintptr_t")
+    local WORDS = ffi.typeof("void **")
+    local PROTOCOL = ffi.typeof("protocol *")
     local EVENT_SIZE = ffi.sizeof("event")
     local timers = C.ngx_event_timer_rbtree
 
@@ -179,6 +187,7 @@ return function(interface, exports)
         -- r.states is an array with one state per try. Its last element belongs to the current try.
         local states = r.states
         local state = address_of(states.first + (states.count - 1) * states.size)
+        -- Search the whole range the first time. Afterwards, check only the cached offset.
         for word = protocol_word or FIRST_WORD, protocol_word or LAST_WORD do
             local protocol = cast(PROTOCOL, cast(WORDS, r.upstream) + word)
             if address_of(protocol.state) == state and protocol.start_time <= C.ngx_current_msec
@@ -189,6 +198,7 @@ return function(interface, exports)
         end
     end
 
+    -- Install the wrappers that inspect the status of each response. Return false if the "protocol" struct cannot be found.
     local function intercept_statuses(r, watch)
         watch.protocol = find_protocol(r)
         if watch.protocol then
@@ -230,7 +240,7 @@ return function(interface, exports)
         return presented == "*" .. after_first_label
     end
 
-    local function hex(byte) return ("%02x"):format(byte:byte()) end
+    local function hex(character) return ("%02x"):format(character:byte()) end
 
     -- Report whether a subject alternative name is in the list `names`, such as "DNS:a.example IP:c0000201". IPs are in hexadecimal.
     local function is_wanted(name, names)
@@ -268,6 +278,7 @@ return function(interface, exports)
     exports = cast("headgate_hooks *", exports)
 
     --- Verify the backend's certificate chain and names. This is a callback for SSL_CTX_set_cert_verify_callback.
+    -- It returns 1 to accept the certificate, and 0 to reject it.
     exports.verify = callback("int (*)(void *, void *)", 0, function(store_context)
         local ssl = C.X509_STORE_CTX_get_ex_data(store_context, C.SSL_get_ex_data_X509_STORE_CTX_idx())
         local c = C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index)
@@ -315,7 +326,7 @@ return function(interface, exports)
             local watch = watches[address_of(r)] or new_watch(r)
             local event = watch.event
             cancel_timer(event)
-            if ms > 0 then
+            if ms > 0 then -- Start the timer by hand, because ngx_add_timer is a macro that the FFI cannot call.
                 event.flags = TIMER_SET
                 event.timer.key = C.ngx_current_msec + ms
                 C.ngx_rbtree_insert(timers, event.timer)

@@ -17,12 +17,13 @@ type Output struct {
 	Host            *model.Host
 	upstreams       []upstream.Ref
 	calledUpstreams []upstream.Ref // the upstreams that filters call, such as authentication servers
-	// These objects were looked up, whether they exist or not.
+	// These objects were looked up, whether they exist or not. The unit is built again when one of them changes.
 	services   []snapshot.Key
 	Secrets    []snapshot.Key
 	configMaps []snapshot.Key
 	needs
-	// Profiles lists the distinct non-default proxy settings of the routes. It is nil for almost all hosts.
+	// Profiles lists the distinct non-default profiles of the routes. It is nil for almost all hosts. A profile is a set of proxy
+	// settings, such as buffer sizes, that needs its own location in nginx.conf.
 	Profiles []model.Profile
 	// peerSecrets lists the Secrets for backend TLS or authentication.
 	peerSecrets []snapshot.Key
@@ -34,8 +35,8 @@ type needs struct {
 	fastcgis   map[model.FastCGIID]*model.FastCGI
 	overlays   map[string]*claim.Balancing // balancing overrides, by upstream variant
 	clients    map[model.IPAllowListID]*model.IPAllowList
-	shared     map[string]*model.Shared // keys, pages and other values that filters reference by name
-	// requestedProfiles includes the profiles that a quota denies. Each appears once per namespace.
+	shared     map[string]*model.Shared // values that filters reference by name, such as API keys
+	// requestedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
 	requestedProfiles []profileRequest
 }
 
@@ -83,7 +84,7 @@ func (st *Stage) NewBuilder(d Dialect, name model.HostName, backendCache Backend
 // Done returns the host together with the dependencies that were recorded while it was built.
 func (b *Builder) Done(host *model.Host) Output {
 	profiles := append(profilesOf(host, b.DefaultProfile), b.preloaded...)
-	b.dropUnused(profiles)
+	b.dropUnused(profiles) // removes the backend TLS and FastCGI settings that none of these profiles uses
 	return Output{
 		Host:            host,
 		services:        collection.SortedUnique(b.SeenServices, snapshot.Key.Compare),

@@ -11,7 +11,7 @@ pcall(ffi.cdef, [[
 const uint8_t *headgate_find_byte(const void *text, int byte, size_t length) __asm__("memchr");
 ]])
 
---- What a query can contain. A higher number is stricter.
+--- The kinds of a parameter, such as "page" (PLAIN), "api_key" (CREDENTIAL) or "X-Amz-Signature". A higher number is stricter.
 _M.PLAIN, _M.CREDENTIAL, _M.SIGNATURE = 0, 1, 2
 
 -- The patterns match the end of a name in lower case, so "api_key" counts and "keyword" does not.
