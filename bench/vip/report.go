@@ -13,7 +13,7 @@ import (
 
 // outageSummary is the JSON result for one kind of fault. For each repetition, it uses the longer of the IPv4 and the IPv6 outage.
 type outageSummary struct {
-	Failed int     `json:"failed"`
+	Failed int     `json:"failed"` // the failed connections in all repetitions
 	Min    float64 `json:"min_ms"`
 	Median float64 `json:"median_ms"`
 	Max    float64 `json:"max_ms"`
@@ -26,7 +26,7 @@ func (r *eventResult) summary() outageSummary {
 		worst = append(worst, figure.Milliseconds(max(r.ipv4[i].Outage, r.ipv6[i].Outage)))
 		n.Failed += r.ipv4[i].Failed + r.ipv6[i].Failed
 	}
-	s := figure.SpreadOf(worst).Rounded(1)
+	s := figure.SpreadOf(worst).Rounded(1) // to one decimal place
 	n.Min, n.Median, n.Max = s.Min, s.Median, s.Max
 	return n
 }
@@ -71,7 +71,7 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	var table figure.Table
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
 	result := map[string]any{}
-	result["keepalived"] = map[string]outageSummary{}
+	result["keepalived"] = map[string]outageSummary{} // stays empty if keepalived was not measured
 	for _, s := range append([]*contenderResults{measured.headgate, measured.keepalived}, measured.withBGP...) {
 		if s == nil {
 			continue
@@ -83,7 +83,7 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 		for _, o := range s.outcomes {
 			n := o.summary()
 			switch {
-			case o.key == controlEvent:
+			case o.key == controlEvent: // A run without any fault shows the background noise. It appears only in the table.
 			case s == measured.headgate:
 				result[o.key] = n
 			default:
@@ -96,6 +96,8 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	if err := table.Write(out); err != nil {
 		return err
 	}
+	// In this part, a host takes over 1,000 addresses. The "bystander" is a client of another address of that host. It is measured
+	// before the takeover, during the takeover, and while the addresses move back.
 	result["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
 	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.taken.longest).Rounded(1)
 	result["takeover_1000_others_failed"] = measured.bystander.taken.failed + measured.bystander.back.failed

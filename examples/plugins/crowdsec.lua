@@ -2,7 +2,7 @@
 -- A background task copies the bans from CrowdSec's local API into a shared set, so no request waits
 -- for CrowdSec. While CrowdSec is down, the known bans stay in force until they expire.
 -- `t` is the API for background tasks, and `r` is the current request.
-local LONGEST_LIFETIME = 31 * 24 * 3600
+local LONGEST_LIFETIME = 31 * 24 * 3600 -- headgate keeps a shared entry for at most 31 days
 local SECONDS_PER_UNIT = { h = 3600, m = 60, s = 1 }
 
 -- Converts a duration such as "3h59m58.5s" to seconds. A negative duration such as "-12s" gives 0.
@@ -26,9 +26,10 @@ local function apply_decision(t, decision, list, poll_time)
         if seconds < 1 then -- the ban has already expired
             return true
         end
+        -- decision.value is the banned IP or network. Its entry holds poll_time, and expires with the ban.
         return t:set_network("bans", decision.value, poll_time, seconds)
     elseif list == "deleted" and t:get_network("bans", decision.value) ~= poll_time then
-        t:set_network("bans", decision.value, nil)
+        t:set_network("bans", decision.value, nil) -- nil removes the entry
     end
     return true
 end
@@ -41,6 +42,8 @@ local function fetch_decisions(t, config, query)
         path = "/v1/decisions/stream", query = query, timeout = 60,
         headers = { ["X-Api-Key"] = config.key, ["User-Agent"] = "headgate-bouncer/v1" },
     }
+    -- The response looks like {"new": [...], "deleted": [...]}. each_item sends the request, and calls
+    -- the function with each decision and the name of its list.
     local done, err = t:each_item(config.url, request, function(decision, list)
         if decision.type:lower() == "ban" then
             local applied, why = apply_decision(t, decision, list, poll_time)
@@ -81,7 +84,7 @@ return {
         -- CrowdSec sends each change only once, so a failed poll must be followed by a full download.
         -- Clear the time now, and restore it only after the poll has succeeded.
         t:set_shared(download_key, nil)
-        fetch_decisions(t, config, wants_all and "startup=true" or nil)
+        fetch_decisions(t, config, wants_all and "startup=true" or nil) -- startup=true asks for all bans
         t:set_shared(download_key, wants_all and os.time() or downloaded_at, LONGEST_LIFETIME)
         t:set_shared("ready", true, LONGEST_LIFETIME)
         return config.interval
@@ -89,7 +92,7 @@ return {
 
     access = function(r, config)
         local status
-        if r:match_network("bans") then
+        if r:match_network("bans") then -- the client IP is in a banned network
             status = 403
         elseif config.failClosed and not r:get_shared("ready") then
             status = 503

@@ -11,6 +11,9 @@ import (
 	"headgate/gateway/filter"
 )
 
+// This file describes the JSON objects that the daemon sends to the proxy, for commands such as `headgate diff`. The type fields is such
+// an object, and read[T] decodes one of its fields. Settings.Add takes a name, a value and a default value.
+
 // shownDigits is the number of hex digits of a fingerprint that are shown, which is enough to tell certificates apart.
 const shownDigits = 16
 
@@ -39,15 +42,19 @@ func describeCertificate(object fields) filter.Settings {
 	return settings.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](object, fieldKey))
 }
 
-// describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml. Settings.Add
-// takes a name, a value and a default value.
+// describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml.
 func describeSettings(object fields) filter.Settings {
-	settings := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](object, fieldRedirectPort), "443"), "443")
+	const defaultHTTPSPort = "443"
+	httpsPort := filter.Number(read[int64](object, fieldRedirectPort), defaultHTTPSPort) // the default stands in for a missing field
+	settings := filter.Settings{}.Add("publish.httpsPort", httpsPort, defaultHTTPSPort)
 	settings = describeGlobalRules(settings, object)
 	settings = settings.Add("noTLSRedirectLocations", strings.Join(read[[]string](object, fieldNoTLSRedirect), " "), "")
 	// On these hostnames, the proxy removes the session cookie of a login before it forwards a request.
 	for _, name := range read[[]string](object, fieldLoginHosts) {
-		settings = settings.Add("login cookies on "+filter.Either(name == "", "all hosts", name), "withheld from backends", "")
+		if name == "" {
+			name = "all hosts"
+		}
+		settings = settings.Add("login cookies on "+name, "withheld from backends", "")
 	}
 	return settings.Add("defaultCertificate", read[string](object, fieldDefaultCertificate), "")
 }

@@ -28,9 +28,13 @@ const (
 //	{"routes": [route], "rules": [{"type", "path", "regex", "method", "headers": [condition], "query": [condition],
 //	 "vague": true, "yields": [prefix], "to": [route number], "weights": [weight]}]}
 //
+// A rule says which requests match, and a route says how they are served. A rule refers to its routes by their position in "routes".
+// For example, a rule that splits /shop between two Services has two numbers in "to", and "weights": [90, 10].
+//
 // A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element.
 // An older worker that does not know "rules" matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
 func encodeRules(all []*model.Route, names *profileNames) []byte {
+	// routes collects the JSON of each distinct route while the rules are encoded. names caches the names of the routes' profiles.
 	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
 	// Group the routes by rule.
 	var rules [][]*model.Route
@@ -44,7 +48,7 @@ func encodeRules(all []*model.Route, names *profileNames) []byte {
 		j.field(fieldRuleList).array(len(rules), func(i int) { encodeRule(&j, rules[i], routes) })
 		j.field(fieldRoutes)
 		j.buf = append(j.buf, '[')
-		j.buf = append(j.buf, routes.buf...)
+		j.buf = append(j.buf, routes.buf...) // already encoded
 		j.buf = append(j.buf, ']')
 	})
 	return j.buf
@@ -118,12 +122,12 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 // encodeInlineBodyLimit lets most requests skip the jump to the nginx location of the route's profile (its set of proxy settings).
 // If that profile differs from the default only in the handling of bodies, it writes the largest body that the default location can serve.
 func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile) {
-	maxBodyBytes := defaultProfile.BodyClass.Bytes()
+	maxBodyBytes := defaultProfile.BodyClass.Bytes() // BodyClass is the limit on the body size that nginx enforces in a location
 	// Reset the body settings in this copy of the profile to their defaults, and then check whether any difference remains.
 	if profile.RequestUnbuffered {
 		maxBodyBytes = 0 // the default location would buffer a body, so it can serve only requests without one
 		profile.RequestUnbuffered = false
-		profile.BodyMinutes = defaultProfile.BodyMinutes
+		profile.BodyMinutes = defaultProfile.BodyMinutes // the timeout for streamed bodies
 	}
 	profile.BodyClass = defaultProfile.BodyClass
 	if profile == defaultProfile {

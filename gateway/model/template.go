@@ -50,6 +50,7 @@ func TemplateVariables() []string {
 }
 
 // ParseTemplate parses printable ASCII with variables in nginx's syntax. extraVariables lists further variables that the caller supports.
+// It normalizes each variable: for example, "https://$Host$request_uri" becomes "https://${host}${request_uri}".
 func ParseTemplate(text string, extraVariables ...string) (Template, error) {
 	if len(text) > MaxTemplateBytes {
 		return "", fmt.Errorf("the value is %d bytes long; write at most %d", len(text), MaxTemplateBytes)

@@ -10,8 +10,13 @@ import (
 
 // This file decides which nodes are alive, from their ARP or NDP (neighbour) state and from probes. If most nodes are lost at once,
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
+// For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
+//
+// In each IP family, a node has two "paths", which are groups of its pod addresses that are probed together: those for which the host
+// has its own routes, and those for which headgate may add routes. A "check" is the recurring TCP probe of a path or of the NodePorts.
 
-// lossWindow plus the probe interval is the longest time between the detections of two nodes that have failed at the same moment.
+// lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
+// one probe interval apart.
 const lossWindow = 5 * time.Second
 
 // referenceNodes is how many ready nodes are watched even without served pods, so that the failure of the only node with pods is
@@ -195,7 +200,7 @@ func (p *Planner) isHeldByFreeze(n *node) bool {
 	return n.lostSince.After(massFailureStart)
 }
 
-// stateToPublish returns the state of a node that is published in the Table.
+// stateToPublish returns the state of a node that is published in the Table, the planner's output from which endpoints are chosen.
 func (p *Planner) stateToPublish(n *node) *NodeState {
 	switch {
 	case p.isHeldByFreeze(n):

@@ -13,7 +13,7 @@ import (
 )
 
 // checkManifests checks that the daemon can read the folders of manifests, and that the files can be parsed. It does not validate the
-// objects' content; `headgate render` does that.
+// objects' content; `headgate render` does that. r.fail and r.warn take the suggested fix first, and then the message.
 func (r *checker) checkManifests(ctx context.Context) {
 	if len(r.Config.Manifests) == 0 {
 		return
@@ -26,6 +26,7 @@ func (r *checker) checkManifests(ctx context.Context) {
 	if daemon, ok := r.daemonAccount(); ok {
 		for _, folder := range r.Config.Manifests {
 			if err := accessAs(daemon, folder, unix.R_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
+				// blockingPath finds the topmost folder on the way that the daemon's user cannot enter.
 				r.fail("chmod o+rx "+shell.Quote(blockingPath(daemon, folder)), "the daemon (user %s) may not enter %s",
 					daemon.Name, blockingPath(daemon, folder))
 			}

@@ -10,10 +10,11 @@ import (
 	"headgate/gateway/plan"
 )
 
-// correctStoredState runs after a restart, while the cluster has not been read completely and nginx serves the state stored on disk.
-// It pushes the replacements from Config.Corrections, such as upstreams with updated endpoints, and leaves all other objects as they are.
+// correctStoredState runs after a restart, while the cluster has not been read completely and nginx serves the state stored on disk (the
+// state log). No full configuration can be built yet, but Config.Corrections may supply replacements for single objects, such as
+// upstreams with updated endpoints. correctStoredState sends these to nginx, and leaves all other objects as they are.
 func (l *Loop) correctStoredState(ctx context.Context) error {
-	if l.cfg.Corrections == nil || l.lastBuild != nil {
+	if l.cfg.Corrections == nil || l.lastBuild != nil { // After the first build, the stored state no longer matters.
 		return nil
 	}
 	corrections := l.cfg.Corrections(ctx)
@@ -27,7 +28,7 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 	if !l.applied.Known || len(l.applied.Pointers) == 0 {
 		return errors.New("the stored endpoints cannot be corrected, because the proxy does not serve the state log")
 	}
-	// A "pointer" is an object's name in nginx's shared memory. Keep marks an object as unchanged.
+	// A "pointer" is an object's name in nginx's shared memory, such as "host/shop.test". Keep marks an object as unchanged.
 	var objects []*luastate.Object
 	for _, pointer := range slices.Sorted(maps.Keys(l.applied.Pointers)) {
 		object, isCorrected := corrections[pointer]

@@ -14,6 +14,12 @@ import (
 // conflicting announcements.
 //
 // A member is another host of the group. A member becomes "quiet" when its heartbeats are overdue, and "silent" when they time out.
+//
+// machine is the state machine of all VIPs, and a vipState is the state of one VIP. Probes run in the background. Each gets a new token,
+// which the vipState keeps until the result arrives, so the token 0 means that no probe is running. The main kinds of probes are:
+//   - takeoverProbe: is the VIP free, so that this host can take it?
+//   - earlyProbe: the same question, asked in advance while the owner is only quiet.
+//   - rivalProbe: does another machine really respond for a VIP that this host owns?
 
 // startProbe probes the VIP's addresses in the background. The returned token identifies the result in handleProbeResult.
 func (m *machine) startProbe(vip *vipState) runningProbe {
@@ -64,6 +70,7 @@ func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 // probe is still running, it becomes the regular probe.
 func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	early := vip.earlyProbe
+	// Find the previous owner: the member that is no longer alive, and whose last heartbeat says that it owns the VIP.
 	owner, _ := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
 	// The probe counts only if it was made for this owner, during its current gap in heartbeats, and recently.
 	if owner == nil || owner.host != early.owner {
@@ -74,7 +81,7 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	}
 	vip.earlyProbe.owner = "" // an early probe is used only once
 	if early.token != 0 {
-		vip.takeoverProbe = runningProbe{early.token}
+		vip.takeoverProbe = runningProbe{token: early.token}
 		vip.earlyProbe.token = 0
 	}
 	return early.free && m.mayStillTake(vip, now)
@@ -82,7 +89,7 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 
 // handleTakeoverProbe takes an unowned VIP if no other machine has responded to the probe.
 func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probeResult) {
-	if vip.state != Backup {
+	if vip.state != Backup { // Only a host that is standing by takes a VIP.
 		return
 	}
 	// If the VIP is a group of addresses that changes at run time, drop the addresses that unknown machines use, and take the others.
@@ -133,6 +140,7 @@ func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	if liveOwner != nil || !isCandidate || !hasPrecedence {
 		return false
 	}
+	// This host must be able to serve, have no obstacle such as a link that is down, and not be shutting down.
 	return m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 }
 
@@ -140,9 +148,10 @@ func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.HardwareAddr) {
 	peer := m.memberWithMAC(occupant)
 	maxBackoff := maxProbePause
-	if peer == nil {
+	if peer == nil { // The machine is not a member.
 		maxBackoff = maxForeignPause
 	}
+	// The pause starts at probePause, and grows by half each time.
 	vip.probeBackoff = min(max(probePause, vip.probeBackoff*3/2), maxBackoff)
 	vip.nextProbe = now.Add(vip.probeBackoff)
 	if bytes.Equal(vip.occupantMAC, occupant) { // this machine has already been logged
@@ -177,7 +186,8 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 		peer := m.memberWithMAC(c.HardwareAddr)
 		fromLiveMember := peer != nil && peer.alive
 		if fromLiveMember {
-			if peer.host == vip.offer.to || m.hasNewerClaim(vip, peer) {
+			wasOfferedVIP := peer.host == vip.offer.to // this host is moving the VIP to that member
+			if wasOfferedVIP || m.hasNewerClaim(vip, peer) {
 				continue // a normal handover: the new owner's announcement may arrive before its heartbeat
 			}
 		}
@@ -205,7 +215,7 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 
 // hasNewerClaim reports whether the member owns the VIP with a higher term. The term rises with each change of owner.
 func (m *machine) hasNewerClaim(vip *vipState, peer *member) bool {
-	e := peer.lastMessage.find(vip.id)
+	e := peer.lastMessage.find(vip.id) // the entry for this VIP in the member's last heartbeat
 	return e != nil && e.Claim == claimActive && e.Term > vip.term
 }
 

@@ -1,6 +1,6 @@
 --- Makes request IDs of 32 hexadecimal digits, like nginx's $request_id but at a tenth of the cost:
--- nginx asks OpenSSL for 16 random bytes each time. The second half identifies the worker. The
--- first is a counter with mixed bits, so that IDs are unique and evenly distributed.
+-- nginx asks OpenSSL for 16 random bytes each time. Here, the first half of an ID is a counter with
+-- mixed bits, and the second half identifies the worker. So IDs are unique and evenly distributed.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local ffi = require "ffi"
@@ -12,6 +12,7 @@ local _M = {}
 pcall(ffi.cdef, "unsigned char *ngx_hex_dump(unsigned char *to, unsigned char *from, size_t n);")
 
 local BYTES = 16
+local HEX_DIGITS = 2 * BYTES
 -- The constants of SplitMix64 (Steele, Lea, Flood 2014). Its mixing function is a bijection, so different counts never give the same ID.
 local STEP = 0x9e3779b97f4a7c15ULL
 local MIX1, MIX2 = 0xbf58476d1ce4e5b9ULL, 0x94d049bb133111ebULL
@@ -45,8 +46,11 @@ function _M.new(deps)
     local function set()
         count[0] = count[0] + STEP
         id[0] = mix(count[0])
-        C.ngx_hex_dump((digits:reset():reserve(2 * BYTES)), raw, BYTES)
-        deps.set("hg_id", digits:commit(2 * BYTES), true) -- keep an existing ID, because a snippet may route a request twice
+        -- Let nginx write the digits straight into the buffer. commit() then makes them the buffer's content.
+        local free_space = digits:reset():reserve(HEX_DIGITS)
+        C.ngx_hex_dump(free_space, raw, BYTES)
+        local keep_existing = true -- a snippet may route a request twice, and its ID must not change
+        deps.set("hg_id", digits:commit(HEX_DIGITS), keep_existing)
     end
 
     return { seed = seed, set = set }

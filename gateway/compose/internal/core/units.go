@@ -14,7 +14,7 @@ import (
 // Ingresses. Otherwise it is one Gateway API route with all its hosts, or one EdgePolicy.
 type Unit struct {
 	Host   model.HostName
-	Class  model.ClassName
+	Class  model.ClassName // the Ingress class of Host; the same hostname can exist once in each class that has its own addresses
 	Object versions.ObjectName
 }
 
@@ -29,7 +29,7 @@ func (u Unit) Compare(o Unit) int {
 	return cmp.Or(cmp.Compare(u.Host, o.Host), cmp.Compare(u.Class, o.Class), cmp.Compare(u.Object, o.Object))
 }
 
-// policyPrefix starts the Object name of a policy's unit. It cannot occur in a namespace name.
+// policyPrefix starts the Object name of a policy's unit, as in "#shop/login". It cannot occur in a namespace name.
 const policyPrefix = "#"
 
 // HostUnit returns the unit that stands for a host of Ingresses.
@@ -47,7 +47,8 @@ func (in *Inputs) MarkUnit(u Unit) {
 	} else if u.Object != "" {
 		in.DirtyRoutes[u.Object] = struct{}{}
 	} else {
-		in.DirtyHosts[u.Host.In(u.Class)] = struct{}{}
+		hostKey := u.Host.In(u.Class)
+		in.DirtyHosts[hostKey] = struct{}{}
 	}
 }
 
@@ -65,7 +66,8 @@ func KeyOfGrants(namespace string) snapshot.Key {
 	return snapshot.Key{Namespace: "#grants", Name: namespace}
 }
 
-// KeyOfTrust returns the dependency key for the set of identity headers that a Service trusts.
+// KeyOfTrust returns the dependency key for the set of identity headers that a Service trusts. These are the headers, such as X-User,
+// in which a route's authentication tells the Service who the user is.
 func KeyOfTrust(service snapshot.Key) snapshot.Key {
 	return snapshot.Key{Namespace: "#trust", Name: service.String()}
 }

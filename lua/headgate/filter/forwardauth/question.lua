@@ -68,7 +68,7 @@ end
 
 -- Read an nginx variable into a buffer, without creating a Lua string, and return the buffer.
 local function read_variable(r, name, into)
-    r.append(into:reset(), name, huge)
+    r.append(into:reset(), name, huge) -- without a limit on the length
     return into
 end
 
@@ -79,7 +79,7 @@ local function add_default_headers(prepared, r)
     local scheme, host = r:scheme(), r:authority()
     local client = r.get("remote_addr")
     read_variable(r, "request_uri", uri_buffer)
-    add_default(custom, "X-Sent-From", "nginx-ingress-controller")
+    add_default(custom, "X-Sent-From", "nginx-ingress-controller") -- the value that ingress-nginx sends
     add_default(custom, "X-Original-URL", value_buffer:reset():put(scheme, "://", host, uri_buffer))
     add_default(custom, "X-Original-URI", uri_buffer)
     add_default(custom, "X-Auth-Request-Redirect", uri_buffer)
@@ -88,9 +88,9 @@ local function add_default_headers(prepared, r)
     add_default(custom, "X-Real-IP", client)
     add_default(custom, "X-Forwarded-For", client)
     add_default(custom, "X-Forwarded-Host", host)
-    -- A backend expects X-Forwarded-Proto, because all its other requests have it.
+    -- Send X-Forwarded-Proto only if the server is also a backend of this gateway, because all its other requests have that header.
     add_default(custom, "X-Forwarded-Proto", prepared.to_backend and scheme or "")
-    add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer))
+    add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer)) -- lets headgate detect request loops (RFC 8586)
     add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
 end
 

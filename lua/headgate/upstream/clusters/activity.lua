@@ -6,7 +6,10 @@
 local _M = {}
 local mt = { __index = _M }
 
-local REPORT_REQUESTED_KEY, IDLE_PREFIX = "clusters/asked", "clusters/idle/"
+-- The keys in the shared dict.
+local REPORT_REQUESTED_KEY = "clusters/asked" -- exists while the workers should publish their idle sockets
+local IDLE_PREFIX = "clusters/idle/" -- followed by a worker's ID
+-- Followed by a cluster's name, these hold the time of its last request, and of its last request in a sticky session.
 local LAST_REQUEST, LAST_SESSION = "clusters/request/", "clusters/session/"
 local REPORT_REQUESTED_SECONDS = 10
 local IDLE_LIST_SECONDS = 2
@@ -51,9 +54,12 @@ function _M:tick()
     end
 end
 
---- The response to GET /v1/cluster. The idle sockets are complete a second after the first call.
--- @treturn table lastRequest and lastSession: seconds ago, or nil; idleSockets: those of all
---   workers (list_pooled in ffi/proxied_requests.lua), separated by spaces
+--- Return the response to GET /v1/cluster for the named cluster.
+-- @treturn table
+--   lastRequest  the seconds since the cluster's last request, or nil if none is remembered
+--   lastSession  the same for requests in a sticky session
+--   idleSockets  the idle sockets of all workers, separated by spaces. The first call only asks the workers to publish
+--                them, so the list is complete a second later.
 function _M:report(name)
     local deps = self.deps
     deps.dict:safe_set(REPORT_REQUESTED_KEY, true, REPORT_REQUESTED_SECONDS)
