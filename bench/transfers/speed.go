@@ -36,8 +36,8 @@ type speedRow struct {
 func newTransport(t testing.TB, protocol, ip string) http.RoundTripper {
 	if protocol == overHTTP3 {
 		transport := &http3.Transport{
-			TLSClientConfig: httpclient.SNI(""),
-			// Chrome's values
+			TLSClientConfig: httpclient.SNI(""), // accepts any certificate
+			// Use the same flow control windows as Chrome: 6 MiB for a stream, and 15 MiB for the connection.
 			QUICConfig: &quic.Config{InitialStreamReceiveWindow: 6 << 20, InitialConnectionReceiveWindow: 15 << 20},
 			Dial: func(ctx context.Context, _ string, config *tls.Config, settings *quic.Config) (*quic.Conn, error) {
 				return quic.DialAddr(ctx, ip+":443", config, settings)
@@ -62,7 +62,8 @@ func measureSpeeds(t testing.TB, p *proxy, size int64) (rows []speedRow) {
 	for _, transfer := range []struct{ name, method string }{{"upload", http.MethodPut}, {"download", http.MethodGet}} {
 		mbits := map[string]float64{}
 		for _, protocol := range p.protocols {
-			took := transferFile(t, newTransport(t, protocol, slowlink.Far), transfer.method, size)
+			transport := newTransport(t, protocol, slowlink.Far) // Far is the IP address at the proxy's end of the link
+			took := transferFile(t, transport, transfer.method, size)
 			mbits[protocol] = float64(size) * 8 / 1e6 / took.Seconds()
 			rows = append(rows, speedRow{
 				Proxy: p.name, Transfer: transfer.name, Protocol: protocol,

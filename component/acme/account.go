@@ -54,7 +54,8 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 		return cached, nil
 	}
 	account, err := m.ca.GetAccount(ctx, acme.Account{PrivateKey: key})
-	switch kind := (failure{err: err}).kind(); {
+	kind := failure{err: err}.kind() // the ACME problem type in the CA's error response, if there is one
+	switch {
 	case kind == acme.ProblemTypeAccountDoesNotExist:
 		account, err = m.register(ctx, key)
 	case kind == acme.ProblemTypeUnauthorized: // RFC 8555 section 7.3.6
@@ -85,6 +86,7 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 	if eab := m.cfg.EAB; eab.KeyID != "" {
 		secret, err := dns01.ReadCredential(eab.KeyFile)
 		if err == nil {
+			// The library expects the key in base64url without padding.
 			err = account.SetExternalAccountBinding(ctx, m.ca.Client, acme.EAB{KeyID: eab.KeyID, MACKey: strings.TrimRight(secret, "=")})
 		}
 		if err != nil {
@@ -123,7 +125,7 @@ func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 // ReplaceAccount registers a new account, makes all hosts use it, and retries the orders that have failed. It returns the account's URL.
 // The stored account stays in use if the CA refuses the new one.
 func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
-	if m == nil {
+	if m == nil { // there is no Manager while ACME is turned off
 		return "", errDisabled
 	}
 	if !m.ca.rootsLoaded.Load() {

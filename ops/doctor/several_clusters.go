@@ -14,6 +14,8 @@ import (
 // checkOtherClusters applies to a gateway in front of several clusters. The home cluster supplies the routes and has already been
 // checked. The others supply only endpoints, and are checked in parallel, because each unreachable API server costs a timeout. The
 // function then adds the running daemon's findings about all clusters.
+//
+// Each finding is a Line of the report. r.ok, r.warn and r.fail add one; the first argument of warn and fail is the advice for the user.
 func (r *checker) checkOtherClusters(ctx context.Context) {
 	if len(r.Config.Clusters) == 0 {
 		return
@@ -21,7 +23,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 	lines := make([][]Line, len(r.Config.Clusters))
 	var checking sync.WaitGroup
 	for i, cluster := range r.Config.Clusters {
-		if cluster.Kubeconfig != r.Config.Kubeconfig {
+		if cluster.Kubeconfig != r.Config.Kubeconfig { // not the home cluster
 			checking.Go(func() { lines[i] = r.checkOtherCluster(ctx, cluster) })
 		}
 	}
@@ -45,6 +47,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 
 // checkOtherCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
 func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster) []Line {
+	// The embedded Subject holds the configuration by value, so the changes below affect only the new checker.
 	other := &checker{Subject: r.Subject, isDoctor: r.isDoctor, endpointsCluster: cluster.Name}
 	other.Config.Kubeconfig = cluster.Kubeconfig
 	other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
@@ -60,7 +63,7 @@ func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster)
 // instead of kubectl apply, because that keeps any rules that the cluster needs to become the home cluster later.
 func (r *checker) grantEndpointsCommand() string {
 	text := "headgate bootstrap --endpoints-only"
-	if r.Config.Reach.Companions {
+	if r.Config.Reach.Companions { // headgate creates NodePort Services ("companions"), which needs further permissions
 		text += " --companions"
 	}
 	if len(r.Config.Namespaces) > 0 {

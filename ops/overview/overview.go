@@ -65,8 +65,9 @@ func Of(f Facts) Overview {
 		VIPs:         f.Group.describeVIPs(shownVIPs),
 		MoreVIPs:     len(allVIPs) - len(shownVIPs),
 	}
-	fillUsedBy(result.VIPs, f.Leases)
+	fillUsedBy(result.VIPs, f.Leases) // names the Gateways and Services that use each VIP
 	result.Services, result.Pods = f.countBackends()
+	// List the problems that need the administrator's attention. As with MoreVIPs, MoreAttention counts the items that did not fit.
 	result.Attention, result.MoreAttention = listAttentionItems(f)
 	// List this host first, then the other members. A grade is a host's own rating of how well it can serve.
 	self := EdgeHost{Name: result.Host, Self: true, State: status.AllConditions().State(), Since: status.Started, Grade: status.Grade}

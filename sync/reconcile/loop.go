@@ -70,9 +70,13 @@ type OnDemandFetcher interface {
 // *compose.Builder implements it.
 type Builder interface {
 	Build(*snapshot.Snapshot, time.Time) *compose.Result
+	// LearnRegexes takes nginx's compile error for each pattern, or "" for a valid one.
 	LearnRegexes(map[string]string)
+	// RejectProfile records that `nginx -t` has rejected a profile. Its routes then return 503.
 	RejectProfile(name, why string)
+	// RefusePorts sets the addresses on which this host cannot listen, each with the reason.
 	RefusePorts(why map[netip.AddrPort]string)
+	// ReportTakenUDP sets the UDP ports that other programs on this host use.
 	ReportTakenUDP(map[netip.AddrPort]compose.TakenPort)
 }
 
@@ -92,8 +96,10 @@ type Proxy interface {
 
 // Control is the client of nginx's control socket. *luapush.Client implements it.
 type Control interface {
+	// Pusher returns the name under which this daemon pushes.
 	Pusher() string
 	State(context.Context) (luapush.State, error)
+	// Keys lists the objects in nginx's shared memory.
 	Keys(context.Context) (luapush.Keys, error)
 	Push(context.Context, luapush.Push) (uint64, error)
 	CheckRegexes(context.Context, []string) (map[string]string, error)
@@ -103,8 +109,11 @@ type Control interface {
 type StateLog interface {
 	Append(revision uint64, records []luastate.Record) error
 	Revision() uint64
+	// Held lists the stored objects. pointers maps each object's name to the hash of its content (its "body"), and bodies maps each
+	// hash to the size in bytes.
 	Held() (pointers map[string]string, bodies map[string]int)
 	Body(hash string) ([]byte, error)
+	// Condition returns the error that currently prevents writing, or nil.
 	Condition() error
 }
 
@@ -141,7 +150,7 @@ type Config struct {
 	// Applied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
 	Applied func(Pass)
 	// Forward passes each build to the kernel's TCP and UDP forwarding, before nginx gets it.
-	// Forwarded signals that the outcome of this requires a new build. Both may be nil.
+	// Forwarded signals that the state of that forwarding has changed in a way that requires a new build. Both may be nil.
 	Forward   func(context.Context, *compose.Result)
 	Forwarded <-chan struct{}
 	// Corrections is called instead of a build while the source is incomplete. It returns replacements for outdated objects in the state
@@ -199,7 +208,7 @@ type Loop struct {
 	snapshotRequests    chan chan StateSnapshot // unbuffered, so that a caller knows whether the loop took its request
 	heartbeats          atomic.Uint64
 	reconfigureRequests chan reconfigureRequest // unbuffered, for the same reason
-	// catchUpRequests is unbuffered, too.
+	// catchUpRequests carries the calls of CatchUp, which waits until pending changes are applied. It is unbuffered, too.
 	catchUpRequests chan chan catchUpResult
 
 	// Only Run's goroutine uses the fields below.
@@ -300,7 +309,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-rebuild.C:
 			l.debounce.noteChange(time.Now())
 		case <-l.cfg.Proxy.Changed():
-			l.observe(ctx)
+			l.observe(ctx) // compares nginx's real state with l.applied, and schedules a pass if they differ
 		case <-nextObservation:
 			nextObservation = tick.After(l.cfg.ObservePeriod)
 			l.observe(ctx)
@@ -388,7 +397,7 @@ func (l *Loop) runPassIfDue(ctx context.Context) {
 // runPass runs a pass, and schedules a retry if it fails.
 func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 	l.debounce.notePass(now)
-	l.retry.clear()
+	l.retry.clear() // this pass replaces any scheduled retry
 	err := l.pass(ctx)
 	// Restart the debounce window at the end too, so that a slow pass is followed by a pause.
 	l.debounce.notePass(time.Now())
@@ -396,7 +405,7 @@ func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 		return ctx.Err()
 	}
 	if err == nil {
-		l.retry.reset()
+		l.retry.reset() // the next failure starts with the shortest delay again
 		if l.nextStatus.Err != nil {
 			l.log.Info("recovered", "revision", l.applied.Revision)
 		}

@@ -10,12 +10,19 @@ import (
 // socket filter then discards it. To save that work, the rules set an event mask on each connection. These masks consist of the bits
 // of ip_conntrack_events in linux/netfilter/nf_conntrack_common.h.
 const (
+	eventNew       = 1 << 0
+	eventRelated   = 1 << 1
+	eventDestroy   = 1 << 2
+	eventReply     = 1 << 3
+	eventAssured   = 1 << 4
+	eventProtoInfo = 1 << 5
+
 	// loggedEvents has NEW, RELATED and DESTROY, which flow loggers such as ulogd need.
-	loggedEvents = 1<<0 | 1<<1 | 1<<2
+	loggedEvents = eventNew | eventRelated | eventDestroy
 	// openEvents adds ASSURED, which marks the end of the handshake.
-	openEvents = loggedEvents | 1<<4
+	openEvents = loggedEvents | eventAssured
 	// stateEvents adds PROTOINFO, for every TCP state change, and REPLY, for a connection that is picked up in mid-stream.
-	stateEvents = openEvents | 1<<5 | 1<<3
+	stateEvents = openEvents | eventProtoInfo | eventReply
 )
 
 // LimitEvents makes the kernel skip the events that vip/conntrack would discard. Call it before the first Apply.
@@ -44,16 +51,19 @@ func setEvents(events uint32) part {
 // completes the opening or closing of a connection, so the rules suppress the events for the states after a SYN or a FIN. The mask
 // already applies to the current packet, because the kernel emits a packet's events after its last chain.
 func (t *table) addStateEventRules(addRule func(...part)) {
+	hasFIN := tcpFlags(finFlag, expr.CmpOpNeq, 0)
 	if t.limitsEvents {
-		addRule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept()) // neither SYN nor FIN
+		hasNeitherSYNNorFIN := tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0)
+		addRule(hasNeitherSYNNorFIN, setEvents(stateEvents), accept())
 		// All hosts serve the addresses in t.spread at once, so a connection's two directions may pass through different hosts. Each host
 		// must therefore report every FIN.
 		for _, addresses := range t.spread {
-			addRule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.matches(ct(expr.CtKeyDST)), setEvents(stateEvents),
-				unmarkFlow(conntrack.Active), accept())
+			toSpreadAddress := addresses.matches(ct(expr.CtKeyDST)) // ct loads the connection's destination from conntrack
+			addRule(hasFIN, toSpreadAddress, setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
 		}
 	}
-	// A FIN also clears conntrack.Active, the mark bit by which listings skip closing connections. Source NAT reads that bit too, but
+	// Any other FIN reduces the mask to openEvents. A FIN also clears the bit conntrack.Active in the connection's mark, so that a
+	// listing of the conntrack table can skip closing connections. Source NAT reads that bit too, but
 	// only for a connection's first packet, which is never a FIN.
-	t.addEventMaskRule(addRule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), unmarkFlow(conntrack.Active))
+	t.addEventMaskRule(addRule, openEvents, hasFIN, unmarkFlow(conntrack.Active))
 }

@@ -39,33 +39,35 @@ func ReadCredential(path string) (string, error) {
 // rfc2136 is a Provider that sends dynamic DNS updates, signed with a TSIG key.
 type rfc2136 config.RFC2136
 
-func (rfc2136 rfc2136) Add(ctx context.Context, r Record) error {
-	return rfc2136.update(ctx, r, (*dns.Msg).Insert)
-}
-func (rfc2136 rfc2136) Remove(ctx context.Context, r Record) error {
-	return rfc2136.update(ctx, r, (*dns.Msg).Remove)
+func (p rfc2136) Add(ctx context.Context, r Record) error {
+	return p.update(ctx, r, (*dns.Msg).Insert)
 }
 
-func (rfc2136 rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []dns.RR)) error {
-	secret, err := ReadCredential(rfc2136.KeyFile)
+func (p rfc2136) Remove(ctx context.Context, r Record) error {
+	return p.update(ctx, r, (*dns.Msg).Remove)
+}
+
+// update sends one signed update for a TXT record. change is the method of dns.Msg that inserts or removes the record.
+func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []dns.RR)) error {
+	secret, err := ReadCredential(p.KeyFile)
 	if err != nil {
 		return err
 	}
 	if _, err := base64.StdEncoding.DecodeString(secret); err != nil {
-		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", rfc2136.KeyFile)
+		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", p.KeyFile)
 	}
-	key := dns.CanonicalName(rfc2136.KeyName)
+	key := dns.CanonicalName(p.KeyName)
 	update := new(dns.Msg).SetUpdate(r.Zone)
 	change(update, []dns.RR{
 		&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}},
 	})
 	const fudgeSeconds = 300 // the clock skew that TSIG tolerates
-	update.SetTsig(key, dns.Fqdn(rfc2136.Algorithm), fudgeSeconds, time.Now().Unix())
+	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
 	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
-	response, _, err := client.ExchangeContext(ctx, update, rfc2136.Server)
+	response, _, err := client.ExchangeContext(ctx, update, p.Server)
 	if response != nil && response.Rcode != dns.RcodeSuccess {
 		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone",
-			rfc2136.Server, dns.RcodeToString[response.Rcode])
+			p.Server, dns.RcodeToString[response.Rcode])
 	}
 	return err
 }
@@ -84,6 +86,7 @@ func (p cloudflareAPI) Remove(ctx context.Context, r Record) error {
 	return p.change(ctx, r, (*cloudflare.Provider).DeleteRecords)
 }
 
+// change reads the API token, and passes the TXT record to call, the method of cloudflare.Provider that adds or deletes records.
 func (p cloudflareAPI) change(
 	ctx context.Context, r Record, call func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error),
 ) error {

@@ -15,7 +15,7 @@ type stateSize struct{ Served, Closed int64 }
 // EmptyHostBytes is the memory that a host without routes uses in nginx.
 const EmptyHostBytes = 1024
 
-// SizeOf estimates how much of the proxy's memory a version takes. The version may be nil.
+// SizeOf estimates how much of the proxy's memory one version of an Ingress or route takes. v may be nil.
 func SizeOf(v *versions.Version) stateSize {
 	var size stateSize
 	if v == nil {
@@ -27,12 +27,13 @@ func SizeOf(v *versions.Version) stateSize {
 	seen := map[model.BackendTLSID]bool{}
 	for i := range v.Hosts {
 		host := HostSize(v, &v.Hosts[i])
+		// Add the settings for connections to the backends, which only a served object needs.
 		filters, tls := deliveryBytes(v.Hosts[i].Paths, seen)
 		size.Served += filters + tls
 		size.Served += host.Served
 		size.Closed += host.Closed
 		for _, alias := range v.Hosts[i].Aliases {
-			// An alias either redirects, which needs only a tiny host, or copies the whole host.
+			// An alias is a further name for the host. It either redirects, which needs only a tiny host, or copies the whole host.
 			if alias.Redirect {
 				size.Served += 2 * EmptyHostBytes
 			} else {
@@ -60,31 +61,31 @@ func sizeOfRules(v *versions.Version) (size stateSize) {
 // HostSize estimates the memory that an object needs for one host, without aliases.
 func HostSize(v *versions.Version, host *claim.Host) stateSize {
 	const perRoute, perClosedRoute = 512, 256
-	size := stateSize{EmptyHostBytes, EmptyHostBytes}
+	size := stateSize{Served: EmptyHostBytes, Closed: EmptyHostBytes}
 	if host.Fallback != nil { // the default backend
 		size.Served += int64(host.Fallback.Filters.Bytes)
 	}
-	// Rest is the route for unmatched paths, and Root is the redirect of the app-root annotation.
+	// The filters for requests that match no path count only if one of them can respond without a backend.
 	if v.Rest != nil && RespondingFilters(v.Rest.List) != nil {
 		size.Served += int64(v.Rest.Bytes)
 	}
-	if v.Root != nil {
+	if v.Root != nil { // the redirect of the app-root annotation
 		size.Served += int64(perRoute + v.Root.Filters.Bytes)
 	}
 	for i := range host.Paths {
 		p := &host.Paths[i]
-		// Escaping can double the length of a string, and the path may be stored a second time as a cookie path.
+		// Escaping can double the length of a string, and the path may be stored a second time as a cookie path. Hence the factor 4.
 		size.Served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
 		size.Closed += int64(perClosedRoute + 2*len(p.Value))
-		// A route needs its match conditions (such as headers) and its excluded prefixes even while it is closed.
+		// A route needs its match conditions (such as headers) and the prefixes that it leaves to other namespaces even while it is closed.
 		conditions := int64(4*len(p.When.String()) + p.DelegatedPrefixes.Size())
-		size.Served = size.Served + conditions
-		size.Closed = size.Closed + conditions
+		size.Served += conditions
+		size.Closed += conditions
 	}
 	return size
 }
 
-// stateShares tracks the memory demand of all objects.
+// stateShares tracks the memory demand of all objects. It is embedded in Inputs.
 type stateShares struct {
 	TotalSize   int64
 	OverQuota   int  // the number of objects that exceed their quota
@@ -145,6 +146,6 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	return filters
 }
 
-// AliasAllowance limits the memory for the paths of other Ingresses, which an alias copies along with its host. It fits
-// about a hundred. It counts towards the size of the Ingress that requests the alias.
+// AliasAllowance limits the memory for the paths of other Ingresses, which an alias copies along with its host. It has room
+// for about a hundred paths, and counts towards the size of the Ingress that requests the alias.
 const AliasAllowance = 64 << 10

@@ -13,7 +13,7 @@ local C, byte, gsub, ipairs = ffi.C, string.byte, string.gsub, ipairs
 
 local _M = {}
 
-pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
+pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);") -- another module may have declared it already
 
 local SPACE = byte(" ")
 
@@ -34,7 +34,7 @@ end
 local function escape_value(text)
     -- strcspn returns the length of the prefix without control characters. It is a fast test for the rare values that need escaping.
     if C.strcspn(text, CONTROLS) < #text or byte(text) == SPACE or byte(text, -1) == SPACE then
-        text = encode(text, "%c")
+        text = encode(text, "%c") -- "%c" is the Lua pattern for a control character
         text = gsub(text, "^ ", "%%20")
         text = gsub(text, " $", "%%20")
     end
@@ -44,6 +44,7 @@ end
 local function noop() end
 
 --- Extend conf.set so that it also sets one more header. Chained closures replace a loop, because LuaJIT compiles short loops badly.
+-- `entry` is one policy's entry of conf.list. read_claim takes the claims that this policy has verified, and returns the header's value.
 local function add_header_setter(conf, entry, name, read_claim)
     local req = ngx.req
     local set_previous = conf.set
@@ -60,6 +61,7 @@ end
 function _M.new()
     local hooks = {}
 
+    -- Runs when the route is loaded. It builds conf.set(r), which sets all headers on a request `r`.
     function hooks.build(conf, route)
         conf.set = noop
         for _, entry in ipairs(conf.list) do

@@ -7,6 +7,9 @@
 --   "10.0.0.1:80"   the count of that peer
 --   "+10.0.0.1:80"  both
 --
+-- nginx must know before a try whether another one may follow. So the retry budget "promises" a retry in advance, and is charged when
+-- the retry happens. `self` is always the upstream's runtime state, and `get` reads an nginx variable.
+--
 -- The methods rely on these fields:
 --   self.registry    the worker's registry (peers.lua), with the clock, the shared counters and the ejections of all workers
 --   self.tracked     whether the requests in flight are counted per peer; self.counted is this worker's total of those counts
@@ -16,7 +19,7 @@
 --   self.budget      the retry budget; false before the first retry
 --   self.observer    the load-balancing algorithm, if it measures response times
 --   peer.counter     the shared counter of its requests in flight in all workers, or nil
---   peer.gone        a push has removed it
+--   peer.gone        a configuration update has removed it
 --   peer.silence     PAUSED or HUNG if it was ejected for not responding to probes
 --   peer.watched     its successes must be reported to the other workers
 local base = require "headgate.upstream.runtime"
@@ -229,8 +232,8 @@ local function count_failure_of_paused(self, peer)
     end
 end
 
---- Count a failed try of a client's request. An administrator's test of a half-built cluster does
--- not count: its ejections would keep traffic away for minutes after the cluster was repaired.
+--- Count a failed try of a client's request. A test request, which selects a Kubernetes cluster by a header, does not count.
+-- That cluster may still be half-built, and the ejections would keep traffic away for minutes after it was repaired.
 local function count_failed_try(self, peer)
     if self.is_test and self.is_test() then
         return
@@ -282,7 +285,7 @@ function runtime:failed(address, status, header_time, mark)
     if peer and is_failure(self, status, header_time) and not lacked_port(self, peer, status) then
         count_failed_try(self, peer)
         if self.observer then
-            self.observer:observe(peer, 0, true)
+            self.observer:observe(peer, 0, true) -- no response time (0 seconds), and the try has failed
         end
     end
     return admitted and _M.ADMITTED or ""
@@ -316,7 +319,7 @@ end
 
 --- Record that the proxy's own HTTP client got a response from a peer.
 function runtime:answered(peer)
-    count_success(self, peer, 0)
+    count_success(self, peer, 0) -- the response headers have only just arrived
 end
 
 --- Record how the last try of a request ended.
@@ -370,7 +373,8 @@ function _M.finish(self, status, get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- Without counting, the log phase may now be able to skip successful requests again.
+    -- If requests are not counted per peer, the log phase handles successful ones only for special reasons, such as a watched peer.
+    -- This request may have ended such a reason, so check again.
     if not self.tracked then
         self:update_log_phase_needs()
     end
