@@ -23,6 +23,7 @@ const advertisementsKey = "bgp.advertisements"
 func markBGPKeysForRestart(r *admin.Reconfiguration) {
 	isBGP := func(key string) bool { return strings.HasPrefix(key, "bgp.") }
 	// Move the keys from the list of settings that a reload applies to the list that needs a restart.
+	// advertisementsKey is always listed, so that the report names at least one key.
 	for _, key := range slices.Concat(r.Reload, []string{advertisementsKey}) {
 		if isBGP(key) && !slices.Contains(r.RestartVIP, key) {
 			r.RestartVIP = append(r.RestartVIP, key)
@@ -39,7 +40,7 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	}
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
-	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{})
+	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{}) // The command takes no arguments.
 	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
 	if err == nil || c.BGPPlan().Empty() || !c.SharesAddresses() {
 		return false
@@ -55,7 +56,8 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 // passwordDigests maps each BGP password file to a hash of its content, so that a reload can detect changes without storing passwords.
 type passwordDigests map[string][sha256.Size]byte
 
-// hashPasswordFiles skips unreadable files. The VIP process reports them, and keeps the affected sessions.
+// hashPasswordFiles hashes the password file of each BGP peer. It skips unreadable files.
+// The VIP process reports them, and keeps the affected sessions.
 func hashPasswordFiles(c config.Config) *passwordDigests {
 	digests := passwordDigests{}
 	for _, peer := range c.BGP.Peers {

@@ -2,6 +2,10 @@ package plan
 
 import "headgate/gateway/luastate"
 
+// nginx stores its configuration in a shared dict, in two levels. A "pointer", such as "host/example.com", leads to a hash, and the hash
+// leads to a "body", the object's JSON. Objects with equal JSON share a body. Applied records what nginx holds now, and a Delta lists the
+// pointers and bodies to add and delete.
+
 // changes computes the same Delta as the function Changes, but examines only the objects that differ from the previous state.
 // Typically those are a few out of 25,000.
 func (a Applied) changes(next luastate.State) Delta {
@@ -11,7 +15,7 @@ func (a Applied) changes(next luastate.State) Delta {
 	}
 	builder := deltaBuilder{applied: a, maybeUnused: map[string]struct{}{}, added: map[string]struct{}{}}
 	a.State.EachChange(next, builder.change)
-	// "Kept" objects are skipped: they are not pushed, so nginx keeps their old bodies. Report those that were skipped for their size.
+	// Skipped objects are not pushed, so nginx keeps their old bodies. Report the objects that were skipped for their size.
 	for _, o := range next.Kept() {
 		if o.TooLarge() {
 			builder.delta.TooLarge = append(builder.delta.TooLarge, o.Pointer)
@@ -22,7 +26,7 @@ func (a Applied) changes(next luastate.State) Delta {
 	return builder.delta
 }
 
-// deltaBuilder collects the updates for nginx's shared dict, in which a pointer (a name) leads to the hash of a JSON body.
+// deltaBuilder collects a Delta from the changes of single objects.
 type deltaBuilder struct {
 	applied     Applied
 	delta       Delta

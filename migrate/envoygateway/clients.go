@@ -11,7 +11,7 @@ import (
 	"headgate/migrate/report"
 )
 
-// This file converts Envoy Gateway's ClientTrafficPolicy, mostly into settings of headgate.yaml (c.Set). Reading a framework.Field, or
+// This file converts Envoy Gateway's ClientTrafficPolicy, mostly into settings of headgate.yaml. Reading a framework.Field, or
 // calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report.
 const (
 	// The paths of two fields in the policy's spec.
@@ -111,7 +111,8 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 	if f.Text() == "" {
 		return
 	}
-	d := (f.Duration() + time.Second - 1).Truncate(time.Second)
+	const almostOneSecond = time.Second - time.Nanosecond
+	d := (f.Duration() + almostOneSecond).Truncate(time.Second)
 	if d <= 0 || d > longest {
 		d = longest
 	}
@@ -120,8 +121,8 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 	}
 }
 
-// trustedProxies chooses the value of trustedProxies in headgate.yaml, which applies to all Gateways. It prefers an explicit
-// trustedCIDRs. With numTrustedHops: 1, Envoy trusts any sender, which is approximated by the private networks. That approximation is
+// trustedProxies chooses the value of trustedProxies in headgate.yaml, which applies to all Gateways. It prefers an explicit list of
+// networks. With numTrustedHops: 1, Envoy trusts any sender, which is approximated by the private networks. That approximation is
 // not used if it could undermine the IP rules of another Gateway or product.
 func (c conversion) trustedProxies() []string {
 	var withOneHop []*framework.Gateway
@@ -138,7 +139,8 @@ func (c conversion) trustedProxies() []string {
 	// uses reports whether any object of a kind has a field of that name, at any depth.
 	uses := func(kind, field string) bool {
 		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool {
-			return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`)
+			objectJSON := report.Compact(o.Peek())
+			return strings.Contains(objectJSON, `"`+field+`"`)
 		})
 	}
 	hasOtherGateways := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
@@ -160,13 +162,14 @@ func (c conversion) trustedProxies() []string {
 func (c conversion) convertClientIPDetection(spec framework.Field) {
 	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
 		networks := c.trustedProxyCIDRs // the result of trustedProxies
+		trustsPrivateNetworks := strings.Join(networks, " ") == privateNetworks
 		switch {
 		case !f.Exists():
 			continue
 		case strings.HasSuffix(f.Path(), trustedCIDRs):
 			networks = f.Texts()
 			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
-		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks:
+		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && trustsPrivateNetworks:
 			// One trusted hop, for which trustedProxies has chosen the private networks.
 			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
 				"write the networks of your proxy into trustedProxies")
@@ -200,7 +203,7 @@ func otherDetections(spec framework.Field) (all []framework.Field) {
 
 // clientIPMayDiffer reports whether headgate may determine different client IPs on a Gateway than Envoy does.
 func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
-	// c.trusted is the result of trustedProxies. Both agree if neither trusts a proxy, or if the Gateway lists the same networks.
+	// headgate and Envoy agree if neither trusts a proxy, or if the Gateway lists the networks that trustedProxies has chosen.
 	agrees := c.trustedProxyCIDRs == nil
 	for _, f := range g.From { // the input objects that configure the Gateway
 		if f.Object().Kind != "ClientTrafficPolicy" {

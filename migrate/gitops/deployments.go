@@ -15,6 +15,10 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file works out which objects a GitOps repository puts into the cluster. Files holds the repository's files. A deployment is one
+// folder with the way it is deployed, such as a Flux Kustomization with "path: ./apps/prod". A build holds the objects that result from
+// running Kustomize for a deployment.
+
 const fluxGroup = "kustomize.toolkit.fluxcd.io"
 
 // deployer is the tool that deploys a folder.
@@ -90,7 +94,8 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 		},
 	}
 	// The path "." could be the root of any repository. Assume that it is this one only for the source that `flux bootstrap` creates.
-	if path.Clean("./"+spec.Path) != "." || spec.SourceRef.Name == "flux-system" {
+	isRepositoryRoot := path.Clean("./"+spec.Path) == "."
+	if !isRepositoryRoot || spec.SourceRef.Name == "flux-system" {
 		out.Folder = f.folderOf(d.file, spec.Path)
 	}
 	if labels := spec.CommonMetadata.Labels; len(labels) > 0 {
@@ -110,7 +115,7 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for name, value := range spec.PostBuild.Substitute {
 		text, isText := value.(string)
 		if !isText {
-			text = report.Compact(value)
+			text = report.Compact(value) // as JSON, such as 3 or true
 		}
 		out.Variables[name] = text
 	}
@@ -235,7 +240,8 @@ func (f *Files) topFolders() []string {
 			Kind                         string
 			Resources, Bases, Components []string
 		}
-		if yaml.Unmarshal(f.substitute(content, nil), &k) != nil { // the build reports an invalid file
+		expanded := f.substitute(content, nil)   // fills in ${NAME}; nil because no Flux Kustomization supplies values here
+		if yaml.Unmarshal(expanded, &k) != nil { // the build reports an invalid file
 			k.Bases = f.guessBases(folder, content)
 		}
 		for _, entry := range slices.Concat(k.Resources, k.Bases, k.Components) {
@@ -257,7 +263,8 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	for _, b := range builds {
 		for _, o := range b.objects {
 			if slices.Contains(kinds, o.kind) {
-				// Findings are discarded here. Read collects them after the last round.
+				// finishObject applies Flux's variables and the default namespace. Its findings go into notes that are discarded,
+				// because Read collects them after the last round.
 				documents = append(documents, f.finishObject(b, o, &notes{})...)
 			}
 		}

@@ -11,9 +11,17 @@ import (
 	"headgate/migrate/framework"
 )
 
+// A framework.Field is one field of the migration's input. Its methods Note and Differs add a finding about it to the migration report:
+// Note only informs, and Differs says that headgate will behave differently.
+
+// noDefaultServiceType tells framework.IsPrivate not to assume a type for a Service whose Helm values name none.
+const noDefaultServiceType = ""
+
 // installation is one deployment of Traefik, read from its workload or its Helm values. A cluster may have several, such as an
 // internal and a public one.
 type installation struct {
+	// options is Traefik's static configuration, by lower-case flag name, such as "entrypoints.web.address". Reading an option with get
+	// marks it as converted.
 	options
 	name, namespace string
 	// model is the migration framework's view of the installation. It is set after the options are read.
@@ -111,17 +119,20 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	t.readExposure(in, values)
 	additionalServices := values.Get("service.additionalServices")
 	for _, name := range additionalServices.Keys() {
-		in.privateServices[strings.ToLower(name)] = framework.IsPrivate(additionalServices.Key(name), "") ||
-			framework.IsPrivate(additionalServices.Key(name).Key("spec"), "")
+		service := additionalServices.Key(name)
+		isPrivate := framework.IsPrivate(service, noDefaultServiceType) || framework.IsPrivate(service.Key("spec"), noDefaultServiceType)
+		in.privateServices[strings.ToLower(name)] = isPrivate
 	}
 	in.get("providers.file.content") // marks the option as converted
 	t.readFile(in, values.Get("providers.file.content"))
+	// Read the mounted ConfigMaps, and collect the mounts that cannot be read, each with advice for the user (remedy).
+	// checkMounts makes all routes fail closed if such a mount may hold configuration of Traefik.
 	mounts := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
 	for _, volume := range values.Get("volumes").Items() {
 		if strings.EqualFold(volume.Get("type").Text(), "secret") {
-			mounts = append(mounts, unreadableMount{volume, secretMountRemedy})
+			mounts = append(mounts, unreadableMount{mount: volume, remedy: secretMountRemedy})
 		} else if remedy := t.readConfigMapFiles(in, volume.Get("name")); remedy != "" {
-			mounts = append(mounts, unreadableMount{volume, remedy})
+			mounts = append(mounts, unreadableMount{mount: volume, remedy: remedy})
 		}
 	}
 	t.checkMounts(in, mounts)
@@ -132,7 +143,7 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 func (t *translation) readExposure(in *installation, values framework.Field) {
 	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
-		if framework.IsPrivate(service, "") {
+		if framework.IsPrivate(service, noDefaultServiceType) {
 			// ReplaceService finds public Services that select Traefik's pods. Mark the main Service as private only if those or host ports
 			// take its place. Otherwise ChartExposure decides whether the routes must fail closed.
 			in.services = t.ReplaceService(values)
@@ -168,7 +179,10 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 		in.addArguments(container.Get("args"))
 	}
 	t.checkMounts(in, unreadableMounts)
-	in.readEntryPoints(func(e *entryPoint) { e.setPortFromServices(t.ReadExposure(o), ports) })
+	in.readEntryPoints(func(e *entryPoint) {
+		exposingServices := t.ReadExposure(o)
+		e.setPortFromServices(exposingServices, ports)
+	})
 	return len(in.entryPoints) > 0
 }
 
@@ -204,7 +218,7 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	if exposed {
 		e.port = cmp.Or(port, e.containerPort)
 	} else if len(in.services) > 0 {
-		e.setPortFromServices(in.services, nil, e.name)
+		e.setPortFromServices(in.services, nil, e.name) // There is no pod spec with container ports. The port has the entry point's name.
 	}
 }
 
@@ -219,7 +233,8 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 		}
 	}
 	for i, svc := range services {
-		if framework.IsPrivate(svc.Key("spec"), "ClusterIP") && framework.HasHostPorts(e.from) {
+		const defaultServiceType = "ClusterIP"
+		if framework.IsPrivate(svc.Key("spec"), defaultServiceType) && framework.HasHostPorts(e.from) {
 			continue // Outside clients use the host ports, not this Service.
 		}
 		for _, p := range svc.Get("spec.ports").Items() {
@@ -291,7 +306,8 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 		key := strings.ToLower(name)
 		if in.assumed {
 			// Also accept the names that older guides give the entry points.
-			key = cmp.Or(map[string]string{"http": "web", "https": "websecure", "web-secure": "websecure"}[key], key)
+			chartNames := map[string]string{"http": "web", "https": "websecure", "web-secure": "websecure"}
+			key = cmp.Or(chartNames[key], key)
 		}
 		switch i := slices.IndexFunc(in.entryPoints, func(e *entryPoint) bool { return e.name == key }); {
 		case i < 0 && in.assumed:
@@ -323,7 +339,7 @@ func (t *translation) convertGlobalOptions(in *installation) {
 			continue
 		}
 		t.readTrustedProxies(e)
-		t.addGatewayChecks(e)
+		t.addGatewayChecks(e) // applies the entry point's access control middlewares to every route on its port
 		if http3 := e.option("http3.enabled"); http3.isTrue() || e.option("http3").isTrue() {
 			t.addSettingValues(in.from, "listeners.http3", "true")
 		}

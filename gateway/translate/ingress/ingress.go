@@ -20,7 +20,8 @@ import (
 // Kind is the kind of the objects of this source.
 const Kind = "Ingress"
 
-// Source implements claim.Source. Its fields come from the administrator's configuration.
+// Source holds the administrator's settings that decide which Ingresses are served, and how they are translated.
+// It implements claim.Source, through which gateway/compose gets a reader for each kind of object.
 type Source struct {
 	// IngressClass is the value of the annotation kubernetes.io/ingress.class that selects headgate. "" matches no annotation.
 	IngressClass string `json:"IngressClass"`
@@ -47,7 +48,7 @@ type Source struct {
 	LimitInFlightStatus int `json:"LimitInFlightStatus"`
 	// LimitForGroup makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
 	LimitForGroup bool `json:"LimitForGroup,omitzero"`
-	// FirewallBlocks is set for a class whose own ConfigMap has "SecRuleEngine On".
+	// FirewallBlocks is set for a class whose own ConfigMap has "SecRuleEngine On", which makes ModSecurity block requests.
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off. The headgate.io annotations that replace snippets can then set
 	// only the response headers in TypedResponseHeaders.
@@ -73,7 +74,7 @@ func (s Source) NewReader() claim.Reader {
 }
 
 func (s Source) newReader() *reader {
-	annotationReader := all.NewReader(s.AnnotationPrefix)
+	annotationReader := all.NewReader(s.AnnotationPrefix) // knows the annotations of all filters
 	options := filter.IngressOptions{
 		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus,
 		LimitForGroup:  s.LimitForGroup,
@@ -97,7 +98,7 @@ func (s Source) newReader() *reader {
 	}
 }
 
-// reader implements claim.Reader.
+// reader implements claim.Reader. It remembers the previous snapshot, so that it translates only the Ingresses that have changed.
 type reader struct {
 	Source
 	annotations *annotations.Reader
@@ -112,7 +113,7 @@ type reader struct {
 	foreignObjects *foreign.Objects // other products' objects, such as Traefik Middlewares
 }
 
-// Read calls change for each Ingress that has changed since the last snapshot, with a nil claim for a deleted Ingress.
+// Read runs the callback for each Ingress that has changed since the last snapshot, with a nil claim for a deleted Ingress.
 // It returns true if the classes have changed, so that the ownership of all Ingresses must be decided again.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	last := r.last
@@ -133,6 +134,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 		if next == nil {
 			change(claim.Key{Kind: Kind, Key: key}, nil)
 		} else {
+			// If the Ingress's manifest has a mistake, the readable part of its new version (the draft) decides which paths fail closed.
 			change(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})

@@ -35,7 +35,8 @@ function _M.read(meta, now)
     if not count then
         return nil
     end
-    return count, math.max(0, math.floor((now - (meta:get(LAST_TIME_KEY) or 0)) * 1000))
+    local seconds_since_last = now - (meta:get(LAST_TIME_KEY) or 0)
+    return count, math.max(0, math.floor(seconds_since_last * 1000))
 end
 
 return _M

@@ -1,11 +1,12 @@
 --- Records which namespace owns each entry of the store (store.lua), and decides whether a
 -- namespace may have more. docs/design/finite-resources.md explains the design.
+-- The store is the shared dict in which filters keep their runtime state, such as the buckets of rate limits.
 --
 -- An "account" is the entries of one kind in one namespace, such as "rates/shop". The index is a
 -- shared dict with one list for each account, and one item in that list for each entry. nginx does
 -- not report when an entry expires, so the lists are swept: an item is taken from the front, and
 -- goes to the back again if its entry still exists.
-local tally = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally"
 
 local byte, char, sub = string.byte, string.char, string.sub
 local floor, max, min = math.floor, math.max, math.min
@@ -67,7 +68,7 @@ function _M:record(key, tag)
     local item = char(low, middle, high, self.generation() % 256) .. key
     local pushed = self.index:rpush(self.name, item)
     if pushed then
-        tally(self.index, self.total_key) -- adds 1
+        increment(self.index, self.total_key)
     end
 end
 
@@ -103,9 +104,10 @@ local function take_live_item(self)
     end
     local low, middle, high, generation = byte(item, 1, 4)
     local key = sub(item, 5)
-    local value, tag = self.entries:get(key)
+    local item_tag = low + middle * 256 + high * 65536
+    local value, entry_tag = self.entries:get(key) -- the second result is the entry's flags
     -- The entry has expired, or its key now belongs to a newer entry.
-    if tag ~= low + middle * 256 + high * 65536 then
+    if entry_tag ~= item_tag then
         decrement_total(self)
         return nil
     end

@@ -25,7 +25,7 @@ func (c *Check) SortKey() sorted.Key { return c.Upstream.SortKey() }
 
 // updateCheckList brings the list of checks up to date with the changed upstreams.
 func (st *Stage) updateCheckList() {
-	for key, u := range st.changedUpstreams {
+	for key, u := range st.changedUpstreams { // u is nil for a removed upstream.
 		if u != nil && u.Check != nil {
 			st.checkList = st.checkList.With(&Check{Upstream: u.ID, Peers: u.Peers, Check: *u.Check})
 		} else {
@@ -35,9 +35,10 @@ func (st *Stage) updateCheckList() {
 }
 
 // UpdateHealth stores the results of the health checks, and marks the upstreams in which an endpoint has failed or recovered.
+// The marked upstreams are then rebuilt. Each verdict says whether one endpoint of one upstream is down.
 func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 	inputs := &st.Inputs
-	if sorted.SameSlice(inputs.Last.Verdicts, verdicts) {
+	if sorted.SameSlice(inputs.Last.Verdicts, verdicts) { // The previous build had the very same slice, so nothing has changed.
 		return
 	}
 	unhealthy := map[model.UpstreamID][]netip.AddrPort{}
@@ -102,6 +103,7 @@ func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
 
 // checkOverTCP moves the health check of a UDP port to a TCP port of the same Service: the one with the same number, or else the
 // first. It returns nil if there is none, or if the peers would need different port numbers.
+// For example, the pods behind port 53/UDP of a DNS Service are checked on 53/TCP. u.ref is the Service port of the upstream.
 func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer) *model.HealthCheck {
 	port := servicePort(u.service, u.ref.Port, "TCP")
 	for i := 0; port == nil && i < len(u.service.Ports); i++ {
@@ -110,6 +112,7 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 	if port == nil {
 		return nil
 	}
+	// The Service's EndpointSlices say which port of the pods belongs to that TCP port.
 	var podPort uint16
 	for _, slice := range u.cluster.slices[u.ref.Service] {
 		if number, ok := slicePort(slice, port); ok {
