@@ -19,9 +19,9 @@ import (
 )
 
 type migrateIngressFlags struct {
-	ingresses.Options
-	gateway string
-	output  outputFormat
+	ingresses.Options        // the settings of the translation, such as Class, Gateway and GatewayClass
+	gateway           string // the text of --gateway, which run parses into Options.Gateway
+	output            outputFormat
 }
 
 func newMigrateIngress() *cobra.Command {
@@ -58,6 +58,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
+	// Interpret the annotations with the same settings as the daemon.
 	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
 	f.Gateway, err = parseGateway(f.gateway)
 	if err != nil {
@@ -77,7 +78,8 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		}
 		add(name, content)
 	}
-	// Without files, read the cluster. With several clusters, that is the one from which the daemon reads its routes.
+	// Without files, read the cluster. With several clusters, that is the "home", from which the daemon reads its routes.
+	// withActiveHome selects it. version is the version of this program.
 	if len(files) == 0 {
 		if c.Kubeconfig == "" {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))

@@ -14,6 +14,10 @@ import (
 // describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host, and
 // each further part describes one path. Most settings are named after the annotations that set them.
 // Settings.Add takes a name, a value and a default value.
+//
+// The JSON looks like {"exact": {"/login": 2}, "prefix": {"/shop": 1}, "routes": [{...}, {...}]}, where each number selects a route.
+// The type fields is such an object with its values still encoded. read[T] decodes one value, and elementAt indexes a list; both return
+// the zero value if the entry is missing. refs resolves the names of allow-lists and profiles.
 func describeHost(object fields, refs References) []Part {
 	h := hostReader{
 		routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
@@ -29,7 +33,7 @@ func describeHost(object fields, refs References) []Part {
 		h.addPaths("exact", read[map[string]int](paths, fieldExact))
 		h.addPaths("prefix", read[map[string]int](paths, fieldPrefix))
 	}
-	literalPrefixes := read[[]string](outranked, fieldUnder)
+	literalPrefixes := read[[]string](outranked, fieldUnder) // the literal start of each regex
 	// Each regex is an array that starts with the pattern and the route number.
 	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
 		var pattern string
@@ -105,6 +109,7 @@ func describeRoute(object fields, refs References) filter.Settings {
 		settings = append(settings, describeAllowListOfRoute(list, refs)...)
 	}
 	redirect := read[fields](object, fieldRedirect)
+	// filter.Number formats the redirect's status code, or returns its second argument if the code is 0.
 	settings = settings.Add("redirect to https", filter.Number(read[int64](redirect, fieldStatus), "off"), "off")
 	settings = settings.Add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
 	settings = settings.Add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")

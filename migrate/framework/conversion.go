@@ -22,7 +22,7 @@ type Conversion struct {
 	routes          []*Route
 	gateways        []*Gateway
 	policies        []*Policy
-	pendingSettings []*settingRequest
+	pendingSettings []*settingRequest // the settings of headgate.yaml that the converter has asked for
 	// servesClassless is set if this product serves the Ingresses that name no class.
 	servesClassless bool
 	// values caches the result of Values.
@@ -194,7 +194,7 @@ func (c *Conversion) Values() []Field {
 		// A wrapper includes the product's chart as a subchart, and has that chart's values under key.
 		key, wraps := c.product.Wrappers[chart]
 		if wraps { // An unrelated chart may have the wrapper's name, so the release must also mention the product's chart.
-			releaseJSON := report.Compact(externalValues.object.value)
+			releaseJSON := report.Compact(externalValues.object.value) // the whole object that contains the field
 			wraps = containsAny(releaseJSON, c.product.Charts)
 		}
 		if !wraps && !slices.Contains(c.product.Charts, chart) {
@@ -211,23 +211,23 @@ func (c *Conversion) Values() []Field {
 		if at := slices.IndexFunc(values, Field.Exists); at >= 0 {
 			written = values[at]
 		}
-		productValues := written.YAML()
+		productValues := written.YAML() // parses the values if they are written as a string
 		if wraps {
 			productValues = productValues.Key(key)
 		}
 		c.values = append(c.values, productValues)
 	}
-	for _, o := range c.Objects("HelmRelease") {
+	for _, o := range c.Objects("HelmRelease") { // Flux
 		addRelease(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
-	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) {
+	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
 		chart := o.Get("spec.chart").peekText()
 		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
 			chart = o.Name
 		}
 		addRelease(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
 	}
-	for _, o := range c.Objects("Application") {
+	for _, o := range c.Objects("Application") { // Argo CD
 		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
 			addRelease(source.Key("chart").peekText(), source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
 		}
@@ -239,8 +239,9 @@ func (c *Conversion) Values() []Field {
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
-	// With a chartRef, the name of the reference or of the release may already be that of the product's chart. If the reference has
-	// another name, the URL of its OCIRepository tells the chart.
+	// A release either names its chart in spec.chart, or has a chartRef to another object, whose name is arbitrary. For a chartRef, try
+	// the URL of the referenced OCIRepository (unless its name already is the product's chart), then the name of the release, and
+	// finally the name in the reference.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()
@@ -280,7 +281,8 @@ func (c *Conversion) RunsInCluster() bool { return c.in.Live && len(c.Workloads(
 // ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.Live }
 
-// OwnNamespace returns headgate's namespace. Only Gateways there can enforce path delegation against older Ingresses.
+// OwnNamespace returns headgate's namespace. Only Gateways there can enforce path delegation, which reserves paths of a host for
+// certain namespaces, against older Ingresses.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
@@ -300,8 +302,14 @@ func (c *Conversion) SecretKeys(namespace, name string) ([]string, bool) {
 
 // productInUse reports whether the input shows that the product is in use.
 func (c *Conversion) productInUse() bool {
-	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return len(c.Objects(k.Kind)) > 0 }) ||
-		len(c.Ingresses())+len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Gateway"), c.ownsGateway)
+	hasObjects := func(k Kind) bool { return len(c.Objects(k.Kind)) > 0 }
+	if slices.ContainsFunc(c.product.Kinds, hasObjects) {
+		return true
+	}
+	if len(c.Ingresses())+len(c.Workloads())+len(c.Values()) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(c.Objects("Gateway"), c.ownsGateway)
 }
 
 // Port returns the number of a Service's port, which the field gives as a number or a name. For an unknown name, it returns 0 and
@@ -378,6 +386,7 @@ func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool
 }
 
 // Disclose reports whether a harmless value from a Secret, such as a token issuer, may appear in the output. That needs --with-secrets.
+// If so, it also exempts the value from redaction.
 func (c *Conversion) Disclose(value string) bool {
 	c.in.disclosed[value] = c.options.WithSecrets
 	return c.options.WithSecrets

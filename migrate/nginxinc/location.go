@@ -61,7 +61,7 @@ func (l *location) failClosed(field framework.Field, format string, args ...any)
 }
 
 // matchRegex makes the rule match a regular expression. nginx searches for the pattern anywhere in the path, but a route must match
-// the whole path, so unanchored ends get ".*". For example, `\.php$` becomes `.*\.php`.
+// the whole path, so unanchored ends get ".*". For example, `\.php$` becomes `.*\.php`. flags, such as "(?i)", is put in front.
 func (l *location) matchRegex(flags, pattern string) {
 	l.pattern = pattern
 	inner, anchored := strings.CutPrefix(pattern, "^")
@@ -108,10 +108,15 @@ var (
 func (l *location) rewritePath(field framework.Field, target string) {
 	patternParts := prefixThenGroup.FindStringSubmatch(l.pattern)
 	targetParts := endsInGroup.FindStringSubmatch(target)
+	replacesPrefix := false
+	if patternParts != nil && targetParts != nil {
+		separator, groupInTarget := patternParts[2], targetParts[2]
+		replacesPrefix = groupInTarget == restGroupNumber(separator)
+	}
 	switch {
-	case !strings.ContainsAny(target, "$?"):
+	case !strings.ContainsAny(target, "$?"): // a fixed path
 		l.Rewrite().Path = framework.ReplacePath(target)
-	case patternParts != nil && targetParts != nil && targetParts[2] == restGroupNumber(patternParts[2]):
+	case replacesPrefix:
 		prefix, replacement := patternParts[1], targetParts[1]
 		l.Matches[0].Path = framework.Prefix(cmp.Or(prefix, "/")).Path
 		l.pattern = ""
@@ -149,7 +154,7 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 		"x-forwarded-proto": {"$scheme"}, "x-forwarded-host": {"$host", "$http_host"}, "x-forwarded-port": {"$server_port"},
 	}
 	lowerName := strings.ToLower(name)
-	withoutBraces := strings.NewReplacer("{", "", "}", "").Replace(value)
+	withoutBraces := strings.NewReplacer("{", "", "}", "").Replace(value) // "${host}" means the same as "$host".
 	managedByHeadgate := lowerName == "connection" || lowerName == "upgrade"
 	isDefaultValue := slices.Contains(sentByDefault[lowerName], withoutBraces)
 	forwardsClientValue := withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_")
@@ -159,7 +164,7 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
 		if lowerName != "host" {
-			framework.SetHeader(l.RequestHeaders(), name, "")
+			framework.SetHeader(l.RequestHeaders(), name, "") // An empty value removes the header.
 		}
 	case lowerName == "host":
 		l.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
@@ -257,7 +262,7 @@ func (l *location) convertRetries(get func(suffix string) framework.Field) {
 	if limit, _ := parseTime(get("-timeout").Text()); limit > 0 {
 		get("-timeout").Differs("only the number of tries is limited")
 	}
-	const defaultTries = 3 // nginx has no limit
+	const defaultTries = 3 // used if the input sets no number, which in nginx means no limit
 	if n := tries.Int(); codes != nil || n > 0 {
 		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes) // the first try is no retry
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 // FindRejected finds the parts of a model that nginx would reject, without reloading nginx. It checks the profiles (combinations of
-// buffer, protocol and backend TLS settings) and the TLS servers, and bisects them if the whole configuration fails.
+// buffer, protocol and backend TLS settings) and the TLS servers (the server blocks of hosts with special TLS settings).
+// If the whole configuration fails, it bisects both lists.
 //
 // The result maps each rejected profile name or server ID to the error message. m must have no hosts, and test must run `nginx -t`.
 func FindRejected(
@@ -36,13 +37,17 @@ func FindRejected(
 	if _, isRefusal := errors.AsType[*nginxproc.ConfError](err); !isRefusal {
 		return refused, err
 	}
+	// If nginx also rejects the configuration without any profiles and servers, the cause lies elsewhere.
 	if err := testSubset(nil, nil); err != nil {
 		return nil, fmt.Errorf("the configuration without any profile: %w", err)
 	}
-	err = errors.Join(
-		bisect(m.Profiles, func(subset []model.Profile) error { return testSubset(subset, nil) },
-			func(p model.Profile, why string) { refused[nginxconf.ProfileName(p)] = why }),
-		bisect(m.HostTLS.Servers, func(subset []*model.TLSServer) error { return testSubset(nil, subset) },
-			func(s *model.TLSServer, why string) { refused[s.ID] = why }))
-	return refused, err
+	// bisect tests smaller and smaller subsets, and calls its last argument for each element that fails on its own.
+	testProfiles := func(subset []model.Profile) error { return testSubset(subset, nil) }
+	recordProfile := func(p model.Profile, why string) { refused[nginxconf.ProfileName(p)] = why }
+	profilesErr := bisect(m.Profiles, testProfiles, recordProfile)
+
+	testServers := func(subset []*model.TLSServer) error { return testSubset(nil, subset) }
+	recordServer := func(s *model.TLSServer, why string) { refused[s.ID] = why }
+	serversErr := bisect(m.HostTLS.Servers, testServers, recordServer)
+	return refused, errors.Join(profilesErr, serversErr)
 }

@@ -1,5 +1,8 @@
 --- Queues updates of rate limits, quotas and sessions for the other edge hosts. The daemon fetches the queue and sends it to them.
 -- Each worker batches its counts for 50 ms, so that a request only costs one table update.
+--
+-- records.put(buffer, kind, key, text, a, b) appends a binary record; the meaning of the text and of the numbers a and b depends on the
+-- kind. The module `outbox` implements the queue in a shared dict.
 local buffer = require "string.buffer"
 local outbox = require "headgate.telemetry.outbox"
 local records = require "headgate.group.records"
@@ -16,12 +19,13 @@ local RESERVED_BYTES = 1024 * 1024
 -- A record must fit into one message between hosts.
 local MAX_VALUE_BYTES = 16 * 1024
 
---- If the shared dict is new, queue a START record to tell the daemon. Call this in nginx's master process.
+--- If the shared dict is new, queue a START record to tell the daemon that nginx has started with empty counters.
+-- Call this in nginx's master process.
 function _M.prepare(dict)
     local is_new = dict:safe_add("started", true)
     if is_new then
         outbox.prepare(dict)
-        -- A record has a kind, a key, a text and two numbers. START needs only its kind.
+        -- A START record needs only its kind.
         local start_record = records.put(buffer.new(), records.START, "", "", 0, 0)
         outbox.put(dict, start_record:get())
     end
@@ -30,7 +34,7 @@ end
 --- Create the sender of a worker.
 -- @tparam table deps
 --   dict    the shared dict that holds the queue
---   quotas  see quotas.lua; may be nil
+--   quotas  stores each host's quota counts on disk (quotas.lua); may be nil
 --   later   function(seconds, callback) starts a timer; see shared/timers.lua
 --   now     function() returns Unix seconds
 function _M.new(deps)
@@ -65,7 +69,7 @@ function _M:flush()
     self.batch_size = 0
     for key, rate in pairs(rates) do
         if rate.cost > 0 then
-            -- The depth is the bucket's capacity. The record carries it in milliseconds.
+            -- The record carries the cost in microseconds, but the depth in milliseconds. See _M:rate.
             records.put(out, records.RATE, key, rate.namespace, ceil(rate.cost),
                 ceil(rate.depth / 1000))
         end
@@ -98,7 +102,8 @@ local function add_to_batch(self, batch, key, entry)
     end
 end
 
---- Record that the level of a rate limit bucket (pdk/rate.lua) has changed by `cost` microseconds, which may be negative.
+--- Record that the level of a rate limit's leaky bucket has changed by `cost`, which may be negative. `depth` is the bucket's capacity.
+-- Both are measured in microseconds of draining time: at 10 requests per second, one request costs 100,000.
 function _M:rate(key, cost, depth, namespace)
     local rate = self.rates[key]
     if rate then

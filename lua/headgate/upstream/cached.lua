@@ -5,6 +5,9 @@
 --
 -- The balancer also calls claim() for a background update of a stale entry. Such an update is a subrequest: it has its own
 -- request key, has no log phase, shares the variables of the client's request, and ends before that request.
+--
+-- A "request key" identifies a request or subrequest within the worker; it is unrelated to the cache key. native.hooks() returns
+-- functions that hook into nginx's C code.
 local download = require "headgate.ffi.download"
 local entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
@@ -43,6 +46,7 @@ function _M.new(deps)
     local self = {
         -- stored_at() returns when the cached response was stored. keep() makes nginx store the current response, and stream() makes
         -- it forward the response without storing it. See ffi/cache_entry.lua.
+        -- backend() returns the ID of the request's upstream.
         space = deps.space, free = deps.free, stored_at = entry.stored_at, keep = entry.keep,
         stream = entry.stream, backend = handover.upstream,
     }
@@ -110,7 +114,8 @@ function _M.new(deps)
         end
     end
 
-    --- The header filter for requests without filters. It only acts if the request is a background update.
+    --- Runs in nginx's header filter phase for a request that has no filter state of its own. It only acts for a background update,
+    -- and then lets the cache filter decide whether to store the new response.
     function self.header()
         local lookup = layout_matches.cache and lookups[entry.owner()]
         if lookup and lookup.update_key == request_key() then
@@ -162,7 +167,7 @@ function _M.new(deps)
         -- The upstream is still withheld if the client left while another request was filling the cache. The log phase then sees no
         -- upstream, so release the request's place in the concurrency limit here. $headgate_peer records that place.
         if lookup.withheld and not lookup.only then
-            deps.peers:finished(lookup.id, 0, deps.get)
+            deps.peers:finished(lookup.id, 0, deps.get) -- the status is 0, because no backend has responded
             ngx.var.headgate_peer = ""
         end
     end

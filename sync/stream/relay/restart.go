@@ -7,17 +7,21 @@ import (
 )
 
 // The relay can be restarted without losing connections. On exit, it passes its sockets and its state to Config.Keep, for example to
-// systemd's file descriptor store. The next process gets them back under the same keys.
-//
-// stateKey is the key of the state file. The key of each socket is its descriptor number in the old process.
+// systemd's file descriptor store. The next process gets them back under the same keys, but with new descriptor numbers.
+// In the saved state, Folder holds the descriptors of the files in the runtime directory: the lock file and two Unix sockets.
+
+// stateKey is the key of the state file. The key of each socket is its descriptor number in the old process, so stateKey must
+// differ from all such numbers, and from noFD, which stands for "no descriptor".
 const stateKey = -2
 
 // saveForRestart passes the state and all sockets to keep. The event loops must have stopped. The lock file is not passed, because the
 // next process takes the lock itself.
 func (r *relay) saveForRestart(keep func(map[int]int) error) error {
-	defer r.pause()() // Pauses the loops now, and resumes them on return.
+	resumeLoops := r.pause()
+	defer resumeLoops()
 	saved := r.save()
-	// Unlike an upgrade, a restart creates a new process, which inherits neither the upgrade count, the TLS child processes nor the lock.
+	// The same state also serves an upgrade, in which the process replaces its binary in place.
+	// But a restart creates a new process, which inherits neither the upgrade count, the TLS child processes nor the lock.
 	saved.Upgrades = 0
 	saved.Children = nil
 	saved.Folder.Lock = noFD

@@ -20,7 +20,8 @@ const (
 // Spec holds the policy fields that the methods jwt and oidc have in common: issuer, jwksURL, secret and ca.
 type Spec struct {
 	Issuer, KeysURL, Secret, CA string
-	// InternalURL names the server that gets the requests for the issuer's origin. It is "" if DNS is to find that server.
+	// InternalURL, if set, is the server to connect to instead of the issuer's public host, such as the Service of a provider that runs
+	// in the cluster.
 	InternalURL string
 	// Login is set for oidc, which needs the provider's authorization and token endpoints as well as its keys.
 	Login bool
@@ -90,10 +91,12 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 
 // Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
 func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
-	return filter.Or(env.Provider(s.id()), snapshot.Provider{}).Endpoints
+	fetched := filter.Or(env.Provider(s.id()), snapshot.Provider{}) // Or dereferences the pointer, or returns the default for nil.
+	return fetched.Endpoints
 }
 
-// id returns Fetch.ID. It depends on the name of the CA's ConfigMap and not on its content, so adding a CA keeps the known keys.
+// id returns the ID of the Fetch, under which the daemon stores what it has fetched.
+// It depends on the name of the CA's ConfigMap and not on its content, so adding a CA keeps the known keys.
 func (s Source) id() string {
 	text := fmt.Appendf(nil, "%q %q %q %q %t", s.namespace, s.spec.Issuer, s.spec.KeysURL, s.spec.CA, s.spec.Login)
 	if s.spec.InternalURL != "" { // without it, the ID stays the one under which earlier releases have stored the keys
@@ -104,6 +107,7 @@ func (s Source) id() string {
 
 // fillFromFetch fills p with the keys and endpoints that the daemon has fetched so far, and with the Fetch that keeps them current.
 func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
+	// Read the CA certificates from the ConfigMap. ca is nil if the policy names none, and the system's CAs then apply.
 	ca, err := call.Authorities(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.caField)
 	if err != nil {
 		return err
@@ -122,7 +126,7 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 		serverProblem.Warning = serverProblem.Warning || fetched.Keys != nil
 		env.Report(serverProblem)
 	}
-	// Resolve the other servers that the fetch has found it needs, such as the host of the keys.
+	// Resolve further servers that the last fetch needed. For example, the discovery document may name another host for the keys.
 	for _, origin := range fetched.Origins {
 		if u, err := ParseURL(origin); err == nil {
 			r.addServer(u) // if the server is refused, the daemon's fetch reports that
@@ -133,7 +137,8 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.Pending = fetched.Pending()
 	p.Keys = fetched.Keys
 	p.JWKS = r.resolveEndpoint(cmp.Or(endpoints.JWKS, s.spec.KeysURL))
-	// Also hash the time at which the keys came into use, so that KeysID does not repeat if the provider returns to earlier keys.
+	// KeysID identifies this set of keys. It also covers the time at which they came into use, so that it does not repeat if the provider
+	// returns to earlier keys. filter.Append appends the JSON of the keys.
 	hashed := fmt.Append(nil, id, fetched.KeysSince)
 	hashed = filter.Append(hashed, p.Keys)
 	p.KeysID = filter.Hash(hashed)
@@ -153,7 +158,10 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[tokenURL.Origin()].RefusalReason
 	}
 	if reason != "" {
-		meanwhile := filter.Either(fetched.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
+		meanwhile := "its last good keys stay in use"
+		if fetched.Keys == nil {
+			meanwhile = "requests that depend on it get 503"
+		}
 		env.Warn(s.keysField, problem.ProviderUnavailable,
 			fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, reason, meanwhile))
 	}
@@ -172,7 +180,8 @@ func (r resolver) addServer(u URL) []problem.Problem {
 	if _, known := r.fetch.Servers[u.Origin()]; known {
 		return nil
 	}
-	serverURL := r.fetch.ServerOf(u)
+	serverURL := r.fetch.ServerOf(u) // applies InternalURL
+	// env.Server returns the ID of an upstream for the server. Any problem that is not a warning means that it must not be contacted.
 	id, problems := r.env.Server(&serverURL, r.setting)
 	server := Server{Upstream: id}
 	for _, p := range problems {
@@ -197,7 +206,7 @@ func (r resolver) resolveEndpoint(text string) *Endpoint {
 	}
 	to := call.Target{Upstream: id}
 	if server := r.fetch.ServerOf(u); server.TLS {
-		to = call.Verified(r.env, id, server.Host, r.fetch.CA)
+		to = call.Verified(r.env, id, server.Host, r.fetch.CA) // connects with TLS, and verifies the server's certificate
 	}
 	return &Endpoint{To: to, Host: u.Authority, Target: u.Target, Internal: r.fetch.IsInternal(u)}
 }
