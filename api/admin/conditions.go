@@ -20,6 +20,9 @@ const crashShownFor = 10 * time.Minute
 //
 // The result combines s.Conditions with the conditions that can be derived from the other fields of the status, without duplicates.
 // The CLI therefore gets conditions even from a daemon of an older release, which sends only those other fields.
+//
+// The functions below create a condition with health.New or List.Add. About sets its subject, such as a worker's PID, which tells apart
+// conditions with the same code. WithRemedy sets the command that helps, and LoweringGrade gives the reason for a lower grade.
 func (s Status) AllConditions() health.List {
 	type key struct {
 		code    health.Code
@@ -59,7 +62,7 @@ func (s Status) proxyConditions() (list health.List) {
 	}
 	if s.Error != "" {
 		c := health.New(health.SyncFailed, "the last sync run failed and is being retried: %s", s.Error)
-		// An outdated proxy lowers the grade, unless overload is the cause. The load would follow the traffic to the next host.
+		// An outdated proxy lowers the grade, unless overload is the cause. Moving the traffic would then only overload the next host.
 		if s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
 			c = c.LoweringGrade(s.Error)
 		}
@@ -113,6 +116,7 @@ func (s Status) resourceConditions() (list health.List) {
 			list = append(list, health.New(health.ResourceExhausted, "out of %s", resource).About(resource.Kind))
 		}
 	}
+	// The state log is the file from which nginx can restore its routes without the daemon.
 	if writeError := s.StateLog.Error; writeError != "" {
 		list = append(list, health.New(health.StateLogFailing, "the state log cannot be written: %s", writeError).LoweringGrade(writeError))
 	}

@@ -26,9 +26,11 @@ type survival struct {
 
 // measureFlows repeatedly kills the active host of a pair without warning, by unplugging its link and killing its VIP process.
 func measureFlows(ctx context.Context, b *bench) error {
-	result, flowCount := survival{Deaths: 20}, 1000
-	if stage.Quick() {
-		result.Deaths, flowCount = 2, 100
+	result := survival{Deaths: 20}
+	flowCount := 1000
+	if stage.Quick() { // The environment variable QUICK asks for a short run.
+		result.Deaths = 2
+		flowCount = 100
 	}
 	//nolint:contextcheck // the lab takes the context from t
 	err := stage.RunWithTB(ctx, func(t testing.TB) {
@@ -56,7 +58,10 @@ type failoverLab struct {
 }
 
 // The flows come from five client IPs, ending in 201 to 205. All of them deliberately use the same source ports.
-const flowClients, firstFlowClient = 5, 201
+const (
+	flowClients     = 5
+	firstFlowClient = 201
+)
 
 // newPair makes two edge hosts with an address pool.
 func newPair(t testing.TB, binary string) *viplab.Lab {
@@ -72,10 +77,15 @@ func newFailoverLab(t testing.TB, binary string) *failoverLab {
 	for n := range flowClients {
 		viplab.AddAddresses(t, lab.Client, firstFlowClient+n)
 	}
-	// The numbers 50 to 52 and 120 are the last parts of the pods' addresses and of the service address.
-	lab.pods = lab.NewPods(t, 50, 51, 52)
-	for _, ip := range []netip.Addr{viplab.Address4(120), viplab.Address6(120)} {
-		lab.services = append(lab.services, viplab.Service(model.TCP, ip, 5000, 50, 51, 52), viplab.Service(model.UDP, ip, 5000, 50, 51, 52))
+	// The lab identifies an IPv4 or IPv6 address by its last number. There are four services: TCP and UDP, in both IP families.
+	const serviceNumber = 120
+	const port = 5000
+	podNumbers := []int{50, 51, 52}
+	lab.pods = lab.NewPods(t, podNumbers...)
+	for _, ip := range []netip.Addr{viplab.Address4(serviceNumber), viplab.Address6(serviceNumber)} {
+		tcpService := viplab.Service(model.TCP, ip, port, podNumbers...)
+		udpService := viplab.Service(model.UDP, ip, port, podNumbers...)
+		lab.services = append(lab.services, tcpService, udpService)
 	}
 	lab.Start(t)
 	lab.Serve(t, lab.services...)
@@ -89,13 +99,17 @@ func (l *failoverLab) replenishFlows(t testing.TB, count int) {
 		l.flows = l.flows[1:]
 	}
 	for ; len(l.flows) < count; l.opened++ {
-		round, address := l.opened/flowClients, viplab.Address6
-		s := l.services[round%len(l.services)]
-		if s.Address.Addr().Is4() {
-			address = viplab.Address4
+		// In each round, every client opens one flow to the same service, from the same source port.
+		const firstSourcePort = 20000
+		round := l.opened / flowClients
+		clientNumber := firstFlowClient + l.opened%flowClients
+		service := l.services[round%len(l.services)]
+		clientIP := viplab.Address6(clientNumber)
+		if service.Address.Addr().Is4() {
+			clientIP = viplab.Address4(clientNumber)
 		}
-		f, err := viplab.Dial(t.Context(), l.Client,
-			netip.AddrPortFrom(address(firstFlowClient+l.opened%flowClients), uint16(20000+round)), s.Key)
+		from := netip.AddrPortFrom(clientIP, uint16(firstSourcePort+round))
+		f, err := viplab.Dial(t.Context(), l.Client, from, service.Key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +119,8 @@ func (l *failoverLab) replenishFlows(t testing.TB, count int) {
 }
 
 // killHost makes a host active, kills it, and returns how many flows survive. Then it restores the host.
-// After the kill, the pods send the message before the clients send anything. Short connections run in the background.
+// After the kill, the pods send message on every flow before the clients send anything. A flow survives if that message arrives, and
+// a round trip still reaches the same pod. Short connections run in the background as additional load.
 func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, message string) int {
 	l.MoveAllVIPs(t, owner)
 	ctx, stop := context.WithTimeout(t.Context(), viplab.WaitTimeout)
@@ -113,8 +128,9 @@ func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, mess
 	defer load.Wait()
 	defer stop()
 	load.Go(func() {
+		var anySource netip.AddrPort
 		for ctx.Err() == nil {
-			if f, err := viplab.Dial(ctx, l.Client, netip.AddrPort{}, l.services[0].Key); err == nil {
+			if f, err := viplab.Dial(ctx, l.Client, anySource, l.services[0].Key); err == nil {
 				_ = f.Close()
 			}
 			<-time.After(time.Millisecond)
@@ -135,6 +151,7 @@ func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, mess
 	}
 	stop()
 	l.flows = alive
+	// Bring the host back as after a reboot: without its addresses, and with empty connection tracking.
 	owner.Cleanup(t)
 	owner.ForgetFlows(t)
 	l.LAN.Plug(t, owner.Namespace, viplab.Interface)

@@ -51,8 +51,9 @@ Exit codes:
 	return cmd
 }
 
+// run implements `headgate render`. An error wrapped by failed gives the exit code 1, and one wrapped by usageError gives 3.
 func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := loadConfig(cmd, config.SourceOptional) // A missing source of objects gets a more specific message below.
 	if err != nil {
 		return err
 	}

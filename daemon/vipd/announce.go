@@ -18,6 +18,7 @@ import (
 
 // routers connects the speaker to BGP, by implementing speaker.Routers. The speaker is the state machine that decides which virtual
 // IPs (VIPs) this host serves. routers announces them to the BGP peers, and keeps them on the loopback interface.
+// Despite its name, bgp.Speaker is a different thing: it only runs the BGP sessions.
 type routers struct {
 	host       string
 	bgp        *bgp.Speaker
@@ -36,13 +37,14 @@ type routers struct {
 	wanted []netip.Addr
 }
 
-// openRouters sets up BGP. p.bgp runs the BGP sessions, and is not the speaker that moves the VIPs.
+// openRouters sets up BGP.
 func (p *Process) openRouters() {
 	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
 	r := &routers{
 		host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
-	// If this process dies, the addresses must outlast the draining of connections (KeepFlows) and a restart (longLifetime).
+	// The kernel removes the loopback addresses after this lifetime unless they are renewed. If this process dies, they must outlast the
+	// draining of connections (KeepFlows) and a restart (longLifetime).
 	addressLifetime := time.Duration(p.config.VIP.KeepFlows) + longLifetime
 	r.loopback = newLoopback(p.paths.Loopback, addressLifetime, p.log.With("component", "addr"), p.throttle.yield, r.signalChange)
 	r.resumed = r.loopback.existed()
@@ -71,16 +73,17 @@ func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 
 func modeOf(m bgpconfig.Mode) speaker.Mode {
 	switch m {
-	case bgpconfig.Owner:
+	case bgpconfig.Owner: // Only the host that owns the VIP announces it.
 		return speaker.ByOwner
-	case bgpconfig.All:
+	case bgpconfig.All: // All healthy hosts announce it, and the routers spread the connections (ECMP).
 		return speaker.ByAll
 	default:
 		return speaker.ByARP
 	}
 }
 
-// setPlan applies new BGP settings. The addresses of Services are updated in their next pass. Configured VIPs keep their mode.
+// setPlan applies new BGP settings. The addresses of Services switch between ARP and BGP when the Services are next applied.
+// The VIPs from the configuration file keep their mode.
 //
 // Graceful restart is only enabled for a single host. In a group, it would make the routers keep sending traffic to a killed process.
 func (r *routers) setPlan(plan bgpconfig.Plan) {
@@ -187,7 +190,7 @@ func (r *routers) run(ctx context.Context) error {
 			establishedAt = time.Now()
 		case !up && !establishedAt.IsZero(): // The last session has just been lost.
 			establishedAt = time.Time{}
-			r.setIsolated(!r.alone)
+			r.setIsolated(!r.alone) // A single host has no group that it could be cut off from.
 		}
 		if r.isolated.Load() && !establishedAt.IsZero() && r.rejoined(establishedAt) {
 			r.setIsolated(false)
@@ -197,6 +200,7 @@ func (r *routers) run(ctx context.Context) error {
 }
 
 // holdBGPAddresses puts the BGP addresses of the configured VIPs and of the given groups on the loopback interface.
+// A group is a set of Service addresses that fail over together.
 func (p *Process) holdBGPAddresses(groups []speaker.VIP) {
 	if p.routers == nil {
 		return

@@ -10,7 +10,7 @@ func serviceUpstream() Annotation {
 		Values:           BooleanValues,
 		Default:          "the setting upstreams.serviceUpstream (false)",
 		Example:          "true",
-		Risk:             Low,
+		Risk:             Low, // the level in ingress-nginx's annotations-risk-level
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse:            Boolean(func(v *Values, on bool) { v.balancing().ServiceUpstream = &on }),

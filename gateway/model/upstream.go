@@ -37,18 +37,21 @@ type Upstream struct {
 	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve is set if the draining peers are fallbacks for a single regular peer that may be unreachable.
-	// That peer can then be ejected after a few failures, even though it is the only regular peer.
+	// Reserve is set if the draining peers are fallbacks for a single regular peer that may be unreachable. That is the case if the
+	// regular peer is the Service's ClusterIP, and the pods are listed as draining.
+	// The regular peer can then be ejected after a few failures, even though it is the only regular peer.
 	Reserve bool
 	// Outside is set if some peers may not be pods, so that a request could loop back to the gateway.
 	Outside bool
 	// Reconnect, if it is positive, is a short connect timeout after which the proxy opens a new connection, to the same peer if there is
-	// no other. Retransmitted SYNs would all reach the same dead pod. The first few reconnects do not count as retries.
+	// no other. This helps if the peer is a NodePort with a dead pod behind it: retransmitted SYNs would all reach that pod, but a new
+	// connection may reach another pod. The first few reconnects do not count as retries.
 	Reconnect time.Duration
 	// Pods maps the address of a NodePort peer to the only pod behind it. Affinity uses the pod's address, so that sticky sessions survive
-	// when headgate stops using the NodePort, for example after an overlapping cluster was removed.
+	// when headgate stops using the NodePort, for example after another cluster with the same pod addresses was removed.
 	Pods map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
-	// NodePorts maps each directly reached pod of a UDP Service to the NodePort on its node. See Model.BypassedNodePorts.
+	// NodePorts maps each directly reached pod of a UDP Service to the NodePort on its node. Flows that began through that
+	// NodePort can then be kept.
 	NodePorts map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
 	// Clusters is nil unless the peers may come from several clusters.
 	Clusters *Clusters `json:",omitempty"`
@@ -66,9 +69,9 @@ type Algorithm string
 // The algorithms. The zero value means RoundRobin.
 const (
 	RoundRobin       Algorithm = "round_robin" // smooth weighted round robin
-	LeastConnections Algorithm = "least_conn"  // fewest requests in flight over weight
-	PowerOfTwo       Algorithm = "p2c"         // the less loaded of two random ones
-	EWMA             Algorithm = "ewma"        // the faster of two random ones, by decayed response time (10 s)
+	LeastConnections Algorithm = "least_conn"  // the fewest requests in flight, relative to the peer's weight
+	PowerOfTwo       Algorithm = "p2c"         // the less loaded of two random peers
+	EWMA             Algorithm = "ewma"        // the faster of two random peers, by a moving average of response times over 10 s
 	Random           Algorithm = "random"      // weighted random
 	ConsistentHash   Algorithm = "chash"       // by Upstream.Hash
 )
@@ -94,8 +97,8 @@ const (
 // Cookie configures a sticky session cookie that works as in ingress-nginx.
 type Cookie struct {
 	Name string `json:"Name"` // a token (RFC 6265 section 4.1.1); "" means INGRESSCOOKIE
-	// Persistent never moves a session while its peer is there; otherwise (balanced) the cookie holds a
-	// random key of a consistent hash, and new peers take their share of the sessions.
+	// Persistent keeps a session on its peer for as long as that peer exists. If it is false ("balanced" mode), the cookie holds a random
+	// key for a consistent hash, so some sessions move when peers are added.
 	Persistent bool `json:"Persistent"`
 	// Key is the secret for the hash that identifies a peer in a persistent cookie without revealing its address.
 	// All gateway hosts must use the same key. "" means the upstream's ID, which can be guessed.
@@ -114,8 +117,8 @@ type Cookie struct {
 	ChangeOnFailure bool `json:"ChangeOnFailure"`
 	// Mark is a hex prefix for the cookie values of a canary, which uses the same cookie name as its main upstream.
 	Mark string `json:"Mark,omitzero"`
-	// Port is the port of the backend as the Ingress writes it, if that is not the number in the UpstreamID. The cookies of
-	// ingress-nginx depend on it.
+	// Port is the port of the backend as the Ingress writes it, such as the name "http", if that is not the number in the UpstreamID.
+	// It is needed to produce the same cookie values as ingress-nginx.
 	Port string `json:"Port,omitzero"`
 }
 
@@ -148,7 +151,8 @@ type Ejection struct {
 	Off bool `json:"Off"`
 	// Failures is the number of consecutive failures that eject a peer; 0 means 3. Connect errors, timeouts and Statuses count.
 	Failures uint16 `json:"Failures"`
-	// Base is the first back-off, doubled with each ejection, up to Max, with jitter; 0 means 5 s and 300 s.
+	// Base is the duration of the first ejection; 0 means 5 s. The duration doubles with each further ejection, and gets some jitter.
+	// Max limits the doubling; 0 means 300 s.
 	Base time.Duration `json:"Base"`
 	Max  time.Duration `json:"Max"`
 	// Statuses are the sorted response codes (400–599) that count as failures. By default there are none.
@@ -187,11 +191,11 @@ type StatusRange struct {
 type Peer struct {
 	Address netip.AddrPort
 	Weight  uint16 // ≥ 1
-	// Draining is an endpoint that is serving and terminating: it keeps sticky sessions and is used
+	// Draining is set for a pod that is terminating but still serving: it keeps sticky sessions and is used
 	// for new requests only when no other peer is left.
 	Draining bool
-	// Down is the verdict of the active health check: no requests while another peer is up. With Upstream.Clusters, it is also set for the
-	// peers of a cluster that this host cannot reach.
+	// Down is set if the peer fails the active health check. It then gets no requests while another peer is up.
+	// With Upstream.Clusters, Down is also set for the peers of a cluster that this host cannot reach.
 	Down bool
 	// Cluster is an index into Upstream.Clusters.Shares. Weight then only compares the peers of one cluster.
 	Cluster uint8 `json:",omitzero"`

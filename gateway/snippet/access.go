@@ -15,9 +15,10 @@ import (
 
 // This file translates the access control directives of nginx snippets: allow, deny, limit_except, internal, limit_req and limit_conn.
 // The receiver b is the nginx block that is being translated. Each method adds its rule to b.scope, the data that the proxy's Lua code
-// interprets, and adds a line to the summary that `headgate explain` shows.
+// interprets, and adds a line to the summary that `headgate explain` shows. b.in describes the Ingress's other annotations.
+
 const (
-	// The number of limits in one block. The proxy has that many counters (lua/headgate/filter/snippet/access.lua).
+	// The most rate and connection limits in one block. The proxy has that many counters (lua/headgate/filter/snippet/access.lua).
 	maxLimits = 4
 	maxCount  = 1_000_000 // the largest rate, burst or number of connections
 )
@@ -54,7 +55,8 @@ func (b block) allowOrDeny(d directive) error {
 	if err != nil {
 		return err
 	}
-	// A remark is only a warning. It is due here if the Ingress also has an allow-list annotation.
+	// An allow-list annotation overrides the rules outside of location blocks, so drop such a rule with a warning (a remark).
+	// The levels are ordered from the outside in: http, server, the top of a configuration-snippet (inPaths), and nested blocks.
 	outsideLocations := b.level <= inPaths
 	if b.in.HasAllowlist && outsideLocations {
 		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
@@ -83,6 +85,7 @@ func parseMethods(words []string) ([]string, error) {
 	return methods, nil
 }
 
+// limitExcept translates a block such as "limit_except GET { deny all; }".
 func (b block) limitExcept(d directive) (err error) {
 	if b.scope.Methods != nil {
 		return errors.New("it stands twice in one block; keep one")
@@ -156,11 +159,11 @@ func (b block) limitReq(d directive) error {
 	}
 	burst := cmp.Or(option(d.Args, "burst"), "0")
 	undelayed := cmp.Or(option(d.Args, "delay"), "0") // in nginx, delay=N means that the first N excess requests are not delayed
-	var errs [3]error
-	limit.Requests, errs[0] = parseNumber(count, 1, maxCount)
-	limit.Burst, errs[1] = parseNumber(burst, 0, maxCount)
-	limit.Undelayed, errs[2] = parseNumber(undelayed, 0, maxCount)
-	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+	var countErr, burstErr, delayErr error
+	limit.Requests, countErr = parseNumber(count, 1, maxCount)
+	limit.Burst, burstErr = parseNumber(burst, 0, maxCount)
+	limit.Undelayed, delayErr = parseNumber(undelayed, 0, maxCount)
+	if err := cmp.Or(countErr, burstErr, delayErr); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
 	if slices.Contains(d.Args, "nodelay") {
@@ -171,6 +174,7 @@ func (b block) limitReq(d directive) error {
 	return nil
 }
 
+// limitConn translates a directive such as "limit_conn perip 10", whose arguments are the zone and the number of connections.
 func (b block) limitConn(d directive) error {
 	limit, _, err := b.limitOf(d, d.Args[0])
 	if err != nil {

@@ -10,7 +10,8 @@ var processStart = time.Now() //nolint:gochecknoglobals // all tasks must count 
 // Until returns the time until the next multiple of the period: more than 0, and at most the period. With the fake clock of
 // testing/synctest it is always the period, so that tests do not depend on when their process started.
 func Until(period time.Duration) time.Duration {
-	return period - max(time.Since(processStart), 0)%period
+	elapsed := max(time.Since(processStart), 0) // The fake clock starts in the year 2000, long before processStart.
+	return period - elapsed%period
 }
 
 // After is time.After for the next multiple of the period.

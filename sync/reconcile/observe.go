@@ -17,6 +17,9 @@ import (
 //
 // l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again, and clearing
 // l.applied.Known makes it read the list of stored objects too. l.debounce.noteChange schedules a pass.
+//
+// A push is an update of the routes in nginx's shared memory. nginx remembers the ID of the daemon that has pushed last, the "pusher".
+// Each push is also written to the state log on disk. l.nextStatus collects the status that the loop will publish next.
 func (l *Loop) observe(ctx context.Context) {
 	l.handOver(ctx)
 	observed, err := l.fetchProxyState(ctx)
@@ -86,7 +89,9 @@ var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only o
 // detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so.
 // A push that predates the first poll of this nginx does not count, because it most likely came from this daemon's previous run.
 func (l *Loop) detectConflict(observed luapush.State) bool {
-	if observed.Boot != l.applied.BootID || observed.Revision == l.applied.Revision || !l.isOtherDaemon(observed.Pusher) {
+	sameNginx := observed.Boot == l.applied.BootID
+	hasNewPush := observed.Revision != l.applied.Revision
+	if !sameNginx || !hasNewPush || !l.isOtherDaemon(observed.Pusher) {
 		return false
 	}
 	l.appliedIsStale = true
@@ -108,10 +113,11 @@ func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 	observed, err := l.cfg.Control.State(ctx)
 	l.nextStatus.ProxyErr = err
 	if errors.Is(err, luapush.ErrFull) {
-		return observed, err // stay ready, or a load balancer in front would shift the overload to the other edge hosts
+		// nginx has no free connection. Stay ready, or a load balancer in front would shift the overload to the other edge hosts.
+		return observed, err
 	}
 	if err != nil && l.unreachableCause != nil {
-		l.nextStatus.ProxyErr = l.unreachableCause
+		l.nextStatus.ProxyErr = l.unreachableCause // The known cause says more than the connection error.
 	}
 	if err == nil {
 		l.nextStatus.Proxy = observed
@@ -188,7 +194,7 @@ func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *pla
 	actual.Bodies = make(map[string]int, len(keys.Bodies))
 	actual.Known = true
 	for _, hash := range keys.Bodies {
-		actual.Bodies[hash] = sizes[hash]
+		actual.Bodies[hash] = sizes[hash] // nginx lists no sizes. A body that the state log lacks gets the size 0.
 	}
 	return nil
 }
@@ -199,7 +205,7 @@ func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
 	case "": // must not match the empty ID of a missing configuration
 	case l.applied.Config.Generation:
 		return l.applied.Config
-	case l.storedConfig.Generation:
+	case l.storedConfig.Generation: // the configuration that was saved on disk
 		return l.storedConfig.config()
 	}
 	return nginxconf.Config{}

@@ -14,7 +14,7 @@ local UPGRADE_RESPONSE = "HTTP/1.1 101 Echo\r\n\r\n"
 local IDLE_MS = 1000
 local STDERR = 2
 
---- Report whether this worker has a file descriptor left for a new connection.
+--- Report whether this worker has a file descriptor left for a new connection, by briefly duplicating an open descriptor.
 local function can_accept()
     local fd = C.dup(STDERR)
     return fd >= 0 and C.close(fd) == 0
@@ -40,7 +40,7 @@ function _M.new(deps)
     end
 
     return function()
-        local socket = ngx.req.socket(true)
+        local socket = ngx.req.socket(true) -- true: the raw socket, for both reading and writing
         if not socket then
             return ngx.exit(400)
         end

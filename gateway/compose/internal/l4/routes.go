@@ -14,6 +14,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file turns TCPRoutes, UDPRoutes and TLSRoutes into streams. A model.Stream forwards one address and port to a list of backends.
+// For example, a TCPRoute on a listener with an IPv4 and an IPv6 address gives two streams.
+//
+// The streamBuild s collects the streams and problems of one build. In its methods:
+//   - entry is the build state of the route. entry.Served is the version in effect, and entry.Closed says why it must fail closed.
+//   - requested is what the route asks for on one listener: its server names and its backends.
+//   - listener is that Gateway listener, with the addresses that it has been given.
+//
+// The hostname of headgate's own web dashboard is reserved, so that the TLSRoute of a tenant cannot receive its connections.
+
 // RouteSlot is the part of a Gateway listener that only one route can own: a server name on a TLS listener, or a whole TCP or UDP
 // listener if Name is "".
 type RouteSlot struct {
@@ -33,7 +43,7 @@ type routeBackend struct {
 func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream) {
 	listener := s.placement.Gateways.Placed[requested.Listener]
 	if listener == nil {
-		return // the listener reports why it is closed
+		return // The listener is not served, and has a problem of its own that says why.
 	}
 	allowed := *requested
 	var blockedNames []model.HostName
@@ -63,6 +73,7 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 	if listener.Protocol == claim.ListenTLS {
 		template.ServerName = names[0]
 		template.ServerNames = names
+		// TLS connections arrive through nginx, so the proxy's global allow-list applies too.
 		template.Sources = clients.Intersect(s.globalAllowList()).Prefixes()
 	}
 	for _, certificate := range listener.Served.Certificates {
@@ -79,6 +90,7 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 		if stream.InKernel() && !reachable(address) && slices.ContainsFunc(listener.Addresses, reachable) {
 			continue // the kernel does not translate between families
 		}
+		// Once the route has exceeded its namespace's quota of streams, its remaining addresses are skipped.
 		if s.overQuota == entry || !s.canOpenSocket(entry, requested, &stream) {
 			continue
 		}
@@ -125,9 +137,10 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 
 // isShadowed reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
 // only Gateways in the same namespace; the conflict stage decides between namespaces.
+// For example, a listener for shop.example.com shadows that name on a listener for *.example.com with the same address and port.
 func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostName) bool {
 	getsConnectionsOn := func(a netip.AddrPort) bool {
-		listeners := s.placement.Gateways.Slots.Sharing(listener, a.Addr())
+		listeners := s.placement.Gateways.Slots.Sharing(listener, a.Addr()) // all listeners on this address and port, by hostname
 		if len(listeners) > 1 {
 			for pattern := range model.ServerNamePatterns(string(name)) { // most specific first
 				if first := listeners[pattern]; first != nil && first.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
