@@ -16,7 +16,8 @@ import (
 func newProgrammed(c config.Config) *programmed.Host {
 	return &programmed.Host{CallHolder: func(ctx context.Context, vip netip.Addr, request []byte) (string, []byte, error) {
 		host, response, err := vipclient.CallHolder(ctx, vipclient.PathsOf(c), vip, request)
-		// No host owns the VIP, but it is local anyway, for example through a local route for the whole pool.
+		// No host owns the VIP, but it is local anyway, for example through a local route for the whole pool. A nil response without an
+		// error tells the caller that this host serves the VIP.
 		if host == "" && hostnet.IsLocal(vip) {
 			return "", nil, nil
 		}
@@ -26,10 +27,11 @@ func newProgrammed(c config.Config) *programmed.Host {
 
 // hostAddresses returns the addresses at which clients reach this gateway, for the status of objects. It prefers the VIPs, then the
 // explicit listener addresses, and finally the source address for connections to the API server.
-// It skips addresses that are reserved for one ingress class or another exclusive use.
+// It skips addresses that are reserved for one Ingress class or for certain Gateways.
 func (sy *syncer) hostAddresses(active *activeConfig) (addresses []netip.Addr) {
 	reserved := func(a netip.Addr) bool {
-		return active.options.Settings.Classes.At(a) != "" || active.options.IsExclusive(a)
+		ingressClass := active.options.Settings.Classes.At(a)
+		return ingressClass != "" || active.options.IsExclusive(a)
 	}
 	vips := slices.DeleteFunc(slices.Clone(active.options.VIPs), reserved)
 	if len(vips) > 0 {

@@ -76,6 +76,7 @@ func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Durati
 func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
 	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
+	// failed gives an error the exit code 1, and returns nil for nil.
 	return cluster, failed(err)
 }
 
@@ -123,7 +124,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	if err != nil {
 		return err
 	}
-	keys, err := cluster.Keys()
+	keys, err := cluster.Keys() // the CA, the secret URL path and the address of the existing registration
 	firstInstall := errors.Is(err, webhooksetup.ErrNotInstalled)
 	if firstInstall {
 		if keys, err = f.newKeys(c); err != nil {
@@ -182,6 +183,7 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	objects := []any{keys.Secret(name), keys.Registration(name.Name, c.Namespaces, policy)}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
+	// With "-o json", printAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.
 	return printAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
 		for _, o := range objects {
 			text, err := yaml.Marshal(o)

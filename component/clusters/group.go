@@ -49,6 +49,7 @@ type response struct {
 	Troubled map[string]bool `json:"troubled,omitempty"`
 }
 
+// warnings describes each of this host's clusters that the responding host lacks, or has a problem with.
 func (r response) warnings(clusters []config.Cluster) []string {
 	var warnings []string
 	for _, c := range clusters {
@@ -112,7 +113,7 @@ func (m *Manager) groupHandler() http.Handler {
 	})
 }
 
-// adopt takes another host's record if it is newer.
+// adopt takes another host's record if it is newer. m.state calls mergeRecord to decide that.
 func (m *Manager) adopt(other Record) { m.state.Adopt(&state{record: other}) }
 
 // mergeRecord returns this host's state with the received record, if that record is newer. The rest of the state is local to each host.
@@ -157,7 +158,8 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	clusters := m.state.Load().clusters
 	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
 	// A host without a list of clusters reports "". It serves a single cluster, which is taken to be the configured home.
-	serves := cmp.Or(result.Response.Serves, Record{}.HomeAmong(clusters))
+	configuredHome := Record{}.HomeAmong(clusters) // an empty record leaves the choice to the configuration
+	serves := cmp.Or(result.Response.Serves, configuredHome)
 	if serves != m.wantedFingerprint() {
 		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations",
 			p.Name)
@@ -201,7 +203,8 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	}
 	next.Number = group.NextVersion(before.Number, time.Now())
 	next.Author = m.host.Name
-	next.Forgotten = 0 // this counts local removals of clusters since the last version
+	// Forgotten counts the clusters that a host has dropped from its copy of a version, because they left its configuration.
+	next.Forgotten = 0
 	// Store the new version, unless another host's record has arrived in the meantime. modify discards the change if the function returns
 	// false.
 	changedConcurrently := false
@@ -223,7 +226,9 @@ func (m *Manager) awaitServed(ctx context.Context) error {
 	defer cancel()
 	servedHere := func() bool { return m.servedFingerprint() == m.wantedFingerprint() }
 	await(ctx, func() bool {
-		return !slices.ContainsFunc(m.exchange(ctx), func(p Partner) bool { return p.Error != "" }) && servedHere()
+		partners := m.exchange(ctx)
+		anyPartnerLags := slices.ContainsFunc(partners, func(p Partner) bool { return p.Error != "" })
+		return !anyPartnerLags && servedHere()
 	})
 	if !servedHere() {
 		return api.Errorf(http.StatusServiceUnavailable, "the change is recorded, but this host does not serve it yet: see `headgate status`")

@@ -8,6 +8,9 @@ import (
 	"headgate/migrate/report"
 )
 
+// A Conversion migrates the objects of one product, which is another ingress controller such as Traefik, to headgate. It records the path
+// of each field that it reads, such as "spec.routes[0].match". This file turns the remaining fields into findings of the migration report.
+
 var listIndexes = regexp.MustCompile(`\[\d+\]`)
 
 // reportUnreadFields reports each field of an input object that the converter has not read. An unknown field might restrict access, so
@@ -22,14 +25,14 @@ func (c *Conversion) reportUnreadFields(o *Object) {
 			}
 		}
 	}
-	for _, name := range o.Annotations("") {
+	for _, name := range o.Annotations("") { // The empty prefix selects all annotations.
 		if hasAnyPrefix(name, c.product.Annotations) {
 			reportUnread(o.Annotation(name), harmless)
 		} else if c.convertsWhole(o) && o.Kind != "Gateway" {
 			reportForeignAnnotation(o, name)
 		}
 	}
-	// Findings about unread or malformed fields have had no level so far.
+	// Give a severity level to the findings about unread or malformed fields. A finding that the user has accepted becomes a mere note.
 	for _, f := range o.findings {
 		if f.level == undecided {
 			f.decideLevel(harmless)
@@ -96,7 +99,7 @@ func reportForeignAnnotation(o *Object, name string) {
 	if other == nil || o.used[f.path] || f.peekText() == "" {
 		return
 	}
-	// These two lists hold that product's annotations that can restrict access.
+	// These two lists hold that product's annotations that can restrict access. Such an annotation makes the routes fail closed.
 	if other.Has(other.Annotations, name) || other.Has(other.Snippets, name) {
 		f.Close("it is for %s, may restrict access, and is not converted", other.Name)
 	} else {
@@ -104,7 +107,8 @@ func reportForeignAnnotation(o *Object, name string) {
 	}
 }
 
-// decideLevel makes the finding close its routes, unless its field is known to be harmless.
+// decideLevel sets the finding's severity. If its field is known to be harmless, the routes are served but behave differently. Otherwise
+// they fail closed, and reject all requests.
 func (f *finding) decideLevel(harmless []string) {
 	path := listIndexes.ReplaceAllString(f.at.path, "")
 	if slices.ContainsFunc(harmless, func(h string) bool { return isWithin(path, h) }) {

@@ -13,10 +13,13 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// FetchApplied requests the applied state from the daemon whose admin socket is in runtimeDir.
+// FetchApplied asks the daemon, whose admin socket is in runtimeDir, for a summary of the state that it has applied to nginx.
+// `headgate diff` compares manifests with that state.
 func FetchApplied(ctx context.Context, runtimeDir string) (Applied, error) {
+	// PreviewSettings is a function, so it is not part of the JSON. It asks the daemon which settings a changed ConfigMap would produce.
 	applied := Applied{PreviewSettings: remotePreview(runtimeDir)}
-	body, err := admin.FetchApplied(ctx, runtimeDir, "")
+	const allObjects = ""
+	body, err := admin.FetchApplied(ctx, runtimeDir, allObjects)
 	if err != nil {
 		return applied, err
 	}
@@ -46,7 +49,7 @@ type daemonClient struct {
 	runtimeDir string
 }
 
-// Object implements Daemon.
+// Object implements Daemon. It fetches one object of the applied state by its name, such as "host/shop.example.com".
 func (c daemonClient) Object(ctx context.Context, pointer string) ([]byte, error) {
 	return admin.FetchApplied(ctx, c.runtimeDir, pointer)
 }

@@ -23,9 +23,10 @@ func LastApplied(cfg Config) (c nginxproc.Conf, found bool, err error) {
 	if found {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
-	// The stored routes must fit into the shared memory, so it must not shrink. They also refer to profiles (sets of proxy settings in
-	// nginx.conf), which must be kept.
+	// nginx keeps the routes in shared memory. That memory must not shrink, or the stored routes might not fit.
+	sharedMemoryBytes := max(m.Settings.StateMemoryBytes, l.storedConfig.StateBytes)
+	// The stored routes refer to profiles (sets of proxy settings in nginx.conf), so those must be rendered again.
 	var config nginxconf.Config
-	config, err = l.render(m, max(m.Settings.StateMemoryBytes, l.storedConfig.StateBytes), l.keptProfiles())
+	config, err = l.render(m, sharedMemoryBytes, l.keptProfiles())
 	return confOf(config), found, err
 }

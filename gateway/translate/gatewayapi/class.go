@@ -23,14 +23,14 @@ func (s Source) controls(class *snapshot.GatewayClass) bool {
 // readClass re-evaluates a GatewayClass that has changed. It publishes the class's status and its problems.
 // It withdraws both if the class was deleted or belongs to another controller.
 func (r *reader) readClass(key snapshot.Key) {
-	r.markChanged(KindGatewayClass, key) // Objects that depend on the class must be translated again.
-	class := find(r.last.GatewayClasses, key)
+	r.markChanged(KindGatewayClass, key)      // Objects that depend on the class must be translated again.
+	class := find(r.last.GatewayClasses, key) // r.last is the newest snapshot of the cluster's objects.
 	if !r.controls(class) {
 		r.publish(keyOf(KindGatewayClass, key), nil)
 		r.statuses.classes.set(key, nil)
 		return
 	}
-	var refused *fault
+	var refused *fault // why the class is not accepted, or nil
 	if class.Spec.ParametersRef != nil {
 		refused = newFault("spec.parametersRef", gatewayv1.GatewayClassReasonInvalidParameters, noParameters)
 	}

@@ -44,6 +44,8 @@ local function publish(self, field, value)
 end
 
 --- How many tickets were drawn from `earlier` to `later`; negative if their order is the reverse.
+-- Tickets wrap around, so the difference is mapped into the range from -TICKETS/2 to TICKETS/2. For example, distance(7, 10) is 3,
+-- distance(10, 7) is -3, and distance(TICKETS, 2) is 2.
 local function distance(earlier, later)
     return (later - earlier + TICKETS / 2) % TICKETS - TICKETS / 2
 end
@@ -67,10 +69,10 @@ function _M:join(limit, deadline)
         publish(self, self.length, self.length.value - 1)
         return nil
     end
+    -- tally() increments the shared ticket number. If the dict is full, all tickets are equal, and only each worker's own order is kept.
+    local tickets_drawn = tally(self.deps.dict, self.ticket_key) or 0
     local waiter = {
-        -- tally() increments the shared ticket number. If the dict is full, all tickets are equal, and only each worker's own order is
-        -- kept.
-        ticket = (tally(self.deps.dict, self.ticket_key) or 0) % TICKETS + 1,
+        ticket = tickets_drawn % TICKETS + 1,
         deadline = deadline,
         semaphore = self.deps.semaphore.new(0),
         previous = self.last,
@@ -125,8 +127,8 @@ function _M:ahead()
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
         local gap = ticket ~= 0 and distance(ticket, self.first.ticket) or 0
-        -- Skip a worker whose oldest ticket is the stalled ticket (see yield_to()) or an even older one. Otherwise, assume that all of
-        -- its waiting requests are ahead.
+        -- self.stalled_ticket has not used its turn for STALL_SECONDS. Skip a worker whose oldest ticket is that ticket or an even older
+        -- one, because the worker is stuck. For any other worker with an older ticket, assume that all its waiting requests are ahead.
         if gap > 0 and self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0 then
             still_stalled = self.stalled_ticket
         elseif gap > 0 then

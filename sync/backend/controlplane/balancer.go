@@ -37,8 +37,9 @@ const (
 	rise     = 3 // consecutive successes that mark it as healthy again
 )
 
-// slowTimeout replaces timeout for a server that is marked as down but accepts connections. A late response still counts as a failure.
-// But if all servers are slow, for example because etcd is, the responses show which of them is shutting down.
+// slowTimeout replaces timeout for a server that is marked as down but accepts connections. A late response still counts as a failure,
+// but its content is useful. If a slow etcd delays all servers, selectPeers can prefer a server that reports "ready" late over a server
+// that reports its shutdown.
 const slowTimeout = 2 * time.Second
 
 var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")
@@ -96,6 +97,7 @@ func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 	services := make(map[forward.Key]*forward.Service, len(desired.Services)+1)
 	maps.Copy(services, desired.Services)
 	maps.DeleteFunc(services, func(key forward.Key, _ *forward.Service) bool { return key.Address.Addr() == b.vip })
+	// Add one service on the VIP for each distinct port of the endpoints.
 	for _, endpoint := range b.endpoints {
 		key := forward.Key{Address: netip.AddrPortFrom(b.vip, endpoint.Port()), Transport: model.TCP}
 		if services[key] == nil {

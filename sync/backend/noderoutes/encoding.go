@@ -19,9 +19,14 @@ const (
 )
 
 // line is one entry in the JSON Lines format in which the daemon and the VIP process exchange the desired and the observed routes. The
-// stored routes use the same format.
-// It is not a single JSON value, because the VIP process runs with real-time priority and must pause regularly. The functions below
-// call yield for that after each line.
+// stored routes use the same format. These are the kernel's IP routes to the pods of each Kubernetes node. For example:
+//
+//	{"route":{"to":"10.244.1.0/24","via":"192.0.2.11",...}}
+//	{"watch":"192.0.2.11"}
+//	{"end":true}
+//
+// A message is not a single JSON value, because the VIP process runs with real-time priority and must pause regularly.
+// The functions below call yield for that after each line.
 type line struct {
 	Route reach.Route `json:"route,omitzero"`
 	Error string      `json:"error,omitempty"` // why Route is not installed; only in responses
@@ -46,7 +51,9 @@ func writeLines(w io.Writer, yield func(), fill func(add func(line))) error {
 		yield()
 		err = cmp.Or(err, encoder.Encode(l))
 	})
-	return cmp.Or(err, encoder.Encode(line{End: true}), buffer.Flush())
+	endErr := encoder.Encode(line{End: true})
+	flushErr := buffer.Flush()
+	return cmp.Or(err, endErr, flushErr) // the first error, if any
 }
 
 // readLines calls handle for each line up to the end marker.
@@ -122,7 +129,8 @@ func writeObserved(w io.Writer, o reach.Observed, yield func()) error {
 
 func readObserved(r io.Reader) (reach.Observed, error) {
 	o := reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
-	err := readLines(r, func() {}, func(l line) {
+	noYield := func() {}
+	err := readLines(r, noYield, func(l line) {
 		if l.Route.To.IsValid() {
 			o.Routes[l.Route.To] = reach.RouteState{Route: l.Route, Error: l.Error}
 		}

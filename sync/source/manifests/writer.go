@@ -13,7 +13,10 @@ import (
 )
 
 // This file detects manifest files that another program is still writing. A half-written file must not be applied, because its missing
-// objects would count as deleted.
+// objects would count as deleted. There are two cases:
+//   - A writer is detected, for example during `helm template > app.yaml`. postpone then ignores the new content for now.
+//   - At startup, it may be unknown whether a recently modified file is complete. keepMissing then applies the content, but also keeps
+//     the objects that the file has lost, for a grace period.
 
 const (
 	// slowWriter is how long a file may be open for writing before that is reported.
@@ -84,7 +87,7 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	}
 	known.stable = false // Read the file again, even if its stamp stays the same.
 	if !known.keptUntil.IsZero() {
-		// A writer is now confirmed, so end the guess that keepMissing made.
+		// The grace period was for a suspected writer. A real writer has now been detected, so end the period and forget the stamp.
 		known.keptUntil = time.Time{}
 		known.stamp = fileStamp{}
 	}
@@ -95,6 +98,7 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 		known.waiting = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
 			"let the program finish, or end it; what the file last held is still served"}
 	} else {
+		// Also scan no later than the moment at which the writer must be reported as slow.
 		f.scheduleScan(max(debounceDelay, slowWriter-waited))
 	}
 }
@@ -116,11 +120,12 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 		present[id] = true
 	}
 	anyMissing := slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] })
-	// A file with a syntax error (broken) keeps all its previous objects anyway.
+	// A file with a syntax error keeps all its previous objects anyway.
 	if r.hasSyntaxError || !anyMissing {
 		return
 	}
-	r.nameless = true // This flag stops the missing objects from counting as deleted.
+	// Treat the file as if it had an object without a readable name. That could be any of the missing objects, so none counts as deleted.
+	r.nameless = true
 	known.keptUntil = known.stamp.mtime.Add(startGrace)
 	known.waiting = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
 		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; "+

@@ -1,5 +1,6 @@
 --- Decides whether the response cache may store a response, and for how long (RFC 9111 sections 3 and 4.2, and RFC 5861). The functions
--- have no side effects.
+-- have no side effects. "The policy" is the route's cache configuration. `response` is the table that _M.of describes, for example
+-- { status = 200, age = 10, control = "max-age=60" }, which stays fresh for 50 more seconds.
 local find, gmatch, gsub, lower = string.find, string.gmatch, string.gsub, string.lower
 local match, max, min = string.match, math.max, math.min
 
@@ -28,7 +29,7 @@ end
 
 --- Parse an Age header into seconds. A missing or invalid header counts as 0.
 function _M.age(header)
-    return header and parse_seconds(match(header, "^[^, ]*")) or 0
+    return header and parse_seconds(match(header, "^[^, ]*")) or 0 -- in a list such as "10, 20", the first value counts
 end
 
 --- Map each Cache-Control directive to its value in seconds, or to 0. If a directive is repeated, the first one counts.
@@ -131,11 +132,12 @@ function _M.of(conf, response, now)
     if too_stale and not can_revalidate then
         return nil
     end
-    -- nginx treats the last second as still fresh, so subtract one for a stale response. The time 0 would mean "do not store".
+    -- nginx treats the last second as still fresh, so subtract one for a stale response.
     if remaining <= 0 then
         remaining = remaining - 1
     end
-    return max(1, now + remaining), stale_updating, stale_on_error
+    local fresh_until = max(1, now + remaining) -- to nginx, the time 0 would mean "do not store"
+    return fresh_until, stale_updating, stale_on_error
 end
 
 return _M
