@@ -22,6 +22,8 @@ type Process struct {
 }
 
 // processConditions reports helper processes that do not respond, and processes whose version is outdated after an upgrade.
+// A condition is a fault that `headgate status` shows, with a code and a remedy. s.Version is the running daemon's version, and
+// s.BinaryVersion is the version of the command that has asked for the status.
 func (s Status) processConditions() (list health.List) {
 	if s.BinaryVersion != "" && s.BinaryVersion != s.Version {
 		list.Add(health.DaemonOutdated, "the daemon is version %s, and this binary is %s: finish the installation of the package, "+
@@ -43,7 +45,7 @@ func (s Status) processConditions() (list health.List) {
 type processKind struct {
 	name, unit                   string
 	unreachable                  health.Code
-	upgradeAdvice, upgradeRemedy string
+	upgradeAdvice, upgradeRemedy string // for an outdated process: the end of the message, and the suggested command
 }
 
 // conditionsOf returns the conditions of one helper process. p is nil if the process neither runs nor is needed.

@@ -86,6 +86,9 @@ func FromProviderSet(text []byte) ([]Key, error) {
 // FromSet parses a JWK Set that a user has written. It skips keys that are not meant for signatures, and fails on any other unusable key.
 func FromSet(text []byte) ([]Key, error) {
 	members, err := splitKeySet(text)
+	if err != nil {
+		return nil, err
+	}
 	var keys []Key
 	for i, member := range members {
 		switch key, err := parseKey(member); {
@@ -95,7 +98,7 @@ func FromSet(text []byte) ([]Key, error) {
 			return nil, fmt.Errorf("key %d: %w", i+1, err)
 		}
 	}
-	return keys, err
+	return keys, nil
 }
 
 // FromPEM parses public keys and certificates. It only extracts a certificate's public key, and does not check its validity.
@@ -131,7 +134,8 @@ func splitKeySet(text []byte) ([]json.RawMessage, error) {
 
 // parseKey parses and validates one JWK. It replaces the errors of the libraries, because they may quote a secret.
 func parseKey(member json.RawMessage) (Key, error) {
-	// Drop the certificate members (x5c, x5t). They are not needed, and go-jose rejects the malformed x5t that some providers send.
+	// Decoding into this struct, and encoding it again for go-jose below, drops the certificate members (x5c, x5t).
+	// They are not needed, and go-jose rejects the malformed x5t that some providers send.
 	var fields struct {
 		Key
 		Use        string   `json:"use"`
@@ -178,6 +182,7 @@ func publicKeyOf(block *pem.Block) (public any, err error) {
 	return public, nil
 }
 
+// validateAndConvert rejects a weak or inconsistent key. It converts any other to a Key through their common JSON form.
 func validateAndConvert(jwk jose.JSONWebKey) (key Key, err error) {
 	algorithms, err := algorithmsOf(jwk.Key)
 	switch {
@@ -207,7 +212,8 @@ func algorithmsOf(key any) (string, error) {
 		}
 		return "RS256 RS384 RS512 PS256 PS384 PS512", nil
 	case *ecdsa.PublicKey:
-		if name := map[string]string{"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}[key.Params().Name]; name != "" {
+		algorithmByCurve := map[string]string{"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
+		if name := algorithmByCurve[key.Params().Name]; name != "" {
 			return name, nil
 		}
 	case ed25519.PublicKey:

@@ -37,7 +37,8 @@ func (f *Files) displayName(file string) string {
 	return cmp.Or(f.displayNames[file], relative) // prefer the name that the user wrote
 }
 
-// load returns the content of a file, from the input or else from the repository.
+// load returns the content of a file, from the input or else from the repository. The input consists of the files that the user has
+// passed to `headgate migrate`. f.addedFiles lists their absolute paths, and f.content holds every file that has been read.
 func (f *Files) load(file string) (content []byte, found bool) {
 	content, found = f.content[file]
 	if found || f.Repository == nil {
@@ -53,6 +54,7 @@ func (f *Files) load(file string) (content []byte, found bool) {
 
 // listFolder returns the files and subfolders in a folder, sorted. It skips hidden entries, unless the user has added them.
 func (f *Files) listFolder(folder string) (files, folders []string) {
+	// For the folder /a, the input file /a/x.yaml is a file, and /a/b/y.yaml shows that there is a subfolder /a/b.
 	for _, file := range f.addedFiles {
 		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
 			if first, _, nested := strings.Cut(rest, "/"); nested {
@@ -123,6 +125,7 @@ func (f *Files) folderOf(file, wanted string) string {
 	// also try prod/apps.
 	rest := wanted
 	for {
+		// Try each folder above file, from the nearest up to "/".
 		for above := file; above != path.Dir(above); above = path.Dir(above) {
 			if folder := path.Join(path.Dir(above), rest); f.hasFolder(folder) {
 				return folder

@@ -27,7 +27,7 @@ func (c *Copier) acceptConnections(ctx context.Context, listener net.Listener) {
 	var sessions errgroup.Group
 	sessions.SetLimit(maxSessions)
 	for {
-		c.Yield()
+		c.Yield() // lets more urgent goroutines run
 		conn, err := listener.Accept()
 		if err != nil {
 			stillRunning := retry.Sleep(ctx, retryInterval)
@@ -112,14 +112,15 @@ func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host stri
 	}
 }
 
-// receiver applies the records from one other host to the local conntrack table.
+// receiver applies the records from one other host to the local conntrack table. With these copies, this host can continue the other
+// host's connections after a failover. A record is an operation and a flow, which is one conntrack entry.
 type receiver struct {
 	*Copier
 	host  string
 	table *conntrack.Table
 	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot names some service addresses
 	// (opCover), lists all their flows (opPut), and ends with opEnd.
-	snapshotAddresses map[netip.Addr]bool
+	snapshotAddresses map[netip.Addr]bool // true if the sender owns the address
 	snapshotFlows     map[conntrack.Key]bool
 }
 
@@ -166,6 +167,7 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		listed := r.snapshotFlows
 		r.snapshotAddresses, r.snapshotFlows = nil, nil
 		if covered != nil {
+			// conntrack.Mark limits the search to the flows that headgate forwards.
 			return r.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 				missingFromSnapshot := covered[f.Service.Addr()] && !listed[f.Key]
 				return missingFromSnapshot && f.Movable() && r.fromOwner(f)

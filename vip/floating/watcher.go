@@ -39,6 +39,8 @@ type Group interface {
 // Watcher follows the progress of other hosts' hooks. A hook is the administrator's command that makes the hosting provider route a
 // VIP to its new owner. Until the hook has succeeded, the VIP is pending, and its traffic may still arrive at this host. The Watcher
 // sends no requests while all VIPs are confirmed.
+//
+// An Assignment is the progress of one VIP's hook. Its State starts as Assigning, and it is Confirmed once the hook has succeeded.
 type Watcher struct {
 	group Group
 
@@ -91,7 +93,7 @@ func (w *Watcher) lookUp(o Ownership) Assignment {
 	return Assignment{VIP: o.VIP, Owner: o.Owner, State: Assigning}
 }
 
-// response is the result of Group.Ask.
+// response is the result of Group.FetchAssignments.
 type response struct {
 	assignments []Assignment
 	err         error

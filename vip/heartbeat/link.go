@@ -35,7 +35,7 @@ type link struct {
 }
 
 // AddInterfaces starts Ethernet heartbeats on additional interfaces, without blocking. They continue until Run returns. Other hosts
-// need not use these interfaces, so missing heartbeats on them never cause a Lost event.
+// need not use these interfaces, so missing heartbeats on them never make a host count as lost.
 func (d *Detector) AddInterfaces(interfaces []string) {
 	names := slices.Clone(interfaces)
 	d.extraInterfaces.Store(&names)
@@ -50,7 +50,7 @@ func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 		}
 		l := &link{name: name}
 		d.links = append(d.links, l)
-		d.monitor.addOptionalDetector(linkVia(name))
+		d.monitor.addOptionalDetector(linkVia(name)) // tells the monitor that heartbeats need not arrive on this interface
 		running.Go(func() { d.runLink(ctx, l) })
 	}
 }
@@ -82,7 +82,8 @@ func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct
 	if err != nil {
 		return fmt.Errorf("find the interface: %w", err)
 	}
-	if len(iface.HardwareAddr) != 6 {
+	const macLength = 6
+	if len(iface.HardwareAddr) != macLength {
 		return errors.New("the interface has no Ethernet address")
 	}
 	conn, err := rawpacket.Listen(iface, rawpacket.Raw, etherType, nil)
@@ -149,7 +150,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 	b := make([]byte, 0, ethernetHeaderBytes+len(payload))
 	b = append(b, to...)
 	b = append(b, from...)
-	b = append(b, etherType>>8, etherType&0xff)
+	b = append(b, etherType>>8, etherType&0xff) // in network byte order
 	return append(b, payload...)
 }
 
@@ -157,7 +158,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	via := linkVia(l.name) // names this interface in events and logs
 	reply := func(message outgoing) { d.sendLink(l, message) }
-	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1)
+	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1) // the extra byte reveals an oversized packet
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)
 		if err != nil {
@@ -171,7 +172,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		if n < ethernetHeaderBytes {
 			continue
 		}
-		senderMAC := net.HardwareAddr(buffer[6:12])
+		senderMAC := net.HardwareAddr(buffer[6:12]) // the source address follows the 6-byte destination address
 		payload := buffer[ethernetHeaderBytes:n]
 		d.receive(via, overLink, payload, senderMAC, reply)
 	}

@@ -2,6 +2,9 @@ package speaker
 
 // This file has the rules for independent virtual IPs (VIPs). The kernel serves such a VIP without the HTTP proxy and without data
 // from the cluster, for example a VIP for the Kubernetes API servers. So a host may own it even while its proxy is not ready.
+//
+// machine is this host's state machine, which decides which VIPs it owns. A member is another host. Each host regularly sends a message
+// with one entry for each VIP.
 
 // healthFor returns the proxy's health, or "ready" for an independent VIP. The exception is a host that is forbidden to serve at all,
 // for example because another host has the same name.

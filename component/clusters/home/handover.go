@@ -15,6 +15,7 @@ import (
 
 // handover makes a change of the home invisible to clients. The home is the Kubernetes cluster that defines the gateway's routes. An
 // object in the new home inherits the IP addresses and sticky sessions of the object with the same name in the old home.
+// For example, the Service shop/db has 192.0.2.5 in the cluster blue. When green becomes the home, its shop/db gets that address.
 //
 // The entries identify the inheriting objects by UID. So they have no effect while the old home is served, and none on an object that
 // is deleted and created again. A handover is immutable. Its JSON is saved in a file, and sent to the other gateway hosts.
@@ -74,6 +75,7 @@ type gatewayState struct {
 
 // next returns the handover from the current home to the cluster with the given objects. It keeps the entries that apply to the
 // current home, because the hosts go on serving that cluster for a moment, or permanently if the change fails.
+// webhook is the key of the admission webhook's Secret.
 func (h *handover) next(current gatewayState, objects *snapshot.Snapshot, webhook snapshot.Key) *handover {
 	next := &handover{}
 	for _, entry := range h.Addresses {
@@ -144,7 +146,7 @@ func (c carriedAddresses) appliesTo(object snapshot.Object) bool {
 	return status != nil && slices.Equal(status.Addresses, c.Replaces)
 }
 
-// stickyObjects lists the Services and routes whose UID is the key of a cookie.
+// stickyObjects lists the Services and routes with sticky sessions, whose cookies depend on the object's UID.
 func stickyObjects(current gatewayState) (keys []claim.Key) {
 	for u := range current.result.Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {

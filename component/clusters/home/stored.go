@@ -93,7 +93,8 @@ func readStoredHome(path string) (*storedHome, error) {
 	return &s, nil
 }
 
-// validate returns an error if the copy may be outdated or incomplete. scope and rules are the current values.
+// validate returns an error if the copy may be outdated or incomplete. scope and rules are the current values of Scope and RulesDigest.
+// listed reports whether the configuration still has a cluster with the given kubeconfig.
 func (s storedHome) validate(scope, rules string, listed func(kubeconfig string) bool) error {
 	switch {
 	case s.Scope != scope:
@@ -130,7 +131,7 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 		if kind.Name == "EndpointSlice" || describesNodes {
 			continue
 		}
-		if same {
+		if same { // The callback runs for each object that was added, changed or removed.
 			kind.EachChange(old, next, func(snapshot.Key, snapshot.Object, snapshot.Object) { same = false })
 		}
 	}
@@ -138,8 +139,9 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 }
 
 // withSecretsInUse returns the objects without the Secrets that the gateway does not need, such as the TLS keys of other programs.
+// s holds the cluster's objects and the result of building them. configured lists the Secrets that the configuration names.
 func withSecretsInUse(s gatewayState, configured []snapshot.Key) *snapshot.Snapshot {
-	used := map[string]bool{}
+	used := map[string]bool{} // by "namespace/name", which is also the ID of a certificate from a Secret
 	for _, key := range slices.Concat(configured, s.result.PeerSecrets, s.result.CertificateSecrets) {
 		used[key.String()] = true
 	}

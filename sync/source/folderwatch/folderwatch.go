@@ -77,7 +77,8 @@ func (w *Watch) Follow(paths []string) bool {
 	}
 	added := false
 	// An entry that is created between resolving a path and watching it causes no event. So repeat until no watch is added.
-	for range 10 {
+	const maxAttempts = 10
+	for range maxAttempts {
 		targets := newWatchTargets(paths)
 		w.targets.Store(targets)
 		if !w.syncWatches(targets) {
@@ -158,7 +159,9 @@ func (w *Watch) Writing(path string) bool {
 		return false
 	}
 	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
-		return state.opens > 0 // truncate(2) empties a file without opening it, so no close event would ever follow.
+		// An empty file counts as being written only while it is open. truncate(2) empties a file without opening it, so waiting for a
+		// close event could take forever.
+		return state.opens > 0
 	}
 	return state.written
 }

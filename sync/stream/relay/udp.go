@@ -20,6 +20,10 @@ const (
 
 // session is the UDP equivalent of a connection: it relays the datagrams between one client and one peer (a backend endpoint). FD is
 // its own socket, connected to the peer.
+//
+// A flow is a client's address together with the local address that it sends to. The embedded connState holds the fields that TCP
+// connections have too, such as the service, the chosen backend and the idle Deadline. All methods run on the goroutine of one epoll
+// loop, l. The exported fields are saved as JSON when the relay upgrades its binary.
 type session struct {
 	connState
 	// Sender holds the real source and destination of the client's datagrams. Replies go there, even if a PROXY header names another client.
@@ -36,7 +40,7 @@ type session struct {
 
 // receive reads the datagrams that are queued on a UDP listener, and forwards them.
 func (li *listener) receive(l *loop) {
-	var control [64]byte
+	var control [64]byte  // receives the control message with the datagram's destination address
 	for range maxRounds { // The limit keeps one busy listener from starving the event loop.
 		n, controlLength, _, from, err := unix.Recvmsg(li.fd, l.buffer, control[:], 0)
 		if err != nil {
@@ -114,8 +118,10 @@ func (s *session) stillConfigured() bool {
 	if s.listener.services[""] != s.service {
 		return false
 	}
-	// Look the peer up in the session's backend. A bypassed NodePort gets no new sessions, but keeps its existing ones.
-	return s.service.split.findOrNew(s.Upstream).balancer.has(s.peer()) || slices.Contains(s.service.BypassedNodePorts, s.peer())
+	// Look the peer up in the session's backend. findOrNew returns an empty backend if that one has been removed.
+	stillInBackend := s.service.split.findOrNew(s.Upstream).balancer.has(s.peer())
+	// A bypassed NodePort gets no new sessions, but keeps its existing ones.
+	return stillInBackend || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
 // connect opens a socket to the next peer to try. If that is not possible, it ends the session and returns false.
@@ -134,6 +140,7 @@ func (s *session) connect(l *loop) bool {
 	return true
 }
 
+// send forwards one datagram of the client to the peer, and renews the idle deadline.
 func (s *session) send(l *loop, data []byte) {
 	s.BytesIn += uint64(len(data))
 	s.service.bytesIn.Add(uint64(len(data)))
@@ -184,12 +191,14 @@ func (s *session) ready(l *loop, _ uint32) {
 	_ = unix.Sendmsg(s.listener.fd, l.buffer[:n], source, sockaddr(s.Sender.Client), 0) // datagrams may be lost
 }
 
+// sweep ends the session if it has been idle for too long. The loop calls it periodically.
 func (s *session) sweep(l *loop) {
 	if l.now.After(s.Deadline) {
 		s.end(l, served)
 	}
 }
 
+// end closes the session, writes its line of the access log, and removes it from the service's counters.
 func (s *session) end(l *loop, result outcome) {
 	l.close(s.FD)
 	delete(l.sweepers, s)
