@@ -81,9 +81,11 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 		}
 		var text []byte
 		for b := range r.Backends.All() {
+			// The value is only compared, so it needs no separators: "10.0.0.1:80false10.0.0.2:80true".
 			text = text[:0]
 			for _, e := range b.Endpoints {
-				text = strconv.AppendBool(e.Address.AppendTo(text), e.Draining)
+				text = e.Address.AppendTo(text)
+				text = strconv.AppendBool(text, e.Draining)
 			}
 			if !yield("endpoints of "+b.ID(), string(text)) {
 				return
@@ -102,13 +104,14 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 
 // pushedItems yields a hash for each object that was pushed to the proxy. Values that routes share, such as keys, are combined into
 // one item, because their names may be hashes of secrets. Ports and global settings are left out, because they come from each host's
-// own configuration.
+// own configuration. It returns false if yield has asked to stop.
 func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
 	objects := pushed.Objects()
+	// Each host fetches the keys of identity providers at another time. These hashes leave that difference out.
 	hashes := newCommonHashes(objects, providers)
 	var shared []string
 	for _, o := range objects {
-		kind, name, _ := strings.Cut(o.Pointer, "/")
+		kind, name, _ := strings.Cut(o.Pointer, "/") // such as "host/shop.example" or "setting/global"
 		switch {
 		case kind == "upstream": // servedItems lists the endpoints instead
 		case kind != "setting": // hosts, certificates and their SNI entries

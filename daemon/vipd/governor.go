@@ -50,7 +50,7 @@ func runGovernor(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	governorThread := <-thread
-	for len(ended) == 0 {
+	for len(ended) == 0 { // until the goroutine has put its result into the channel's buffer
 		_ = unix.Tgkill(os.Getpid(), governorThread, unix.SIGWINCH) // Interrupt the governor's sleep. Go ignores this signal.
 		time.Sleep(time.Millisecond)                                //nolint:forbidigo // retry if it was not asleep yet
 	}
@@ -70,16 +70,18 @@ func (p *Process) govern(ctx context.Context) error {
 
 // becomeGovernor raises the calling thread's priority above the other threads, and returns their scheduling attributes.
 func becomeGovernor() (*unix.SchedAttr, error) {
-	realtime, err := unix.SchedGetAttr(0, 0)
+	const callingThread, noFlags = 0, 0
+	realtime, err := unix.SchedGetAttr(callingThread, noFlags)
 	if err != nil {
 		return nil, fmt.Errorf("read the scheduler: %w", err)
 	}
-	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: realtime.Priority + 1}, 0); err != nil {
+	higher := &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: realtime.Priority + 1}
+	if err := unix.SchedSetAttr(callingThread, higher, noFlags); err != nil {
 		return nil, fmt.Errorf("raise the priority of a thread: %w", err)
 	}
 	// Block Go's preemption signal. Once preempted, the governor would depend on demoted threads to run again.
 	var preemption unix.Sigset_t
-	preemption.Val[0] = 1 << (unix.SIGURG - 1)
+	preemption.Val[0] = 1 << (unix.SIGURG - 1) // In a signal set, bit n-1 stands for signal n.
 	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &preemption, nil); err != nil {
 		return nil, fmt.Errorf("block preemption: %w", err)
 	}
@@ -95,7 +97,8 @@ func awaitBurst() bool {
 		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
 	}
 	end, used := processClock()
-	return 2*(used-usedBefore) > end-begin
+	cpuTime, elapsed := used-usedBefore, end-begin
+	return 2*cpuTime > elapsed
 }
 
 // demote runs all real-time threads at normal priority for demotionTime.
@@ -103,8 +106,9 @@ func demote(realtime *unix.SchedAttr) {
 	schedulingMu.Lock()
 	defer schedulingMu.Unlock()
 	pause := unix.NsecToTimespec(int64(demotionTime))
-	demoteFor(threadsWithScheduling(realtime), &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH}, realtime, &pause)
-	// Threads that were started meanwhile have inherited the demotion.
+	demoted := &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH} // a policy without real-time priority
+	demoteFor(threadsWithScheduling(realtime), demoted, realtime, &pause)
+	// Threads that were started meanwhile have inherited the demotion. Restore them in several rounds, because they may start others.
 	for range maxRounds {
 		late := threadsWithScheduling(&unix.SchedAttr{Policy: unix.SCHED_BATCH})
 		if len(late) == 0 {

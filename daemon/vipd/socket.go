@@ -43,7 +43,7 @@ func lockRuntimeDir(paths vipclient.Paths) (*os.File, error) {
 
 // wrapSocketError adds context to err. If another process holds the lock, the result wraps ErrRunning and names that PID.
 func wrapSocketError(paths vipclient.Paths, err error) error {
-	if held := (*socket.HeldError)(nil); errors.As(err, &held) {
+	if held, ok := errors.AsType[*socket.HeldError](err); ok {
 		return fmt.Errorf("%w: PID %s holds %s: stop it first, or give this one a runtimeDir of its own", ErrRunning, held.PID, paths.Dir)
 	}
 	return fmt.Errorf("the VIP's socket: %w", err)
@@ -56,9 +56,10 @@ func (p *Process) serveSocket(ctx context.Context) error {
 // handler returns the HTTP API that the command line and the daemon call. The file permissions of the socket are its only access control.
 func (p *Process) handler() http.Handler {
 	mux := http.NewServeMux()
-	auditLog := audit.New(p.log, nil)
+	auditLog := audit.New(p.log, nil) // nil: no callback for the entries
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		// With a thousand addresses, building and encoding the status each take milliseconds, so let nginx run in between.
+		// This process may have real-time priority, and would otherwise keep nginx off the CPU.
 		p.throttle.yield()
 		status := p.status()
 		p.throttle.yield()
@@ -70,14 +71,14 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/undrain", auditLog.Handler("undrain", p.commandHandler(p.undrain)))
 	mux.HandleFunc("GET "+vipclient.BGPPath, p.serveBGP)
 	mux.Handle("POST "+vipclient.BGPPath, p.commandHandler(p.reloadBGP))
-	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
-	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)
-	mux.HandleFunc("POST "+vipclient.MessagePath, p.serveMessage)
-	mux.HandleFunc("POST "+vipclient.PortCheckPath, p.servePortCheck)
-	mux.Handle(noderoutes.Path, p.routes)
+	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)           // the first address pool has been configured
+	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)       // relays a request to the host that holds a VIP
+	mux.HandleFunc("POST "+vipclient.MessagePath, p.serveMessage)     // relays a message to another host's daemon
+	mux.HandleFunc("POST "+vipclient.PortCheckPath, p.servePortCheck) // finds the ports that a firewall blocks
+	mux.Handle(noderoutes.Path, p.routes)                             // the kernel routes to pods
 	if p.services != nil {
-		mux.Handle(forwarding.Path, p.services.server)
-		mux.HandleFunc("PUT "+vipclient.CredentialsPath, p.services.serveCredentials)
+		mux.Handle(forwarding.Path, p.services.server)                                // the TCP and UDP services
+		mux.HandleFunc("PUT "+vipclient.CredentialsPath, p.services.serveCredentials) // for health checks of the API servers
 	}
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)

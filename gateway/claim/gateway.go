@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Gateway holds the listeners that a Gateway API Gateway requests. They are opened on the addresses from Claim.Addresses.
+// Gateway holds the listeners that a Gateway API Gateway requests. It is part of a Claim, the translated form of a Kubernetes
+// object, and its listeners are opened on the addresses from Claim.Addresses.
 // If the Gateway requests no specific address or pool, and no pool offers an address, they use the edge hosts' own addresses.
 type Gateway struct {
 	// Listeners are in the order of precedence.
@@ -32,9 +33,11 @@ type PortListener struct {
 	Stored []snapshot.Key
 	// Order is the name whose certificate ACME is to provide, or "".
 	Order model.HostName
-	// OrdersForRoutes is set if Host matches many names, so certificates are ordered for the hostnames of the attached routes.
+	// OrdersForRoutes is set if Host matches many names, such as *.example.com, so
+	// certificates are ordered for the hostnames of the attached routes.
+	OrdersForRoutes bool
 	// OnlyListed restricts those orders to the domains and namespaces in the administrator's ACME settings.
-	OrdersForRoutes, OnlyListed bool
+	OnlyListed bool
 	// OnlyStored is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
 	// if its Secrets have no valid certificate for a name.
 	OnlyStored bool

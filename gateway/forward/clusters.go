@@ -15,6 +15,8 @@ const clusterScale = 1000
 //
 // Each cluster that should get new connections becomes a weighted Share. The peers of other healthy clusters are only added to
 // Service.Peers. They get no new clients, but keep their existing UDP flows and their clients with session affinity.
+//
+// For example, a backend of weight 1 that sends 90% to cluster blue and 10% to green gives two shares, with the weights 900 and 100.
 func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend, maxPeers int) {
 	for _, backend := range backends {
 		upstream := m.UpstreamNamed(backend.Upstream)
@@ -25,9 +27,11 @@ func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend
 		for _, cluster := range clusters {
 			peers := usablePeers(cluster.Peers, s.Address.Addr())
 			// Divide the limit equally among the backends, and then among this backend's clusters.
-			peers = peers[:min(len(peers), max(1, maxPeers/len(backends)/len(clusters)))]
+			maxPeersPerCluster := max(1, maxPeers/len(backends)/len(clusters))
+			peers = peers[:min(len(peers), maxPeersPerCluster)]
 			if cluster.Part > 0 { // Part is the cluster's fraction of the backend's connections.
-				s.Shares = append(s.Shares, Share{uint32(min(math.Round(weight*cluster.Part), math.MaxUint32)), peers})
+				clusterWeight := min(math.Round(weight*cluster.Part), math.MaxUint32)
+				s.Shares = append(s.Shares, Share{Weight: uint32(clusterWeight), Peers: peers})
 			}
 			if cluster.Part > 0 || cluster.Healthy() {
 				s.Peers = append(s.Peers, peers...)

@@ -11,6 +11,10 @@ import (
 // With several clusters, the "home" cluster defines the routes, and the other clusters only contribute pods. This file protects the
 // home cluster from their Node objects. Anybody who can write such a Node chooses its address and its pod CIDRs ("blocks"), and an IP
 // route to a block diverts the traffic of the whole host.
+//
+// For example, the home cluster has a database at 10.9.0.5 as a backend. If a Node of another cluster declared the block 10.9.0.0/24,
+// the route to that block would send the database's traffic to that node. The Planner, which decides the routes, refuses such a block.
+// p.in is its current input.
 
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 
@@ -52,7 +56,7 @@ func homeServersOf(b *Backend) (servers []netip.Addr) {
 		return nil
 	}
 	for _, e := range b.Endpoints {
-		if e.Node == "" || e.ByHand {
+		if e.Node == "" || e.ByHand { // A manually written EndpointSlice may list any server.
 			servers = append(servers, e.Address.Addr())
 		}
 	}
@@ -71,9 +75,10 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 	return servers
 }
 
-// hijackReason returns a message if a route into another cluster would hijack the traffic to one of homeServers, and otherwise "".
+// hijackReason returns a message if a route into another cluster would hijack the traffic to a backend of the home cluster
+// that is not a pod, and otherwise "".
 func (p *Planner) hijackReason(to netip.Prefix) string {
-	// homeServers is sorted, so the addresses inside the prefix are adjacent.
+	// The list is sorted, so the addresses inside the prefix are adjacent.
 	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
 		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
@@ -91,7 +96,8 @@ func (p *Planner) dropNodesInHomeBlocks() {
 		return
 	}
 	for _, n := range p.nodeList {
-		// Check the node's address in each IP family. An address on a network that this host is directly connected to is always accepted.
+		// A node has one site for each IP family, which holds its address and the next hop towards it.
+		// An address on a network that this host is directly connected to is always accepted.
 		for _, s := range n.sites {
 			if n.cluster.isHome() || !s.address.IsValid() || s.hop.connected {
 				continue

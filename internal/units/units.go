@@ -30,7 +30,7 @@ func ParseSize(text string) (int64, error) {
 		if !found {
 			continue
 		}
-		n, err := strconv.ParseUint(digits, 10, 63)
+		n, err := strconv.ParseUint(digits, 10, 63)         // 63 bits always fit into an int64.
 		if err != nil || int64(n) > math.MaxInt64/u.bytes { // not a number, or too large
 			break
 		}
@@ -54,7 +54,7 @@ const day = 24 * time.Hour
 // ParseDuration parses "500ms", "1h30m", or a whole number of days such as "7d". It rejects a leading + or -.
 func ParseDuration(text string) (time.Duration, error) {
 	if digits, inDays := strings.CutSuffix(text, "d"); inDays {
-		if days, err := strconv.ParseUint(digits, 10, 16); err == nil {
+		if days, err := strconv.ParseUint(digits, 10, 16); err == nil { // 16 bits of days cannot overflow a Duration.
 			return time.Duration(days) * day, nil
 		}
 	} else if d, err := time.ParseDuration(text); err == nil && text[0] != '-' && text[0] != '+' {

@@ -50,6 +50,7 @@ func ClosingCausesOf(routes []report.Route) ClosingCauses {
 		name := route.Kind + " " + route.Namespace + "/" + route.Name
 		for _, f := range route.Findings {
 			if f.Level == report.Closed {
+				// If the finding has no cause ID, derive one from its text.
 				causes[name] = append(causes[name], cmp.Or(f.Cause, report.CauseID(f.Subject, f.Message)))
 			}
 		}

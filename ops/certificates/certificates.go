@@ -58,6 +58,7 @@ type Use struct {
 // List returns all certificates, with the earliest expiry first. generatedUntil is the expiry of the generated default certificate.
 func List(m *model.Model, generatedUntil time.Time) []Use {
 	all := m.Certificates
+	// There is a global default certificate, and each Ingress class with its own settings has one too.
 	defaults := []model.CertificateID{cmp.Or(m.Settings.DefaultCertificate, Generated)}
 	for _, class := range m.Settings.Classes {
 		defaults = append(defaults, cmp.Or(class.DefaultCertificate, Generated))
@@ -75,7 +76,7 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 	listeners := listenersOf(m)
 	uses := make([]Use, len(all))
 	for i, c := range all {
-		uses[i] = Use{c, hosts[c.ID], listeners[c.ID], slices.Contains(defaults, c.ID), nil}
+		uses[i] = Use{certificate: c, hosts: hosts[c.ID], listeners: listeners[c.ID], isDefault: slices.Contains(defaults, c.ID)}
 	}
 	slices.SortFunc(uses, func(a, b Use) int {
 		return cmp.Or(a.certificate.NotAfter.Compare(b.certificate.NotAfter), cmp.Compare(a.certificate.ID, b.certificate.ID))
@@ -91,7 +92,7 @@ func WithManaged(uses []Use, managed []acme.Managed) []Use {
 		indexByID[u.certificate.ID] = i
 	}
 	for i := range managed {
-		id := model.CertificateID(claim.IssuedKey(model.HostName(managed[i].Name)).String())
+		id := model.CertificateID(claim.IssuedKey(model.HostName(managed[i].Name)).String()) // such as "@acme/shop.example"
 		if index, served := indexByID[id]; served {
 			uses[index].managed = &managed[i]
 		} else {
@@ -99,10 +100,13 @@ func WithManaged(uses []Use, managed []acme.Managed) []Use {
 		}
 	}
 	rank := func(u Use) int {
-		if u.managed == nil {
+		switch {
+		case u.managed != nil && u.managed.State == acme.Failing:
 			return 0
+		case u.managed != nil && u.managed.State == acme.Pending:
+			return 1
 		}
-		return map[string]int{acme.Failing: -2, acme.Pending: -1}[u.managed.State]
+		return 2
 	}
 	slices.SortStableFunc(uses, func(a, b Use) int { return rank(a) - rank(b) })
 	return uses

@@ -23,6 +23,14 @@ const (
 	opPong  = 0xA
 )
 
+// The first byte of a frame has flags and the opcode. The second byte has the flag "masked" and the length of the payload.
+const (
+	frameFlagsMask, opcodeMask = 0xF0, 0x0F
+	maskedFlag, lengthMask     = 0x80, 0x7F
+	// These two values of the length mean that the real length follows in the next 2 or 8 bytes.
+	lengthIn2Bytes, lengthIn8Bytes = 126, 127
+)
+
 // maxPayloadBytes bounds the payload of one frame.
 const maxPayloadBytes = 1 << 20
 
@@ -68,16 +76,16 @@ func echoFrames(conn net.Conn, from *bufio.Reader) error {
 		if err != nil {
 			return err
 		}
-		switch head & 0x0F { // the low four bits are the opcode
+		switch head & opcodeMask {
 		case opPing:
-			head = head&0xF0 | opPong
+			head = head&frameFlagsMask | opPong
 		case opPong:
 			continue
 		}
 		if err := writeFrame(conn, head, payload); err != nil {
 			return err
 		}
-		if head&0x0F == opClose {
+		if head&opcodeMask == opClose {
 			return nil
 		}
 	}
@@ -90,14 +98,20 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 	if _, err := io.ReadFull(from, head[:]); err != nil {
 		return 0, nil, fmt.Errorf("read frame: %w", err)
 	}
-	if head[1]&0x80 == 0 {
+	if head[1]&maskedFlag == 0 {
 		return 0, nil, fmt.Errorf("%w: it is not masked", errInvalidFrame)
 	}
-	size := uint64(head[1] & 0x7F)
-	// The values 126 and 127 mean that the real length follows in the next 2 or 8 bytes.
-	if extra := map[uint64]int{126: 2, 127: 8}[size]; extra > 0 {
+	size := uint64(head[1] & lengthMask)
+	lengthBytes := 0
+	switch size {
+	case lengthIn2Bytes:
+		lengthBytes = 2
+	case lengthIn8Bytes:
+		lengthBytes = 8
+	}
+	if lengthBytes > 0 {
 		var extendedLength [8]byte // A 2-byte length is read into the last two bytes.
-		if _, err := io.ReadFull(from, extendedLength[8-extra:]); err != nil {
+		if _, err := io.ReadFull(from, extendedLength[8-lengthBytes:]); err != nil {
 			return 0, nil, fmt.Errorf("read length of frame: %w", err)
 		}
 		size = binary.BigEndian.Uint64(extendedLength[:])
@@ -109,9 +123,9 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 	if _, err := io.ReadFull(from, masked); err != nil {
 		return 0, nil, fmt.Errorf("read payload of frame: %w", err)
 	}
-	payload := masked[4:]
+	maskingKey, payload := masked[:4], masked[4:]
 	for i := range payload {
-		payload[i] ^= masked[i%4]
+		payload[i] ^= maskingKey[i%4]
 	}
 	return head[0], payload, nil
 }
@@ -120,12 +134,12 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 func writeFrame(to io.Writer, head byte, payload []byte) error {
 	frame := []byte{head}
 	switch n := len(payload); {
-	case n < 126:
+	case n < lengthIn2Bytes:
 		frame = append(frame, byte(n))
 	case n <= 0xFFFF:
-		frame = binary.BigEndian.AppendUint16(append(frame, 126), uint16(n))
+		frame = binary.BigEndian.AppendUint16(append(frame, lengthIn2Bytes), uint16(n))
 	default:
-		frame = binary.BigEndian.AppendUint64(append(frame, 127), uint64(n)) // a length is not negative
+		frame = binary.BigEndian.AppendUint64(append(frame, lengthIn8Bytes), uint64(n)) // a length is not negative
 	}
 	if _, err := to.Write(append(frame, payload...)); err != nil {
 		return fmt.Errorf("write frame: %w", err)

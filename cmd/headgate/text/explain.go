@@ -16,6 +16,7 @@ import (
 // reason come first, followed by the routing details, one per line.
 func Explanation(w io.Writer, e explain.Explanation) error {
 	// A page collects lines that consist of a label and a text. An empty label continues the previous entry.
+	// Control characters in a text are printed as the Unicode replacement character.
 	p := &explainPage{page{labelWidth: 12, controlReplacement: '�'}}
 	p.printOutcome(e)
 	p.printRouting(e)
@@ -59,6 +60,7 @@ func (p *explainPage) printOutcome(e explain.Explanation) {
 	for _, hint := range e.Hints {
 		p.addLine("", "- %s", hint)
 	}
+	// FailureReason is a code such as "rate-limited", for which package failure has advice.
 	if e.FailureReason != "" {
 		p.addLine("reason", "%s. %s", e.FailureReason, failure.Describe(e.FailureReason).Advice)
 	}

@@ -32,10 +32,9 @@ end
 
 --- Take or renew the lock for a part of a push.
 -- @tparam table push has the fields pusher (the sender's ID), revision, and part (counted from 1)
--- @treturn[1] boolean true
--- @treturn[2] nil
--- @treturn[2] string "busy" if another sender holds the lock, "base" if the previous part is missing, or "memory" if the dict is full
--- @treturn[2] string|nil the ID of the sender that holds the lock
+-- @treturn boolean|nil true on success. After a failure, it is nil, and the next two results are set.
+-- @treturn string|nil "busy" if another sender holds the lock, "base" if the previous part is missing, or "memory" if the dict is full
+-- @treturn string|nil the ID of the sender that holds the lock
 function _M:take(push)
     if push.part == 1 then
         local ok, err = self.meta:safe_add(KEY, format_entry(self, push, 1), TIMEOUT_SECONDS)
@@ -46,6 +45,7 @@ function _M:take(push)
             return nil, "memory"
         end
     end
+    -- This is a later part, or the entry exists already. An existing entry may be the sender's own, or may be past its deadline.
     local pusher, revision, part = current_holder(self)
     if pusher and pusher ~= push.pusher then
         return nil, "busy", pusher

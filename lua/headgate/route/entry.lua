@@ -9,14 +9,16 @@ local _M = {}
 
 local NONE = {}
 
--- Hide a credential header. If the check has a `recognizes` function, hide the header only if that function claims it.
+-- Move a credential header, such as X-Api-Key, from the request `r` to r.withheld, where its check can still read it. If the check has
+-- a `recognizes` function, do so only if that function reports that the value is meant for this check.
 local function withhold(credential, r)
     if not credential.recognizes or credential.recognizes(r) then
         credentials.withhold(r, credential.name)
     end
 end
 
---- Remove an identity header that the client has sent. Its value is saved in r.removed, because a deny rule may match on it.
+--- Remove an identity header, such as X-User, that the client has sent.
+-- Its value is saved in r.removed, because a deny rule may match on it.
 local function remove_forged(name, r)
     local value = r:header(name)
     if value then
@@ -26,6 +28,7 @@ local function remove_forged(name, r)
     end
 end
 
+--- Remove other spellings of the declared headers, such as X_User for X-User. is_reserved is the function that recognizes them.
 local function remove_lookalikes(is_reserved)
     forwarding.clear_lookalikes(ngx.req, is_reserved)
 end

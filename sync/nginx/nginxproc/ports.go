@@ -25,6 +25,7 @@ func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, supervised bool
 	return p.examinePort(addr)
 }
 
+// examinePort makes one check for Unavailable, and has the same results.
 func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool) {
 	err := tryBind(addr)
 	switch {
@@ -94,6 +95,7 @@ func (h Holder) mayBeStreamProcess() bool {
 	return ok && strings.Contains(holderProcess.title, " stream run")
 }
 
+// describeConflict returns the results of Unavailable for an address on which another process, the holder, listens.
 func describeConflict(addr netip.AddrPort, holder Holder) (reason string, supervised bool) {
 	supervised = holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
 	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), supervised

@@ -10,6 +10,9 @@ import (
 )
 
 // Stage is the build stage that parses TLS Secrets. It keeps the last good version of each, for use while the Secret is invalid.
+//
+// A build turns Kubernetes objects into the model, which is the proxy's configuration. A Stage lives across builds. For example, if a
+// renewal writes a key that does not match its certificate, the hosts of that Secret keep the previous certificate.
 type Stage struct {
 	*core.State
 

@@ -38,7 +38,8 @@ func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
 		service.Namespace, from.Group, from.Kind, from.Namespace, service.Name)
 }
 
-// MarkChangedGrants marks the hosts, policies and upstreams that depend on a changed ReferenceGrant.
+// MarkChangedGrants marks the hosts, policies and upstreams that depend on a changed ReferenceGrant, so that they are rebuilt.
+// It compares grants with the grants of the previous snapshot, in.Last.
 func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
 	snapshot.EachChange(in.Last.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
