@@ -111,7 +111,7 @@ type loader struct {
 	file               string
 	defaultFileMissing bool
 	overrides          []Override
-	lines              map[string]int // key, or key[index], in lower case → line of the file
+	lines              map[string]int // the line number of each key in the file, by its lower-case name, such as "bgp.peers[0]"
 	// hasDuplicate is set if a key is written twice, which is invalid YAML.
 	hasDuplicate bool
 }
@@ -176,7 +176,7 @@ func EnvName(key string) string {
 // merge combines the file, the environment and the overrides with viper, and decodes the result over the defaults in c.
 func (l *loader) merge(text []byte, c *Config) []*FieldError {
 	v := viper.NewWithOptions(
-		viper.ExperimentalBindStruct(),
+		viper.ExperimentalBindStruct(), // also reads the environment variables of keys that the file does not have
 		viper.EnvKeyReplacer(strings.NewReplacer(".", "_")),
 		viper.WithDecodeHook(decodeHook),
 	)
@@ -197,7 +197,8 @@ func (l *loader) merge(text []byte, c *Config) []*FieldError {
 	return l.decodeErrors(err, "")
 }
 
-// decodeErrors turns the tree of errors of mapstructure into a flat list with our key names.
+// decodeErrors turns the tree of errors of mapstructure into a flat list with our key names. key is the configuration key that err
+// is about, or "" at the root of the tree.
 func (l *loader) decodeErrors(err error, key string) []*FieldError {
 	if err == nil {
 		return nil

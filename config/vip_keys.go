@@ -5,7 +5,8 @@ import (
 )
 
 // WithVIPKeysOf returns a copy of c in which all settings of the VIP process (headgate-vip, which manages the virtual IPs) are taken
-// from trusted. changed lists the keys whose values were replaced.
+// from trusted. changed lists the keys whose values were replaced. A key belongs to that process if a change to it needs a restart of
+// the process (ByVIPRestart).
 func (c Config) WithVIPKeysOf(trusted Config) (result Config, changed []string) {
 	return c.withKeysOf(trusted, func(k Key) bool { return k.Change == ByVIPRestart })
 }
@@ -19,7 +20,7 @@ func (c Config) WithoutHooks() (result Config, changed []string) {
 // withKeysOf copies the values of the selected keys from other.
 func (c Config) withKeysOf(other Config, selected func(Key) bool) (result Config, changed []string) {
 	for _, k := range declaredKeys() {
-		current := fieldByKey(&c, k.Name)
+		current := fieldByKey(&c, k.Name) // a settable reflect.Value; c is a copy, so the caller's Config stays unchanged
 		replacement := fieldByKey(&other, k.Name)
 		bothEmpty := current.Kind() == reflect.Slice && current.Len()+replacement.Len() == 0 // DeepEqual would distinguish nil from empty
 		if selected(k) && !bothEmpty && !reflect.DeepEqual(current.Interface(), replacement.Interface()) {

@@ -63,7 +63,7 @@ func conntrackTable(proc string) luapush.Usage {
 
 func (s *sample) conntrack() map[string]luapush.Usage {
 	usage := conntrackTable(s.proc)
-	if worthNamingUsers(usage) {
+	if worthNamingUsers(usage) { // the table is so full that the status should name its largest users
 		usage.Users = s.conntrackUsers
 	}
 	return map[string]luapush.Usage{"table": usage}
@@ -74,7 +74,8 @@ func (s *sample) conntrack() map[string]luapush.Usage {
 func (s *sample) disks() map[string]luapush.Usage {
 	state := diskUsage(s.config.StateDir)
 	state.Refused = s.proxy.DiskFull
-	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users // the largest users of buffered request bodies
+	// Name the largest users of buffered request bodies. nginx's report is indexed by the kind of resource, and then by its name.
+	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users
 	usages := map[string]luapush.Usage{"stateDir": state, "runtimeDir": diskUsage(s.config.RuntimeDir)}
 	if log := s.config.AccessLog; log.Path != "" && !log.Disabled {
 		usages["accessLog"] = diskUsage(filepath.Dir(log.Path))

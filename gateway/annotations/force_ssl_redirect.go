@@ -9,8 +9,8 @@ func forceSSLRedirect() Annotation {
 		Values:           `"true" or "false"`,
 		Default:          "false",
 		Example:          "true",
-		Risk:             Medium,
-		Scope:            Paths,
+		Risk:             Medium, // the level in ingress-nginx's annotations-risk-level
+		Scope:            Paths,  // affects only the paths of its own Ingress, not the whole host
 		DefaultIfInvalid: true,
 		Parse: func(value string, into *Values) error {
 			on, err := parseBool(value)

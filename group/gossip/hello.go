@@ -48,7 +48,7 @@ func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, er
 	return agreement, nil
 }
 
-// probeHello returns a hello request with the highest possible keyring version.
+// probeHello returns a hello request with the highest possible keyring version (Turn).
 // A host sends its secrets to a client whose keyring is older, so this keeps secrets out of the response.
 func probeHello() request { return request{Op: opHello, Turn: math.MaxUint64} }
 
@@ -58,12 +58,14 @@ func (c Caller) greeting() greeting {
 
 // sendHello sends a hello to a host whose release is unknown. It tries the legacy protocol first, because an old release would report
 // a TLS connection as a fault. A newer host signals TLS support before the request is sent, and the request then goes over TLS.
+// The returned greeting is the host's description of itself, with its verdict on the caller's group name and secret.
 func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, peerResponse, error) {
 	them, response, err := c.exchangeLegacy(ctx, address, hello)
 	if !errors.Is(err, errSupportsTLS) {
 		return them, response, err
 	}
-	client := newChannelClient(c, address, "")
+	const anyHostName = "" // the name of the host at this address is not known in advance
+	client := newChannelClient(c, address, anyHostName)
 	defer client.close()
 	return client.exchange(ctx, hello)
 }

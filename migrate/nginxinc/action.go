@@ -28,7 +28,7 @@ func (l *location) addCondition(field framework.Field) {
 		if ignoreCase {
 			flags = "(?i)"
 		}
-		pattern = flags + ".*(?:" + rest + ").*"
+		pattern = flags + ".*(?:" + rest + ").*" // nginx matches anywhere in the value, but a Gateway API regex must match all of it
 	}
 	matchHeader := func(name, pattern string) {
 		if slices.ContainsFunc(match.Headers, func(h gatewayv1.HTTPHeaderMatch) bool { return strings.EqualFold(string(h.Name), name) }) {
@@ -66,6 +66,7 @@ func (l *location) precedence() int {
 	if m.Method != nil {
 		method = 1
 	}
+	// Give each criterion its own byte of the result, so that it outweighs all later ones.
 	return method<<16 + len(m.Headers)<<8 + len(m.QueryParams)
 }
 
@@ -97,7 +98,7 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 		// Merge the split's rule into the real rule.
 		l.Matches = splitLocation.Matches
 		l.BackendRefs = append(l.BackendRefs, splitLocation.BackendRefs...)
-		l.From = append(l.From, splitLocation.From...)
+		l.From = append(l.From, splitLocation.From...) // the input fields whose findings affect the rule
 		l.SessionPersistence = cmp.Or(l.SessionPersistence, splitLocation.SessionPersistence)
 		l.Retry = cmp.Or(l.Retry, splitLocation.Retry)
 		// Keep the settings that the split changed outside the rule, such as timeouts.
@@ -222,6 +223,7 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 	}
 	l.setBackendProtocol(backend, tls, grpc)
 	l.convertLoadBalancing(backend, upstream.Get)
+	// The callback looks up next-upstream and its related fields, such as next-upstream-tries.
 	l.convertRetries(func(suffix string) framework.Field { return upstream.Get("next-upstream" + suffix) })
 	for _, setting := range []struct{ key, directive string }{
 		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"},
@@ -244,6 +246,7 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 		if tls.Exists() {
 			scheme = "https"
 		}
+		// headgate configures health checks with annotations on the Service, such as headgate.io/health-check-path.
 		l.annotateBackend(health, backend, "health-check", scheme)
 		l.annotateBackend(health, backend, "health-check-path", cmp.Or(health.Get("path").Text(), "/"))
 		l.annotateBackend(health, backend, "health-check-interval", cmp.Or(timeText(health.Get("interval")), "5s"))

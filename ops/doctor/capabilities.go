@@ -21,14 +21,14 @@ type capability struct {
 
 func vipCapabilities() []capability {
 	return []capability{
-		{"CAP_NET_ADMIN", unix.CAP_NET_ADMIN, "it takes addresses", true},
-		{"CAP_NET_RAW", unix.CAP_NET_RAW, "it speaks ARP and NDP", true},
-		{"CAP_SYS_NICE", unix.CAP_SYS_NICE, "with the real-time scheduler a busy host is not taken for a dead one", false},
+		{name: "CAP_NET_ADMIN", bit: unix.CAP_NET_ADMIN, why: "it takes addresses", required: true},
+		{name: "CAP_NET_RAW", bit: unix.CAP_NET_RAW, why: "it speaks ARP and NDP", required: true},
+		{name: "CAP_SYS_NICE", bit: unix.CAP_SYS_NICE, why: "with the real-time scheduler a busy host is not taken for a dead one"},
 	}
 }
 
 // checkCapabilities checks the capabilities of the running VIP process. If none is running, it checks the caller's capabilities,
-// because the caller is probably about to start it.
+// because the caller is probably about to start it. The first argument of r.warn and r.fail is the advice for the user.
 func (r *checker) checkCapabilities(ctx context.Context) {
 	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
@@ -61,7 +61,7 @@ func (r *checker) reportCapabilities(holderName string, effective uint64) {
 		case c.required:
 			r.fail("write AmbientCapabilities="+c.name+" into headgate-vip.service (systemctl edit headgate-vip), and restart it",
 				"%s lacks %s: %s", holderName, c.name, c.why)
-		case r.Config.VIP.Realtime:
+		case r.Config.VIP.Realtime: // The only optional capability is CAP_SYS_NICE, which matters only with this setting.
 			r.warn("write AmbientCapabilities="+c.name+" into headgate-vip.service, or vip.realtime: false", "%s lacks %s: %s",
 				holderName, c.name, c.why)
 		}

@@ -187,7 +187,8 @@ func (r *Resolver) Run(ctx context.Context) error {
 		case <-timer.C:
 		case found := <-results:
 			runningLookups--
-			// Drop the result if the name was removed during the lookup. If it was added again since, its new state may not be running.
+			// Drop the result if the name was removed during the lookup. If the name has been added again since, it has a new state, which
+			// accepts a result only while it is waiting for one.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
 				r.publish(states)

@@ -10,7 +10,7 @@ import (
 
 // backend is the runtime state of one weighted destination of a TCP, UDP or TLS route.
 type backend struct {
-	Backend
+	Backend           // the configuration: the upstream with its endpoints, and the weight
 	balancer balancer // picks an endpoint within this backend
 	credit   int64    // current weight in the smooth weighted round robin among backends
 }
@@ -65,6 +65,7 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	case len(s.backends) == 1:
 		return s.backends[0]
 	case s.sticky:
+		// Each backend owns a stretch of the range from 0 to totalWeight, as long as its weight. Find the stretch in which the hash falls.
 		point := int64(hashOf(client.AsSlice()) % uint64(s.totalWeight))
 		for _, b := range s.backends {
 			point -= int64(b.Weight)

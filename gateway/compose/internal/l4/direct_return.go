@@ -17,6 +17,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file decides about direct server return in two steps. While the streams (forwarded TCP and UDP ports) are built,
+// collectDirectRequests records each address of a Service that asks for it. PlanDirectReturn then compares these requests with the
+// nodes and with the "verdicts", which are the results of probing the nodes.
+//
+// A core.Entry is the state of one Kubernetes object, and its field Served is the translated version that is in force. A "lease"
+// is the assignment of IP addresses to such an object.
+
 // DirectReturn says which load balancer ports use direct server return (DSR). With DSR, the edge host forwards packets unchanged to a
 // node, so pods see the client IP. Nodes accept those packets only if the Service's status lists the address with "ipMode: VIP".
 // DirectReturn is not part of the model, because only the kernel's rules need it.
@@ -118,7 +125,7 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	warn := func(advice string) {
 		s.problems = append(s.problems, e.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
 	}
-	// proxied means that the TCP ports need a feature of the stream process, such as retries, so the kernel cannot forward them.
+	// proxied means that the TCP ports need a feature of headgate's user-space proxy, such as retries, so the kernel cannot forward them.
 	proxied := hasPortOf(model.TCP) && options.NeedProcess()
 	wantsClientIPs := service.LocalTraffic
 	sendsProxyProtocol := options.SendProxy != 0
@@ -203,7 +210,7 @@ type directPlan struct {
 // PlanDirectReturn decides which ports use DSR. It runs in every build, because it depends on endpoints, nodes and probe results.
 func (st *Stage) PlanDirectReturn() DirectReturn {
 	if len(st.built.directReturnRequests) == 0 {
-		st.AllProblems.Set("direct", "", nil)
+		st.AllProblems.Set("direct", "", nil) // removes the problems that this step has reported before
 		return DirectReturn{}
 	}
 	type lease struct {
@@ -409,11 +416,12 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		if why != "" {
 			return nil, nil, why
 		}
+		// Keep the node's existing control endpoint. Otherwise use this pod, or else the node's NodePort, if it is healthy.
 		control := cmp.Or(controls[address], healthy[endpoint.Address.Addr()], healthy[address])
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control
 		}
-		nodeProbe := st.upstreams.Ways.Nodes[endpoint.Node]
+		nodeProbe := st.upstreams.Ways.Nodes[endpoint.Node] // Ways describes how, and whether, this host reaches each node
 		nodeIsDead := nodeProbe != nil && nodeProbe.Dead
 		pods = append(pods, model.Peer{
 			Address: netip.AddrPortFrom(address, 0), Draining: endpoint.Draining,
