@@ -27,8 +27,9 @@ func (srv *apiServer) listGateways(_ context.Context, in gatewaysQuery) (gateway
 		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable,
 			"the daemon has not read the source yet; Gateways are served as they were: see headgate status")
 	}
-	page := api.Narrow(in.Narrowing, gateways.Of(result, in.Query).Gateways, func(g gateways.Gateway) string {
-		return g.Name + " " + g.Class + " " + string(g.State)
-	})
-	return gatewaysPage{gateways.List{Gateways: page.Items}, page.Total, page.Next}, nil
+	selected := gateways.Of(result, in.Query).Gateways
+	searchableText := func(g gateways.Gateway) string { return g.Name + " " + g.Class + " " + string(g.State) }
+	// Narrow applies the text search, and cuts out the requested page. Next is the offset of the following page, or 0 on the last page.
+	page := api.Narrow(in.Narrowing, selected, searchableText)
+	return gatewaysPage{List: gateways.List{Gateways: page.Items}, Total: page.Total, Next: page.Next}, nil
 }

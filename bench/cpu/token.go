@@ -13,10 +13,12 @@ import (
 func signedToken() (keys, token string) {
 	key := jose.JSONWebKey{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), KeyID: "bench"}
 	public := must(key.Public().MarshalJSON())
+	// The token expires in the year 2100. The repeated scope only pads it to the typical length.
 	claims := fmt.Appendf(nil, `{"iss":"https://id.example.com","aud":"shop","sub":"ann","exp":4102444800,"scope":%q}`,
 		strings.Repeat("orders:read ", 34))
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil))
-	return `{"keys": [` + string(public) + `]}`, must(must(signer.Sign(claims)).CompactSerialize())
+	signed := must(signer.Sign(claims))
+	return `{"keys": [` + string(public) + `]}`, must(signed.CompactSerialize())
 }
 
 // must panics on an error. It is only used for calls with constant arguments, which cannot fail.

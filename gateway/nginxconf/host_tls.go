@@ -10,11 +10,17 @@ import (
 	"headgate/gateway/model"
 )
 
+// nginx takes the ciphers and the client CA of a TLS handshake from the server block that SNI selects. So if pay.test requires client
+// certificates, nginx.conf gets a copy of the default https server, with "server_name pay.test" and that CA.
+//
+// The writer of nginx.conf accepts only typed values: a literal is a constant, a name is a validated word, a path is written in quotes,
+// and join concatenates values without a space.
+
 // hostTLS holds the validated settings of the virtual hosts that have their own client certificates or ciphers.
 // Each combination of settings gets its own server block. See docs/design/per-host-tls.md.
 type hostTLS struct {
 	servers []tlsServer
-	// hosts are the names of each server.
+	// hosts lists the hostnames that each server block serves.
 	hosts map[serverKey][]model.HostName
 	// authorities has a "host=CA ID" entry for each of those hosts, for use by Lua.
 	authorities []name
@@ -32,8 +38,8 @@ type serverKey struct {
 }
 
 type tlsServer struct {
-	*model.TLSServer
-	ca, crl path
+	*model.TLSServer      // List is its OpenSSL cipher list, and ClientOrder prefers the client's order of ciphers
+	ca, crl          path // the files with the client CAs and with the certificate revocation list
 }
 
 var (
@@ -72,12 +78,12 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		host, err := model.ParseHostName(string(h.Name))
 		validName := err == nil && host != model.AnyHost
 		validClass := plainClass.MatchString(string(h.Class))
-		validCAID := strings.Trim(h.Authority, "0123456789abcdef") == ""
+		validCAID := strings.Trim(h.Authority, "0123456789abcdef") == "" // hex digits only, or empty for a host without a client CA
 		if !validName || !validClass || !validCAID {
 			continue
 		}
 		server := serverKey{h.Server, h.Class}
-		key := host.In(h.Class).Text()
+		key := host.In(h.Class).Text() // the hostname, together with its Ingress class if it has one
 		result.hosts[server] = append(result.hosts[server], host)
 		result.authorities = append(result.authorities, name(key+"="+h.Authority))
 		// A host without a CA matters too if there is a wildcard host, because it may be an exception to that wildcard. Wildcards sort

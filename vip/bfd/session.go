@@ -22,20 +22,21 @@ type session struct {
 
 	state         packet.StateType
 	diagnostic    packet.DiagnosticType // the reason for the last change of state
-	polling       bool                  // a poll sequence is in progress (section 6.5)
+	polling       bool                  // a poll sequence is in progress: the router must confirm a new interval (section 6.5)
 	failed        bool                  // the session was up, has failed, and has not come up since
 	disabled      bool                  // the router's last packet said AdminDown
 	remote        packet.BFDHeader      // the last packet from the router
 	lastReceived  time.Time             // zero once the detection time is over
 	lastSent      time.Time             // zero if a packet is due immediately
-	jitterPercent time.Duration         // the next pause, in percent of the transmit interval
+	jitterPercent time.Duration         // the next pause, in percent of the transmit interval; a plain number despite its type
 }
 
 // newSession returns a session in the state Down. Section 6.8.1 requires a non-zero discriminator, and an initial value of 1 for the
 // router's receive interval.
 func newSession(timers bgpconfig.BFD) *session {
+	discriminator := rand.Uint32() | 1 // the lowest bit keeps it from being zero
 	return &session{
-		timers: timers, discriminator: rand.Uint32() | 1, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1},
+		timers: timers, discriminator: discriminator, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1},
 	}
 }
 
@@ -88,7 +89,8 @@ func (s *session) header() packet.BFDHeader {
 // and 90% of the interval (section 6.8.7).
 func (s *session) periodicPacket(now time.Time) packet.BFDHeader {
 	s.lastSent = now
-	s.jitterPercent = 75 + rand.N[time.Duration](16)
+	const minPercent, maxPercent = 75, 90
+	s.jitterPercent = minPercent + rand.N[time.Duration](maxPercent-minPercent+1)
 	h := s.header()
 	h.Poll = s.polling
 	return h

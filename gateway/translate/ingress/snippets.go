@@ -19,8 +19,14 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// snippetsOf returns the snippet annotations of the original Ingress. A snippet is raw nginx configuration, as in ingress-nginx.
-// headgate never pastes it into nginx.conf, but translates it into settings and rules.
+// A snippet is raw nginx configuration in an annotation, as in ingress-nginx. headgate never pastes it into nginx.conf, but translates it
+// into settings and rules. The translator reports each difficulty as a finding. A finding that "closes" makes all paths of the Ingress
+// fail closed, because an untranslated directive may restrict access.
+//
+// A parser translates one Ingress (in.src). in.values has its parsed annotations, in.reader has the gateway's configuration, and the
+// embedded Claim receives the result.
+
+// snippetsOf returns the snippet annotations of the original Ingress.
 // The result also carries the "typed" annotations, which are headgate's structured replacements for common snippets.
 func (in *parser) snippetsOf() snippet.Ingress {
 	all := ingressOf(in.Claim).Annotations
@@ -111,6 +117,8 @@ func (in *parser) literalPaths() []string {
 	return paths
 }
 
+// annotationName returns the full name of the annotation that a finding comes from. A source such as "server-snippet" gets the
+// configured prefix, whereas a typed annotation already starts with "headgate.io/".
 func (in *parser) annotationName(source string) string {
 	if strings.HasPrefix(source, snippet.TypedPrefix) {
 		return source
@@ -122,7 +130,7 @@ func (in *parser) annotationName(source string) string {
 func (in *parser) reportSnippetFinding(f snippet.Finding) {
 	field := annotations.Field(in.annotationName(f.Source))
 	message := "annotation " + in.annotationName(f.Source) + ": " + f.Message
-	if f.Global {
+	if f.Global { // The snippet is in the gateway's configuration, not in the Ingress.
 		field = ""
 		message = "the administrator's " + f.Source + ": " + f.Message
 	}
@@ -137,7 +145,7 @@ func (in *parser) reportSnippetFinding(f snippet.Finding) {
 		in.addProblem(in.Warning(field, problem.Unsupported, message))
 	}
 	if f.Closes {
-		in.Withheld = cmp.Or(in.Withheld, message)
+		in.Withheld = cmp.Or(in.Withheld, message) // the first reason why the Ingress fails closed
 	}
 }
 
@@ -175,7 +183,8 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	}
 	if usesRuleHost {
 		// In the summary for `headgate explain`, replace the last word, which is the variable, with the host.
-		setting.Summary = setting.Summary[:strings.LastIndex(setting.Summary, " ")+1] + setting.Value + " (the host of each rule)"
+		withoutLastWord := setting.Summary[:strings.LastIndex(setting.Summary, " ")+1]
+		setting.Summary = withoutLastWord + setting.Value + " (the host of each rule)"
 	}
 	if rules := &in.snippets.Rules; !slices.Contains(rules.Summary, setting.Summary) {
 		rules.Summary = append(rules.Summary, setting.Summary)
@@ -205,7 +214,7 @@ func (in *parser) addSnippets() {
 	if snippets == nil {
 		return
 	}
-	// Snippets that have produced no rule need no filter.
+	// Snippets that have produced no rule need no filter. Rules.Routes is set if the rules may send a response or reroute a request.
 	if len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
 		return
 	}

@@ -1,4 +1,5 @@
---- System calls on the file descriptors of this worker.
+--- System calls on the file descriptors of this worker. They count the open descriptors, and keep a log pipe with a slow reader from
+-- blocking the worker. Each C function is declared under a name of its own, and __asm__ gives its real name, such as "fcntl".
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -65,7 +66,7 @@ function _M.count(yield)
         for i = 0, count - 1 do
             probes[i].fd = first + i
         end
-        if C.headgate_fd_poll(probes, count, 0) < 0 then
+        if C.headgate_fd_poll(probes, count, 0) < 0 then -- with the timeout 0, poll returns at once
             return nil
         end
         for i = 0, count - 1 do
@@ -105,11 +106,11 @@ function _M.close(fd)
     C.headgate_fd_close(fd)
 end
 
---- List the log files of nginx that are pipes. nginx opens only logs for appending.
+--- List the log files of nginx that are pipes. The flag O_APPEND identifies them, because nginx sets it only on logs.
 function _M.log_pipes()
     local found = {}
     for fd = FIRST_AFTER_STDERR, (table_size() or 0) - 1 do
-        local is_pipe = C.headgate_fd_control(fd, F_GETPIPE_SZ, 0) > 0
+        local is_pipe = C.headgate_fd_control(fd, F_GETPIPE_SZ, 0) > 0 -- fails for anything but a pipe
         if is_pipe then
             local flags = C.headgate_fd_control(fd, F_GETFL, 0)
             if bit.band(flags, O_APPEND) ~= 0 then

@@ -1,6 +1,8 @@
 --- C declarations, for ffi.cdef, of nginx's private structures. Most declare only the leading fields, and arrays such as `rest` and
 -- `before` skip fields that we do not need. They match nginx 1.20 to 1.31, with or without OpenResty's patches.
 -- layout.lua verifies them against the running nginx. Use a structure only if the matching flag in layout.fits is true.
+-- The comment above each structure names the nginx type that it mirrors. Only the offsets matter, so a field that headgate never reads
+-- may have another name or type than in nginx. A "word" is the size of a pointer.
 return [[
 typedef struct headgate_request headgate_request;
 typedef struct { size_t len; const char *data; } headgate_text;
@@ -9,7 +11,8 @@ typedef struct { size_t len; const char *data; } headgate_text;
 typedef struct {
     uintptr_t level, file, connection;
     /* nginx's disk_full_time, which it only compares with the current time. A negative value is
-       therefore harmless, so connection_table.lua stores the negated number of the request's Service here. */
+       therefore harmless, so connection_table.lua stores the negated number of the request's Service here.
+       That tells which Service a connection is counted against. */
     int64_t account;
     void *handler;
     struct { void *connection, *request; } *context; /* only in the log of an HTTP client */

@@ -10,6 +10,13 @@
 --
 -- From stage 2 on, the request is in an nginx location with three more Lua phases, unless all its filters can run
 -- in the router's own phase. docs/internals/pdk.md describes the hooks.
+--
+-- These members of `r` are used throughout:
+--   r.phase                   the router's functions, such as forward(), which prepares the request to the backend
+--   r.step                    how far the access checks have got; nil or false before they begin
+--   r.stamp                   identifies the version of the configuration
+--   r:answer(status, reason)  sends an error response
+--   r:note(text)              adds a line to the output of `headgate explain`
 local access = require "headgate.route.access"
 local exit = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
@@ -19,6 +26,7 @@ local plans = require "headgate.route.plan"
 local _M = {}
 
 -- The value of r.step after exit.lua has rejected a request. It means that the request has passed no check.
+-- Checks run in the order of their owner, from the host's configuration (1) to the route (access.ROUTE), so owner 0 precedes them all.
 local REFUSED_AT_EXIT = { owner = 0, position = 0 }
 
 --- Make the hooks of all filters.
@@ -64,7 +72,8 @@ local function refuse_at_exit(r, reason)
 end
 
 --- Let another upstream send the error page of a request.
--- @tparam table destination see exit.permits()
+-- @tparam table destination has the upstream's `id`, the request `target`, and two flags: `protected` if access control protects its
+--   Service, and `of_administrator` if the administrator has configured it
 -- @treturn boolean true if the request was sent there, or was answered by a check
 local function divert(r, destination)
     -- An error can occur before the checks, for example from "return 404" in a snippet. r.step is then nil. The checks of the
@@ -96,7 +105,7 @@ local function measure_body(r)
     -- A length of -1 means unknown. A streamed body cannot be read in advance, and a dry run (`headgate explain`) needs no body.
     local may_exceed_limit = r.route.maxBody and r.body_length() < 0
     if may_exceed_limit and not r:streams() and not r.explaining then
-        local reserved = r:reserve_body(-1)
+        local reserved = r:reserve_body(-1) -- reserves disk space for a body of unknown length
         if not reserved then
             return r:answer(507, "no-body-space")
         end
@@ -232,7 +241,7 @@ function _M.new(deps)
             return refuse_at_exit(r, "the rule matches on a header of forward, and the client has "
                 .. "sent a value that the policy has not verified")
         end
-        -- A route with an origin redirects to that origin instead of using a backend.
+        -- A route with an origin, such as "https://other.test", redirects to that origin instead of using a backend.
         if route.origin then
             return phase.redirect_to_origin(route, r.captures, r.path)
         end
@@ -287,12 +296,14 @@ function _M.new(deps)
             return false
         end
         requests[request_key()] = nil
-        run(r, r.usual)
+        local has_plain_headers = r.usual
+        run(r, has_plain_headers)
         -- A plugin sets r.needs_profile for changes that only work in the route's location, such as a new body.
         -- The filters do not run again there, because the request was unregistered above.
         return not (r.needs_profile and r.forwarded)
     end
 
+    --- Run the hooks for the response headers, in nginx's header filter phase.
     function self.header()
         local r = requests[request_key()]
         if not r then
@@ -336,7 +347,7 @@ function _M.new(deps)
         if not exit.permits(r, "restart") then
             return false
         end
-        self.log()
+        self.log() -- runs the "log" hooks of the old route, and unregisters the request
         -- The request may end before it reaches the new route, so nothing here may point into its memory.
         restarting[request_key()] = {
             state = state, removed = r.removed, withheld = r.withheld,

@@ -8,6 +8,7 @@ local TIMEOUT_MS = 3000
 -- The connection preface and an empty SETTINGS frame (RFC 9113 section 3.4).
 local HTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. "\0\0\0\4\0\0\0\0\0"
 -- An FCGI_GET_VALUES record that asks for one value. It runs no script.
+-- Its header has the version 1, the type 9, the request ID 0 and the length 17. Its body is a name of 15 bytes with an empty value.
 local FASTCGI = "\1\9\0\0\0\17\0\0" .. "\15\0FCGI_MPXS_CONNS"
 -- The probe avoids "OPTIONS *", because many servers handle that without calling the application.
 local HTTP1 = "OPTIONS / HTTP/1.1\r\nHost: %s\r\nUser-Agent: headgate-probe\r\n"
@@ -15,7 +16,9 @@ local HTTP1 = "OPTIONS / HTTP/1.1\r\nHost: %s\r\nUser-Agent: headgate-probe\r\n"
 
 --- Describe how to talk to the peers of a request.
 -- @tparam function get reads the request's variables
--- @treturn table protocol: "http", "https", "grpc", "grpcs" or "fastcgi"; host
+-- @treturn table
+--   protocol  "http", "https", "grpc", "grpcs" or "fastcgi"
+--   host      the name for the Host header and for SNI
 function _M.target(get)
     -- $headgate_peer_host is set if the route overrides the Host header for the backend.
     local host = get("headgate_peer_host") or ""
@@ -42,9 +45,10 @@ end
 --- @treturn string|nil the error that ended the exchange
 local function exchange(socket, target)
     if target.protocol == "https" or target.protocol == "grpcs" then
-        -- Send the host without its port as SNI, unless it is an IP address. The certificate is not verified.
+        -- Send the host without its port as SNI, unless it is an IP address. The pattern tells them apart by requiring a letter.
         local server_name = target.host:match("^[%d.-]*%a[%w.-]*")
-        local ok, err = socket:sslhandshake(false, server_name, false)
+        local reuse_session, verify_certificate = false, false
+        local ok, err = socket:sslhandshake(reuse_session, server_name, verify_certificate)
         if not ok then
             return err
         end

@@ -82,8 +82,10 @@ func analyze(p *snapshot.Plugin) *Error {
 	if len(p.Hooks) == 0 {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
-	// The plugin's own code cannot loop forever if all hooks are written inline, and their "function" keywords are the only ones counted.
-	p.Finite = inlineHooks == len(p.Hooks) && countLoopsAndFunctions(p.Source) == inlineHooks
+	// A plugin is Finite, which means that its own code cannot run forever, if it has no loops and no functions besides its hooks. Each
+	// inline hook, such as `access = function(r) … end`, accounts for one counted keyword, so there must be no further ones.
+	allHooksInline := inlineHooks == len(p.Hooks)
+	p.Finite = allHooksInline && countLoopsAndFunctions(p.Source) == inlineHooks
 	return nil
 }
 
