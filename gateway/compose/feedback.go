@@ -20,6 +20,7 @@ func (b *Builder) LearnRegexes(verdicts map[string]string) { b.intake.LearnRegex
 // name is "", and if Options.ProfileName is nil.
 func (b *Builder) RejectProfile(profileName, reason string) {
 	b.RejectProfileOfChanges(profileName, reason)
+	// Mark every unit for rebuilding. A unit is a host of Ingresses, or a Gateway API route.
 	for u := range b.units {
 		b.state.Inputs.MarkUnit(u)
 	}
@@ -40,7 +41,7 @@ func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 // DenyList returns the addresses that no request is sent to. The pointer changes only when the list does.
 func (b *Builder) DenyList() *reach.DenyList { return b.state.Denied }
 
-// RefusePorts replaces the addresses on which this host cannot listen, each with its reason. Listeners that need them are closed.
+// RefusePorts replaces the addresses on which this host cannot listen, each with its reason. Listeners that need them serve nothing.
 func (b *Builder) RefusePorts(reasons map[netip.AddrPort]string) { b.placement.RefusePorts(reasons) }
 
 // TakenPort describes another program that uses the address of a UDP listener.

@@ -50,7 +50,8 @@ func (r *Result) forwardedAddresses(stream *model.Stream, vips []netip.Addr) []n
 		return nil
 	}
 	address := stream.Address.Addr()
-	addresses := []netip.Addr{{}} // The zero address stands for the host's own address.
+	var hostsOwnAddress netip.Addr
+	addresses := []netip.Addr{hostsOwnAddress}
 	// Find out whether the address was assigned from an address pool.
 	_, isFromPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
@@ -77,6 +78,7 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, objects *sn
 		return r
 	}
 	kind, _ := snapshot.KindNamed("Service")
+	const noField = "" // The problems are about the Service as a whole.
 	var problems []problem.Problem
 	for _, verdict := range failing {
 		backend := r.Backends.Find(reach.BackendKey(verdict.Upstream, "")) // "" is the primary cluster. Other clusters are not probed.
@@ -89,9 +91,9 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, objects *sn
 		}
 		object := problem.ObjectOf(kind.Name, service.Metadata())
 		if verdict.State == reach.ServiceBlocked {
-			problems = append(problems, problem.New(object, "", problem.PodsBlocked, verdict.Advice))
+			problems = append(problems, problem.New(object, noField, problem.PodsBlocked, verdict.Advice))
 		} else {
-			problems = append(problems, problem.New(object, "", problem.PodsSilent, verdict.Advice).AsWarning())
+			problems = append(problems, problem.New(object, noField, problem.PodsSilent, verdict.Advice).AsWarning())
 		}
 	}
 	next := r.WithProblems(problems)

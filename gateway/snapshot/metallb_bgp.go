@@ -95,7 +95,7 @@ func metalLBKinds() []Kind {
 		k.Group = "metallb.io"
 		k.Version = cmp.Or(k.Version, "v1beta1")
 		k.Namespaced = true
-		k.Custom = true
+		k.Custom = true // defined by a CRD
 		k.Feature = MetalLBBGP
 	}
 	return kinds
@@ -127,6 +127,8 @@ type rawBGPPeer struct {
 	} `json:"spec"`
 }
 
+// fromBGPPeer converts the custom resource. Like the other conversions, it drops the resource version and the generation (unversioned),
+// so that a write which changes no field of interest does not count as a change.
 func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
 	spec := &in.Spec
 	nodes, err := selectorStrings("spec.nodeSelectors", spec.NodeSelectors)

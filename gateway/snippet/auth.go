@@ -23,13 +23,14 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 			continue
 		}
 		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
-			const knownDirective = false
+			const knownDirective = false // the message then does not quote a lone word, which might be part of a secret
 			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon",
 				describeDirective(d, knownDirective))
 		}
+		name, value := d.Args[0], d.Args[1]
 		// Send the client IP in place of nginx's extended X-Forwarded-For list.
-		value := strings.ReplaceAll(d.Args[1], "$proxy_add_x_forwarded_for", "$remote_addr")
-		header, err := model.ParseTemplateHeader(d.Args[0], value)
+		value = strings.ReplaceAll(value, "$proxy_add_x_forwarded_for", "$remote_addr")
+		header, err := model.ParseTemplateHeader(name, value)
 		if err != nil {
 			return nil, err
 		}

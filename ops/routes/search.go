@@ -39,12 +39,13 @@ func hitAt(h *model.Host, at int) Hit {
 
 // Search returns the first limit routes that match q, and the total number of matches. It fails only if q is invalid.
 func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
-	sortValueOf, known := map[string]func(traffic.Figures) float64{
-		"":       nil,
+	sortValueByName := map[string]func(traffic.Figures) float64{
+		"":       nil, // the default order needs no value
 		"rate":   func(f traffic.Figures) float64 { return f.Rate },
 		"errors": func(f traffic.Figures) float64 { return f.ErrorShare },
 		"p99":    func(f traffic.Figures) float64 { return f.P99Ms },
-	}[q.Sort]
+	}
+	sortValueOf, known := sortValueByName[q.Sort]
 	if !known {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
@@ -106,7 +107,8 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	m.filters = appendFilterNames(m.filters[:0], h, r)
 	// A Gateway API route can also be found by its listener, its kind and its match conditions. Secret values are not searchable.
 	if h.Listener != "" {
-		conditions := redact.Hider(redact.Blank).Conditions(r.Match.When).String()
+		hideSecrets := redact.Hider(redact.Blank) // replaces each secret by a fixed placeholder
+		conditions := hideSecrets.Conditions(r.Match.When).String()
 		m.appendText(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+conditions))
 	}
 	if h.Class != "" {

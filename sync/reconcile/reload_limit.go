@@ -29,8 +29,9 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	l.reloadLimiter.waiting = nil
 	l.reloadLimiter.requesters = nil
 	l.reloadLimiter.throttled = nil
+	// changes.Reload lists the reasons for the reload. The "tenant reasons" are a new profile and new TLS settings.
 	reloadsOnlyForTenants := len(changes.Reload) > 0 && len(withoutTenantReasons(changes.Reload)) == 0
-	searchingForFaultyProfiles := l.search != nil
+	searchingForFaultyProfiles := l.search != nil // nginx has rejected a configuration, and the loop is looking for the cause
 	if !reloadsOnlyForTenants || !l.proxyRunsKnownConfig() || searchingForFaultyProfiles {
 		return nil
 	}
@@ -54,7 +55,7 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	l.retry.scheduleAfter(now, wait)
 	l.reloadLimiter.throttled = requesters
 	interim, waiting := plan.Postpone(desired, l.reloadLimiter.lastServed, isMissingInNginx)
-	interim.HostTLS = l.applied.Config.HostTLS
+	interim.HostTLS = l.applied.Config.HostTLS // keep the handshake settings that the running nginx.conf has
 	l.reloadLimiter.waiting = slices.Concat(waiting, handshakes)
 	return interim
 }

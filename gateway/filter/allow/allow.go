@@ -17,12 +17,17 @@ const (
 	maxMethods = 16
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "allow.handler", Policy: filter.ReadsBlock("allow", readBlock)}
+	return filter.Kind{
+		Zero:   Filter{},         // identifies the Go type
+		Access: filter.Restricts, // the filter is an access check
+		Module: "allow.handler",  // the Lua module that runs the filter
+		Policy: filter.ReadsBlock("allow", readBlock),
+	}
 }
 
-// Spec is a rule as users write it.
+// Spec is a rule as users write it, for example {claims: {groups: [admins]}, methods: [GET]}.
 type Spec struct {
 	Claims  map[string][]string `json:"claims" doc:"Each of these claims must have one of its values. A claim may be a list, scope is split at spaces, and a name with dots reaches into objects. email must be verified, and may be written as *@example.com."`
 	Methods []string            `json:"methods" doc:"The request must have one of these methods. GET includes HEAD."`
@@ -41,8 +46,8 @@ type Filter struct {
 
 // Entry is the allow block of one policy. A request passes if it matches any of the rules.
 type Entry struct {
-	filter.Origin
-	Rules []Rule `json:"rules"`
+	filter.Origin        // names the policy, and lists the requests that it exempts
+	Rules         []Rule `json:"rules"`
 }
 
 // Rule matches a request that satisfies all of its fields. At least one field is set.
@@ -52,6 +57,8 @@ type Rule struct {
 	Clients *clients.List     `json:"clients,omitzero"`
 }
 
+// readBlock validates the rules and adds the filter to the policy. b stands for a position in the policy, and b.At returns a nested
+// position. Refuse and the Check methods report errors for a field below it, such as ".methods", or for the position itself ("").
 func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxRules)
 	entry := Entry{Origin: b.Origin}
@@ -84,8 +91,8 @@ func (Filter) Kind() string { return "allow" }
 
 // Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Resolve returns a copy of the filter in which the lists of client IPs and countries are resolved. A rule's Clients may be nil.

@@ -21,7 +21,8 @@ const (
 )
 
 // requestRule is the common form of an HTTPRoute rule and a GRPCRoute rule.
-// It is translated to one claim.Path for each combination of a match and a backend.
+// It is translated to one claim.Path for each combination of a match and a backend. A claim.Path is headgate's routing rule for all
+// kinds of objects: one match, its filters and one backend. The paths that share a match are the "variants" of a traffic split.
 type requestRule struct {
 	index             int
 	name              string
@@ -109,7 +110,7 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	}
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
 	unenforced := foreign.FirstFailClosed(ctx.foreign, r.name)
-	closedReason := ctx.faults.recordFailClosed(unenforced, ctx.claim)
+	closedReason := ctx.faults.recordFailClosed(unenforced, ctx.claim) // updates the route's status; "" if unenforced is nil
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields(r.field))
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)} // the names by which headgate.yaml can select this rule
 	// headgate.yaml can attach policies to a rule by its name or index.
@@ -170,7 +171,7 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 // With session persistence, that includes backends of weight 0, because they keep their existing sessions.
 func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []claim.Path {
 	var paths []claim.Path
-	var number uint16
+	var number uint16 // the variants are numbered from 1
 	for _, b := range r.backends {
 		p := b.path
 		merged := mergeFilters(filters, b.filters(b.field+".filters", match))

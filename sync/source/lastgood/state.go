@@ -12,7 +12,8 @@ import (
 
 // Log is the state log: the on-disk copy of the configuration that the daemon has pushed to nginx. *statelog.Log implements it.
 type Log interface {
-	// Held returns the current entries. pointers maps each entry's key to the hash of its content, which Body fetches.
+	// Held returns the current entries. pointers maps each entry's key, such as "host/example.com", to the hash of its content,
+	// which Body fetches. bodies maps each hash to the size of that content in bytes.
 	Held() (pointers map[string]string, bodies map[string]int)
 	Body(hash string) ([]byte, error)
 }

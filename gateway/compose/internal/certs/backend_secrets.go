@@ -13,7 +13,8 @@ import (
 var ErrNoSecret = errors.New("there is no such Secret")
 
 // ReadBackendSecret returns the last good version of a Secret for TLS to backends (the proxy-ssl-secret annotation), or nil. If the
-// current version is missing or invalid, it also returns an error.
+// current version is missing or invalid, it also returns an error. The last good version is the newest that was valid, so routes keep
+// working if, for example, an edit damages tls.key.
 func (st *Stage) ReadBackendSecret(key snapshot.Key) (*LastGoodSecret, error) {
 	secret := st.Inputs.Secrets[key]
 	lastGood := st.lastBackendSecrets[key]

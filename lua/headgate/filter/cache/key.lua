@@ -1,5 +1,12 @@
 --- Builds the response cache key for a request `r`, or decides that the request must bypass the cache. Two requests get the same key
 -- only if the backend would receive equivalent requests from the same user. docs/design/cache.md explains the design.
+--
+-- A key has these parts, in this order:
+--   the URL                 such as "https\nshop.example.com\n/cart?page=2\n" (locate)
+--   the route               a digest of its cache settings and its backend (complete)
+--   the variant, if any     headers such as Origin, and a keyed hash of everything that identifies the user (complete)
+--   the generation, if any  a number that changes when the URL is invalidated (finish)
+-- `conf` holds the cache settings of the route's policy, and the fields that prepare() adds.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -149,7 +156,7 @@ end
 
 -- Report whether the policy ignores every cookie in a Cookie header.
 local function ignores_cookies(conf, line)
-    for name in line:gmatch("([^;=%s]+)[^;]*") do
+    for name in line:gmatch("([^;=%s]+)[^;]*") do -- "a=1; b=2" gives "a" and "b"
         local ignored = conf.ignored[name]
         for _, prefix in ipairs(conf.prefixes) do
             ignored = ignored or name:sub(1, #prefix) == prefix
@@ -171,6 +178,7 @@ local function joined_value(name, values)
 end
 
 --- Append the headers that filters have set or removed. With include_all, also append the client's unchanged headers.
+-- `before` and `after` hold the headers by name, as the client sent them and as the filters have left them.
 -- @treturn table the set of the appended header names
 local function put_changes(out, before, after, include_all)
     local added, names = {}, {}
@@ -228,7 +236,7 @@ function _M.new(pdk, crc32)
     local function put_user(conf, r, before, external_auth)
         put_field(secret, r.identity or "") -- identifies the user whom a policy has authenticated
         local password = conf.has_users and joined_value("authorization", before.authorization) or ""
-        if find(password:lower(), "^digest") then -- it differs with each request
+        if find(password:lower(), "^digest") then -- the header of Digest authentication differs with each request
             return nil
         end
         put_field(secret, password)
@@ -285,7 +293,8 @@ function _M.new(pdk, crc32)
 
     --- A signature in the query bypasses the cache. A credential in the query does too, unless the user is authenticated.
     local function allows_query(conf, before, authenticated)
-        local kind = query.kind(key:ref(), #key - 1) -- so far, the key is the URL
+        -- So far, the key is the URL and a line feed. query.kind takes a pointer to the URL and its length.
+        local kind = query.kind(key:ref(), #key - 1)
         if kind ~= query.CREDENTIAL then
             return kind == query.PLAIN
         end
@@ -309,6 +318,7 @@ function _M.new(pdk, crc32)
         local common_length = #key
         local covered = EMPTY -- the headers that put_user has already added
         secret:reset()
+        -- r.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front.
         -- Behind a trusted proxy, the host and port that the backend is told may come from that proxy's headers.
         if r.listener == "forwarded" then
             put_field(key, get("headgate_best_host") or "")
