@@ -108,7 +108,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 			"  2. start it: systemctl enable --now headgate && headgate status --wait\n"
 	}
 	_, err = io.WriteString(cmd.OutOrStdout(), report)
-	return failed(err)
+	return failed(err) // failed attaches the exit code 1, and returns nil for nil.
 }
 
 // readBackup reads an archive from a file, or from standard input for "-". It refuses a file that anyone but root could have changed,

@@ -29,6 +29,9 @@ const (
 // A packet can then reach a host that does not have its connection. The hosts pass such packets around a ring, through the UDP tunnel
 // of vip/drain. rehash tells that tunnel the hosts and addresses. It also gives each host its own range of NAT source ports, so that a
 // pod's reply can be traced to the right host.
+//
+// It works with three other parts of the Process: the speaker decides which virtual IPs (VIPs) this host serves, routers announces them
+// by BGP, and services programs the kernel's forwarding rules. routers.alone is set if the configuration names no other host.
 type rehash struct {
 	process    *Process
 	tunnel     *drain.Tunnel                // nil on a single host, or if vip.flowPort is 0
@@ -37,9 +40,10 @@ type rehash struct {
 	wake       chan struct{}                // capacity 1
 }
 
+// openRehash creates the rehash, and lets it delay this host's BGP announcements until the host is part of the ring.
 func (p *Process) openRehash() {
 	r := &rehash{process: p, wake: make(chan struct{}, 1)}
-	r.portShares.Store(&drain.Shares{p.host})
+	r.portShares.Store(&drain.Shares{p.host}) // Shares lists the hosts of the ring in order. At first, this host has all ports.
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		r.waiting.Store(!p.routers.alone)
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
@@ -141,7 +145,7 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 		return false
 	}
 	r.waiting.Store(false)
-	r.process.routers.signalChange()
+	r.process.routers.signalChange() // The addresses may now be announced.
 	return true
 }
 
@@ -228,8 +232,12 @@ func (r *rehash) problems() (list []string) {
 	return list
 }
 
-// addBGPAddresses tells the NAT rules which addresses are announced by BGP. autoSNAT is set if vip.snat has its default value.
-// Pods behind the uplink are then assumed to be able to reply to those addresses through the routers.
+// addBGPAddresses tells the NAT rules which addresses are announced by BGP. A placement assigns the shared addresses to interfaces:
+// p.modes says how each address is announced, and p.network is the input for the NAT rules.
+//
+// autoSNAT is set if the setting vip.snat has its default value. Pods behind the uplink, the interface towards the routers, are then
+// assumed to be able to reply to a BGP address, so that it can be the source address after NAT. p.network.Returns lists the interfaces
+// for which that holds.
 func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if p.modes[a].BGP() {

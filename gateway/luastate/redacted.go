@@ -34,7 +34,7 @@ func Concealed(s State, hide redact.Hider) []byte {
 	hiddenKeys := 0
 	return renderState(s, func(o *Object) Object {
 		shown := Object{Pointer: ConcealedPointer(o.Pointer, hide), Hash: o.Hash}
-		// Hidden keys all look the same, so number them to keep them unique.
+		// hide may replace every digest by the same text, redact.Mark. Such keys all look the same, so number them to keep them unique.
 		if shown.Pointer != o.Pointer && strings.HasSuffix(shown.Pointer, redact.Mark) {
 			hiddenKeys++
 			shown.Pointer += "-" + strconv.Itoa(hiddenKeys)
@@ -104,7 +104,7 @@ func renderState(s State, show func(*Object) Object) []byte {
 
 // redactor copies JSON and redacts it on the way. Visible values keep their order and their bytes, even if they are not valid UTF-8.
 type redactor struct {
-	jsonWriter
+	jsonWriter                  // collects the output in buf; its method text writes a JSON string
 	hide           redact.Hider // returns the replacement for a secret; its methods URL, Header and Value replace only the secret parts
 	hidePageHashes bool
 }
@@ -236,6 +236,7 @@ func redactURLs(r *redactor, value []byte)        { r.walk(value, r.hide.URL, hi
 func redactHeaderLines(r *redactor, value []byte) { r.walk(value, r.hide.Header, hideEveryField) }
 
 // redactHeaderValues is the rule for strings that are compared with a header, or that are built from headers.
+// hide.Value shows a value if the header's name or the value itself is known to be harmless. Here the name is unknown ("").
 func redactHeaderValues(r *redactor, value []byte) {
 	r.walk(value, func(text string) string { return r.hide.Value("", text) }, hideEveryField)
 }
@@ -251,7 +252,8 @@ func hashSecretKey(r *redactor, value []byte) {
 	}, hideEveryField)
 }
 
-// redactPageHashes is the rule for the hashes of a large host's pages. Redacted keeps them, because Describe finds the pages by them.
+// redactPageHashes is the rule for the hashes of a large host's pages. Redacted keeps them, because the code that describes a host for
+// `headgate diff` needs them to find its pages.
 func redactPageHashes(r *redactor, value []byte) {
 	if r.hidePageHashes {
 		hideStrings(r, value)
@@ -302,7 +304,9 @@ func redactHashKey(r *redactor, parts []byte) {
 			if i == 0 {
 				kind = model.HashKind(textOf(element))
 			}
-			if i > 0 && kind == model.HashLiteral && strings.Trim(textOf(element), "-_:/|,. ") != "" {
+			const separators = "-_:/|,. "
+			isLiteralText := i > 0 && kind == model.HashLiteral
+			if isLiteralText && strings.Trim(textOf(element), separators) != "" {
 				hideStrings(r, element)
 			} else {
 				showStrings(r, element)

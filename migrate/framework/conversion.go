@@ -374,7 +374,8 @@ func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca g
 		Map{"spec": Map{"targetRefs": []Map{target}, "validation": validation}})
 }
 
-// SecretData returns the entries of a Secret, if the input has it, and marks the values for redaction. Use them only in Value.Hidden.
+// SecretData returns the entries of a Secret, if the input has it, and marks the values for redaction.
+// Use them only as confidential content of a generated Secret (Value.Hidden).
 func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool) {
 	data, found := c.in.SecretData(snapshot.Key{Namespace: namespace, Name: name})
 	for _, value := range data {

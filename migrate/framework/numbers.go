@@ -25,10 +25,13 @@ func Weight(entry Field, list []Field) *int32 {
 		weight.Close("the weight is negative; write 0 or more")
 	}
 	// largest is at least maxWeight, so weights that fit are unchanged. Round up, so that a small weight does not become 0.
-	return new(int32(min(maxWeight, math.Ceil(float64(max(0, weight.Int()))*maxWeight/float64(largest)))))
+	nonNegative := float64(max(0, weight.Int()))
+	scaled := math.Ceil(nonNegative * maxWeight / float64(largest))
+	return new(int32(min(maxWeight, scaled)))
 }
 
 // validLimits clamps rate limits to the range that an EdgePolicy accepts. Of limits that differ only in "requests", it keeps the lowest.
+// A limit looks like {"requests": 10, "per": "second"}. from is the input field to which the findings are attached.
 func validLimits(from Field, limits []Map) (valid []Map) {
 	lowest := map[string]Map{}
 	for _, limit := range limits {
@@ -42,16 +45,17 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 		} else if requests > maxRequests {
 			from.Differs("a client may send at most %d requests per %s", maxRequests, limit["per"])
 		}
-		// Limits are the same if their JSON without "requests" is. lowest and valid share each map, so the last line updates both.
+		// Use the limit's JSON without "requests" as the key, to find limits that differ in nothing else.
 		limit = maps.Clone(limit)
 		delete(limit, "requests")
 		key := report.Compact(limit)
 		if earlier, known := lowest[key]["requests"].(int); known {
-			maxRequests = earlier
+			maxRequests = earlier // A second limit with the same key can only lower the number.
 		} else {
 			lowest[key] = limit
 			valid = append(valid, limit)
 		}
+		// This also updates the result, because valid holds the same map.
 		lowest[key]["requests"] = min(max(1, requests), maxRequests)
 	}
 	return valid

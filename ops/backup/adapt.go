@@ -20,7 +20,7 @@ import (
 // its name, addresses and interfaces. A member is one host of a high-availability group, and VIPs are the addresses that members
 // share.
 type adapter struct {
-	archive    *Archive
+	archive    *Archive      // the backup; Hostname, Member and Interfaces describe the old host
 	config     config.Config // as it is in the archive
 	options    Options
 	interfaces []setup.Interface // of this host, without VIPs
@@ -48,7 +48,7 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ad
 	case opts.Name != "": // --name
 		d.member = opts.Name
 		d.fromPartner = opts.Name != archive.Member
-	case host.Hostname != archive.Hostname:
+	case host.Hostname != archive.Hostname: // Without a flag, another host name means another member, unless it is the backup's member name.
 		d.member = host.Hostname
 		d.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
@@ -175,6 +175,7 @@ func (adapter *adapter) mentionsOldAddress(text string) bool {
 		if adapter.isOwnAddress(old) || !strings.Contains(text, old.String()) {
 			return false
 		}
+		// The word boundaries keep 10.0.0.1 from matching inside 10.0.0.12.
 		return regexp.MustCompile(`\b` + regexp.QuoteMeta(old.String()) + `\b`).MatchString(text)
 	})
 }
@@ -224,6 +225,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 func (adapter *adapter) interfaceFor(key, old string) string {
 	hasOldName := func(i setup.Interface) bool { return i.Name == old }
 	oldInterfaces := filter(adapter.archive.Interfaces, hasOldName)
+	// Find this host's interfaces that have an address in one of the old interface's subnets.
 	inSameSubnet := filter(adapter.interfaces, func(i setup.Interface) bool {
 		return slices.ContainsFunc(prefixesOf(oldInterfaces), func(p netip.Prefix) bool {
 			return slices.ContainsFunc(i.Addresses, p.Overlaps)

@@ -84,6 +84,8 @@ func writeProperties(b *strings.Builder, indent string, fields []filter.SpecFiel
 		b.WriteString(indent + "properties:\n")
 	}
 	for _, f := range fields {
+		// description returns the field's documentation with its allowed values and its default, and formats each such value with the given
+		// function. AppendText quotes the result as a JSON string, which is also valid YAML.
 		withoutMarkup := func(value string) string { return value }
 		quotedDoc := filter.AppendText(nil, description(f, withoutMarkup))
 		fmt.Fprintf(b, "%s  %s:\n", indent, f.Name)
@@ -94,7 +96,7 @@ func writeProperties(b *strings.Builder, indent string, fields []filter.SpecFiel
 
 // writeType writes the OpenAPI schema of a Go type. It allows null values and unknown fields, so that the API server does not prune them.
 func writeType(b *strings.Builder, indent string, t reflect.Type) {
-	schemaType, t := openAPIType(t)
+	schemaType, t := openAPIType(t) // also replaces a pointer type t by the type that it points to
 	if schemaType != anyType {
 		b.WriteString(indent + "type: " + schemaType + "\n")
 	}

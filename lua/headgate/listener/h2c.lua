@@ -52,6 +52,8 @@ function _M.new(deps)
     local function switch_to_h2c(proxy_protocol)
         local _ = var.server_addr -- makes nginx look up the local address while it still has the socket
         local header = proxy_protocol and proxy_header(var) or ""
+        -- Move the socket to a new HTTP/2 connection, which first reads `header` and the bytes that nginx has already consumed.
+        -- The exit below then only ends the old request.
         local err = connection.restart(header, ngx.sleep)
         -- Log at most once a second.
         if err and last_logged_at ~= ngx.time() then

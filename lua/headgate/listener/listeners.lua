@@ -4,7 +4,7 @@
 -- A "port" is a table that describes one address and port number. Its main fields are:
 --   listeners  listener IDs by hostname; the key "" stands for the listener without a hostname
 --   shared     true if Ingresses are served there too
---   kept       listener IDs by hostname, for hostnames that an older route has won in a conflict
+--   kept       listener IDs by hostname, for hostnames that several objects ask for; the listener of the oldest route keeps the hostname
 --   class      the Ingress class, if the address is reserved for one
 --   only       set if a single listener gets every request, whatever its hostname
 --
@@ -35,7 +35,7 @@ end
 local function build_port(decoded)
     local listeners = decoded.listeners
     -- Fast path: if the port's only listener has no hostname, every request goes to that listener.
-    local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil
+    local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil -- "" is both the first and the last key
     if has_only_catch_all and not decoded.shared then
         decoded.only = listeners[""]
     end
@@ -137,6 +137,7 @@ end
 function _M:port(address, number)
     local class_port = self.index.class_ports and self.index.class_ports[address]
     if class_port then
+        -- A Gateway's port on 0.0.0.0 also accepts connections for the class's address, but nothing may be served on them.
         return opened_for_gateways(self, address, number) and CLOSED or class_port
     end
     local addresses = self.index.numbers[number]
@@ -193,7 +194,7 @@ end
 --- Report whether an Ingress serves the hostname. self.mtls_hosts holds the hostnames with client certificate checks from nginx.conf,
 -- which may be known before the daemon has sent their routes.
 local function is_ingress_host(self, name)
-    local wildcard = gsub(name, "^[^.]+%.", "*.")
+    local wildcard = gsub(name, "^[^.]+%.", "*.") -- "a.shop.test" becomes "*.shop.test"
     return self.has_host(name) or self.has_host(wildcard)
         or self.mtls_hosts[name] or self.mtls_hosts[wildcard]
 end
@@ -308,7 +309,8 @@ function _M:classes(stamp)
 end
 
 --- Report whether Ingress classes forbid serving a hostname on a port. That is the case if the port belongs to a class that
--- does not have the hostname, or if a class has the hostname and nothing on this port does.
+-- does not have the hostname, or if a class has the hostname and nothing on this port does. For example, a hostname that exists only
+-- in the class "internal" is withheld on the public addresses. class_suffix turns "shop.test" into the host ID "shop.test/@internal".
 -- @tparam table|nil port the result of port()
 function _M:withholds(port, name, stamp)
     if port and port.class then

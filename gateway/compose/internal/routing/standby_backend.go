@@ -16,7 +16,7 @@ import (
 // resolveOrStandby finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
 // the Service from the default-backend annotation. why is set if there is no upstream at all.
 func (b *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
-	problemIndex := len(b.Problems)
+	problemIndex := len(b.Problems) // resolveBackend appends one problem if the Service or port is missing.
 	ref, usesAffinityCookie, why = b.resolveBackend(c)
 	// There is no fallback if the backend was found, or if the reference is malformed.
 	if why == "" || c.Path.Backend.Invalid != "" {
@@ -41,7 +41,7 @@ func (b *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
 	return b.firstPort(c, snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: errorPages.Service}, errorPages.Setting)
 }
 
-// firstPort finds the first TCP port of a Service, or warns that there is none.
+// firstPort finds the first TCP port of a Service, or warns that there is none. setting is the annotation that names the Service.
 func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
 	b.SeenServices = append(b.SeenServices, key) // rebuild the path when this Service changes
 	// Do not use a Service whose access control, by another product or by a policy, would be bypassed.
@@ -57,6 +57,7 @@ func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 	}
 	message := fmt.Sprintf("%s: there is no Service %s with a TCP port; create it", setting.Title, key)
 	p := c.Version.Warning(setting.Field, problem.BackendNotFound, message)
+	// WaitsFor records which object is missing, and Until tells the user what happens until the problem is fixed.
 	b.Problems = append(b.Problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
 	return upstream.Ref{}, false
 }
@@ -71,7 +72,8 @@ func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 // proxy switches to a default backend only after the path's access checks have run, so it could not apply that policy.
 func (b *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
 	for _, ref := range b.policiesOfService(key) {
-		// The policy replaces access rules of another gateway product. why is set if those have changed since that was confirmed.
+		// After a migration, the policy may replace access rules of the old gateway product. Verify returns a reason if those rules have
+		// changed since the administrator confirmed the replacement. A reference without a name has only such a confirmation.
 		why := b.Inputs.Foreign.Verify(ref.Replaces)
 		if ref.Name != "" && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
 			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",

@@ -1,6 +1,8 @@
 --- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. During slow start,
 -- the weight is multiplied by peer.share. The algorithm keeps no state, so any number of proxies together spread the load evenly.
--- p2c and ewma build on it, and chash uses it for requests without a key.
+-- Slow start ramps up a new peer: its share rises towards 1, and is unset afterwards.
+-- The algorithms p2c (power of two choices) and ewma (lowest average latency) draw their two candidates with this module, and chash
+-- (consistent hashing) uses it for requests without a key.
 
 -- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -15,6 +17,7 @@ local MAX_DRAWS = 4
 -- The least share of a peer in slow start, so that a draw among only such peers has a winner.
 local MIN_SHARE = 0.001
 
+--- Create the algorithm for a list of peers. The unused argument is the previous instance. options.random works like math.random.
 function _M.new(peers, _, options)
     local self = { peers = peers, count = #peers, random = options.random }
     local weighted = false
@@ -102,7 +105,7 @@ end
 
 --- Draw the second candidate of p2c and ewma. A peer in slow start is idle and would win most
 -- comparisons, so it may challenge the first candidate only as often as its share says.
--- @treturn table|nil
+-- @treturn table|nil the second candidate; nil if `first` wins without a comparison
 function _M:challenger(ctx, first)
     local second = self:pick(ctx, first)
     -- The second peer is kept with the probability second.share / first.share.
