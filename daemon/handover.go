@@ -19,8 +19,8 @@ const handoverInterval = 250 * time.Millisecond
 // A planned VIP move keeps existing connections on the old host. So a keep-alive client could go on getting errors such as 502 from
 // the faulty host for minutes. A reload makes these clients reconnect, but lets requests in progress and WebSockets finish.
 func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error {
-	var handled ownershipEpoch
-	var nextPoll <-chan time.Time
+	var handled ownershipEpoch    // the epoch of the last reload
+	var nextPoll <-chan time.Time // nil, and so never ready, unless a handover is in progress
 	for {
 		select {
 		case <-ctx.Done():
@@ -48,7 +48,8 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 	}
 }
 
-// hasHealthierPartner reports whether this host is faulty and another host is healthier. A lower grade level is healthier.
+// hasHealthierPartner reports whether this host is faulty and another host is healthier. Each host has a health grade, whose Level is 0
+// for a healthy host, and higher for each worse grade.
 func hasHealthierPartner(s speaker.Status) bool {
 	return s.Grade.IsFault() && slices.ContainsFunc(s.Members, func(m speaker.MemberStatus) bool {
 		// ServesBetter means that the member has another advantage, such as a newer configuration.

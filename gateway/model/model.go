@@ -2,6 +2,12 @@
 // endpoints (peers), certificates and profiles. gateway/compose builds the model. gateway/nginxconf and gateway/luastate turn it into
 // the proxy's configuration. This package holds only data.
 //
+// For example, a request for https://shop.test/cart arrives at a Listener. Its name selects a Host, and its path selects a Route of that
+// host. The route runs its Filters, such as a login, and sends the request to a peer of an Upstream, which is usually a Service port.
+//
+// Hosts, routes, upstreams and certificates are "pushed": the daemon sends them to nginx's shared memory, which needs no reload.
+// A "profile" is a set of nginx directives that Lua cannot change per request, so it has its own location in nginx.conf.
+//
 // A Model is immutable once built. Lists are sorted by their name or ID. A *Host, *Upstream or
 // *Certificate that did not change from one build to the next keeps its pointer, so that encoders
 // may memoise by pointer.
@@ -32,15 +38,15 @@ type Model struct {
 	Clients []*IPAllowList
 	// HostTLS are the hosts with client certificates or ciphers of their own.
 	HostTLS HostTLS
-	// Shared are the values that filters reference, sorted by name.
+	// Shared are the values that filters reference by name, such as a list of users. They are sorted by name.
 	Shared []*Shared `json:",omitempty"`
 	// LoginDomains are the domains for which a login sets its session cookie, sorted. No backend of a host in them may get that cookie.
 	LoginDomains []HostName `json:",omitempty"`
-	// Streams are sorted by address, transport and server name.
+	// Streams are the TCP, UDP and TLS ports that are forwarded without HTTP. They are sorted by address, transport and server name.
 	Streams []*Stream `json:",omitempty"`
 	// Gateways is nil if there is no Gateway. It keeps its pointer as long as it is unchanged.
 	Gateways *Gateways `json:",omitempty"`
-	// ServiceAddresses are sorted by address.
+	// ServiceAddresses are the IP addresses that are assigned to load balancers, sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
 	// Peering announces the pools of MetalLB by BGP. It may hold passwords.
 	Peering bgpconfig.Plan `json:"-"`
@@ -159,7 +165,7 @@ type Host struct {
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
 	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, one Ingress can turn this on for the host.
-	// Older routes keep the types PathExact and PathPrefix, and a regex outranks them only as PathMatch.Under describes.
+	// The routes of older Ingresses may keep the types PathExact and PathPrefix. A regex outranks them only as PathMatch.Under describes.
 	Regex bool
 	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
 	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
@@ -185,6 +191,7 @@ type PathMatch struct {
 	Value string
 	// Under is the lower-case literal prefix of a PathRegex, on a host that also has other path types. For paths that start with it,
 	// the regex outranks any shorter PathPrefix. A trailing "/" also matches the end of the path.
+	// For example, the regex "/shop/[0-9]+" is under "/shop/", so for the path /shop/12 it wins against the prefix "/".
 	Under string
 }
 
@@ -284,7 +291,8 @@ type Timeouts struct {
 	Read    time.Duration `json:"Read"`
 }
 
-// Retry follows proxy_next_upstream; its conditions stand in the profile (RetryOn).
+// Retry limits how often a failed request is sent to another endpoint, as nginx's proxy_next_upstream does. Which failures cause a retry
+// is set in Profile.RetryOn.
 type Retry struct {
 	Tries int `json:"Tries"` // attempts in all, ≥ 1
 	// Total bounds the time in which further attempts begin (proxy_next_upstream_timeout); 0 means no limit.

@@ -93,7 +93,7 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 		return "it has a list of client addresses"
 	case authenticates || c.Listener.ClientCertificates != nil:
 		return "it needs authentication"
-	case !snippetOf(p).Optional(): // the snippet restricts access, routes, or sets request headers
+	case !snippetOf(p).Optional(): // the snippet restricts access, reroutes requests, or sets request headers
 		return "a snippet may control access"
 	case c.Guards != "" || len(p.Filters.Checks) > 0: // Guards is non-empty for any other access control
 		return "it has access control or ModSecurity"

@@ -18,6 +18,11 @@ import (
 // This file renders nginx.conf and reloads nginx. Routes and endpoints need no reload: they are "pushed" into nginx's shared memory,
 // the shared dict. But each profile, a combination of buffer, protocol and TLS settings, needs a location in nginx.conf.
 // The ID of an nginx.conf is called its generation.
+//
+// For example, the first gRPC route needs a new profile. The Loop reloads nginx with the old and the new profiles, waits for the new
+// workers, and only then pushes the route. It finds the old profiles in one of two places:
+//   - l.servedProfiles has those of the last push. It is nil until this daemon has pushed.
+//   - l.storedConfig describes the last applied nginx.conf. It is kept on disk, so it also covers the time before that first push.
 
 // reloadBackoff delays retries of a configuration that nginx failed to run. Each attempt restarts the workers, which closes all idle
 // client connections.
@@ -121,7 +126,7 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	// The previous nginx may have had an enlarged dict. Start with the configured size again, unless the stored state needs more.
-	pointers, bodies := l.cfg.StateLog.Held()
+	pointers, bodies := l.cfg.StateLog.Held() // the names of the stored objects, and the sizes of their contents
 	dictBytes := plan.DictSizeFor(pointers, bodies, m.Settings.StateMemoryBytes)
 	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: dictBytes})
 }
@@ -129,7 +134,8 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 // reload makes nginx run the configuration for m. If nginx -t rejects it, reload searches for the profiles that are at fault:
 //   - If nginx is running, the search runs in the background so that pushes can continue. reload returns errSearching, unless the
 //     reload is also needed for a reason other than new profiles.
-//   - Otherwise, the search runs immediately and rejects the faulty profiles, and reload returns errRebuild.
+//   - Otherwise, the search runs immediately and rejects the faulty profiles, and reload returns errRebuild, so that the loop builds
+//     the model again without them.
 func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	if !l.proxyRunsKnownConfig() {
 		l.cancelSearch() // the search was started for an nginx that has since exited

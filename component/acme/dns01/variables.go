@@ -33,7 +33,8 @@ func (v Variable) File(root string) string {
 }
 
 var (
-	// assignment matches NAME=value or "export NAME=value". The value must not begin with "=", or a bare base64 token would match.
+	// assignment matches NAME=value or "export NAME=value". The value must not begin with "=", or a bare base64 token would match:
+	// "c2VjcmV0cw==" would be read as a variable whose name is the secret.
 	assignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=([^=].*)$`)
 	// reserved matches the variables that would make the shell run or trace code, make acme.sh log secrets, or move acme.sh out of its
 	// temporary folder.
@@ -62,7 +63,7 @@ func ReadVariables(path string) ([]Variable, error) {
 // Each line is NAME=value, a comment that begins with #, or empty. So that lines can be copied from the manual of acme.sh, "export" may
 // come first and the value may be in quotes. No shell reads the file: $, ` and \ are ordinary characters.
 func ParseVariables(text []byte) ([]Variable, error) {
-	text, err := textfile.Decode(text)
+	text, err := textfile.Decode(text) // converts to UTF-8 with LF line endings
 	if err != nil {
 		return nil, err
 	}

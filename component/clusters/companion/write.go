@@ -40,6 +40,7 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if err != nil {
 		return err
 	}
+	// A companion has a label with the name of its original Service. Without that label, the Service belongs to somebody else.
 	if existing != nil && existing.Labels[snapshot.CompanionLabel] != key.Name {
 		return errNameTaken
 	}
@@ -50,14 +51,14 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if original != nil && original.DeletionTimestamp != nil {
 		return nil // the garbage collector removes the companion
 	}
-	// ports has the existing and the needed ports, each with a flag that marks it as unused. retire sets that flag on a port that has not
-	// been needed for a while, and later deletes the port.
+	// ports has the existing and the needed ports, each with a flag that says whether it is marked as unused. Removal takes two steps:
+	// retire marks a port that has not been needed for the time Linger, and deletes it from ports after the same time again.
 	ports := keptPorts(existing, e.Needed)
 	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
 	if r.isLeader.Load() && r.upToDate.Load() {
 		e.retire(ports, r.config.Linger, time.Now())
 	}
-	wanted := desiredCompanion(original, existing, ports)
+	wanted := desiredCompanion(original, existing, ports) // nil if there should be no companion
 	if err := r.write(ctx, services, existing, wanted); err != nil {
 		return err
 	}

@@ -51,7 +51,8 @@ local function without_query(text)
     if rest == "" then
         return text
     end
-    return path .. (match(rest, " HTTP/[%d.]+$") or "")
+    local http_version = match(rest, " HTTP/[%d.]+$") or "" -- only a request line ends with it
+    return path .. http_version
 end
 
 local function clean_value(label, value)
@@ -97,7 +98,7 @@ end
 
 --- @tparam table deps
 --   path: the path of the queue file
---   write: function(text, backlog_bytes), writes to the real log
+--   write: function(text, backlog_bytes), writes to the real log; backlog_bytes is how much the queue holds, including this chunk
 --   yield: lets other requests run
 --   verbatim: true to copy lines unchanged, for an access log
 function _M.new(deps)
@@ -119,7 +120,7 @@ local function copy_lines(self, text, backlog)
         end
         consumed = CHUNK_BYTES
     end
-    local complete_lines = gsub(sub(text, 1, consumed), "^%z+", "")
+    local complete_lines = gsub(sub(text, 1, consumed), "^%z+", "") -- %z matches a NUL byte
     local lines, n = {}, 0
     for line in string.gmatch(complete_lines, "[^\n]+") do
         local clean = self.verbatim and line or _M.clean(line)
@@ -135,7 +136,7 @@ local function copy_lines(self, text, backlog)
 end
 
 --- Copy up to CHUNKS_PER_POLL chunks. Return true if no complete line is left in the queue.
-local function drain(self, fd)
+local function copy_chunks(self, fd)
     for _ = 1, CHUNKS_PER_POLL do
         local offset = C.lseek(fd, 0, SEEK_DATA) -- skips the hole, and fails if no data follows
         if offset < 0 then
@@ -167,11 +168,11 @@ function _M:drain()
         -- During a reload, another worker may hold the lock.
         local has_lock = C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0
         if has_lock then
-            local is_empty = drain(self, fd)
+            local is_empty = copy_chunks(self, fd)
             self.drained_size = is_empty and size or -1
         end
     end
-    C.close(fd)
+    C.close(fd) -- also releases the lock
 end
 
 return _M
