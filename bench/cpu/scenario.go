@@ -17,7 +17,8 @@ import (
 type scenario func(context.Context, options, *scenarioResults) error
 
 func runScenario(ctx context.Context, opts options, out io.Writer) error {
-	run := map[string]scenario{"failover-storm": failoverStorm, "scrape": scrapeCost, "tail-latency": tailLatency}[opts.scenario]
+	scenarios := map[string]scenario{"failover-storm": failoverStorm, "scrape": scrapeCost, "tail-latency": tailLatency}
+	run := scenarios[opts.scenario]
 	if run == nil {
 		return fmt.Errorf("there is no scenario %q; choose failover-storm, scrape or tail-latency", opts.scenario)
 	}
@@ -88,7 +89,8 @@ func (r *scenarioResults) write(out io.Writer) error {
 	return errors.Join(lines.Write(out), figure.Result(out, medians))
 }
 
-// withProxies starts the backend and both proxies of a comparison, calls use, and stops them again.
+// withProxies starts the backend and both proxies of a comparison, calls use, and stops them again. A row describes the comparison,
+// and a side is one of its two proxies. The stage owns the started processes.
 func (r row) withProxies(ctx context.Context, opts options, use func(baseline, ours side) error) error {
 	s, err := stage.New()
 	if err != nil {
@@ -114,5 +116,6 @@ func cpuDuring(pids []int, work func() error) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+	// costBetween returns the CPU time per request, so a count of one request gives the total.
 	return costBetween(loadResult{requests: 1}, before, after).cpu, nil
 }

@@ -52,7 +52,8 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 // A json.RawMessage, an interface, or a type with an UnmarshalJSON method accepts any value.
 //
 // A Block is a position in an EdgePolicy, such as spec.cache. b.At(".ttl") moves to spec.cache.ttl, and b.Refuse reports a mistake at
-// or below the position. b.Unknown records that some input was not understood, and so might have been meant as an access check.
+// or below the position: its first argument is a relative field such as ".ttl", or "" for the position itself.
+// b.Unknown records that some input was not understood, and so might have been meant as an access check.
 func (b *Block) Decode(field string, input, into any) bool {
 	b.At("%s", field).decode(input, reflect.ValueOf(into).Elem())
 	return !b.Invalid

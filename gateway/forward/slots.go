@@ -71,7 +71,10 @@ func fillSlots(slots []netip.AddrPort, from, to uint32, peers []Peer) {
 	for i, p := range peers {
 		// Hash only the IP address, so that a client with affinity reaches the same pod on all ports of a Service.
 		sum := sha256.Sum256(p.Address.Addr().AsSlice())
-		cursors[i] = cursor{slot: binary.BigEndian.Uint32(sum[:]) % size, step: binary.BigEndian.Uint32(sum[4:])%(size-1) + 1}
+		firstSlot := binary.BigEndian.Uint32(sum[:]) % size
+		// The step is from 1 to size-1. The size is a prime, so every such step visits all slots.
+		step := binary.BigEndian.Uint32(sum[4:])%(size-1) + 1
+		cursors[i] = cursor{slot: firstSlot, step: step}
 		maxWeight = max(maxWeight, uint32(p.Weight))
 	}
 	free := to - from
@@ -83,6 +86,7 @@ func fillSlots(slots []netip.AddrPort, from, to uint32, peers []Peer) {
 			continue
 		}
 		current.credit -= maxWeight
+		// Advance to the peer's next slot that is inside the range and still free.
 		for current.slot < from || current.slot >= to || slots[current.slot].IsValid() {
 			current.slot = (current.slot + current.step) % size
 		}

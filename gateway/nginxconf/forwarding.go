@@ -42,7 +42,8 @@ func clearedForwardingHeaders() []header {
 	return headers
 }
 
-// clientPort returns the port that clients use to reach a listener. If no listener is bound to the published port, we assume
+// clientPort returns the port that clients use to reach a listener. The "published" ports are the public HTTP and HTTPS ports
+// from headgate.yaml. If no listener is bound to the published port, we assume
 // port forwarding, for example from 443 to 8443, and return the published port.
 func (c conf) clientPort(l model.Listener) number {
 	published := c.settings.HTTPPort
@@ -63,6 +64,7 @@ func (c conf) clientPort(l model.Listener) number {
 // X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto.
 func (c conf) declareForwardedPort(w *writer) {
 	// Map each listener, such as "https8443", to its published port. This is the fallback if no proxy supplies a port.
+	// The result ends up in $headgate_own_port, unless the PROXY protocol overrides it. w.block takes the body first, and the header last.
 	w.block(func() {
 		w.lines("default $server_port;")
 		seen := map[string]bool{}
@@ -72,7 +74,7 @@ func (c conf) declareForwardedPort(w *writer) {
 			keyText := string(key.appendTo(nil))
 			if client := c.clientPort(l); client != port && !seen[keyText] {
 				seen[keyText] = true
-				w.directive("", key, client)
+				w.directive("", key, client) // a map entry has no directive name: "https8443 443;"
 			}
 		}
 	}, "map $scheme$server_port "+c.listenerPortVariable())

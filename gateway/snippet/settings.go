@@ -14,6 +14,11 @@ import (
 
 // This file translates the directives of nginx snippets that change proxy settings, such as timeouts, buffers and compression. A
 // harmlessError is reported to the user, but the route is still served.
+//
+// A snippet is an annotation with raw nginx directives. The receiver b is the nginx block that is being translated. b.in describes the
+// Ingress, and b.src the snippet, which is "global" if it applies to all Ingresses. The results go into b.Settings and b.Tuning.
+// b.summarize adds a line to the summary that `headgate explain` shows.
+
 const day = 24 * time.Hour
 
 // timePart matches a number with its unit, such as the "1h" of "1h30m". Only the last number may lack a unit.
@@ -29,13 +34,14 @@ func parseTime(text string) (time.Duration, error) {
 	var total time.Duration
 	for rest := text; timePart.MatchString(rest); {
 		part := timePart.FindStringSubmatch(rest)
-		n, _ := strconv.ParseInt(part[1], 10, 64)
-		unit := units[part[2]]
+		matched, digits, unitName := part[0], part[1], part[2]
+		n, _ := strconv.ParseInt(digits, 10, 64) // at most 10 digits always fit
+		unit := units[unitName]
 		if time.Duration(n) > (maxDuration-total)/unit { // too long; the division avoids an overflow
 			break
 		}
 		total += time.Duration(n) * unit
-		rest = rest[len(part[0]):]
+		rest = rest[len(matched):]
 		if rest == "" {
 			return total, nil
 		}
@@ -59,7 +65,7 @@ func routeWide(read translateFunc) translateFunc {
 
 // addSetting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value.
 func (b block) addSetting(d directive, annotation, value, title string) {
-	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC {
+	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
 	}
 	// If an Ingress's own snippet restricts access, its settings are Required: an invalid value makes the paths fail closed.
@@ -72,12 +78,13 @@ func (b block) addSetting(d directive, annotation, value, title string) {
 // flagsInPath matches an old idiom for adding cookie flags, as in: proxy_cookie_path / "/; Secure".
 var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 
-// sameAsAnnotation describes directives that are equivalent to an annotation. title names the setting in the summary.
+// sameAsAnnotation describes directives that are equivalent to an annotation. names lists them, separated by spaces.
+// title names the setting in the summary.
 func sameAsAnnotation(names, annotation, title string) directiveKind {
 	return directiveKind{
-		// The fields are: names, usage, fewest and most arguments, allowed nginx contexts, documentation, and the translation.
-		names, "VALUE", 1, maxListItems, anywhere, "As the annotation " + annotation + ", which takes precedence.",
-		routeWide(func(b block, d directive) error {
+		names: names, usage: "VALUE", minArgs: 1, maxArgs: maxListItems, levels: anywhere,
+		difference: "As the annotation " + annotation + ", which takes precedence.",
+		translate: routeWide(func(b block, d directive) error {
 			value := strings.Join(d.Args, " ")
 			switch {
 			case strings.HasSuffix(d.Name, "_timeout"):

@@ -19,6 +19,10 @@ import (
 //
 // For example, an HTTPRoute with a foreign basic authentication policy stays, and headgate.yaml attaches an EdgePolicy to it.
 // An HTTPRoute that needs an additional CORS filter must be copied, and so must its Gateway and that Gateway's other routes.
+//
+// "Foreign" means that an object or annotation belongs to the old gateway product. The Source of a Gateway or Route is its original
+// object, and c.Adoption collects the settings for headgate.yaml. An attachment lists the policies that an object or one of its rules
+// needs, along with the foreign settings ("findings") that they replace. attachTo turns it into entries of headgate.yaml.
 
 // describeGatewayAPI serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
 // the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
@@ -29,12 +33,12 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 		for _, set := range g.listenerSets {
 			parts = append(parts, g.listenersBySet[set])
 		}
-		texts[g] = report.Compact(parts)
+		texts[g] = report.Compact(parts) // as JSON
 	}
 	for _, r := range c.routes {
 		parts := []any{r.Hostnames, r.Annotations, r.On}
 		for _, ref := range r.Parents {
-			ref.Name = "" // The name changes later to that of the Gateway's copy, which does not count.
+			ref.Name = "" // The name changes later to that of the Gateway's copy. That change must not count as a difference.
 			parts = append(parts, ref)
 		}
 		for _, rule := range r.Rules {
@@ -45,7 +49,8 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 	return texts
 }
 
-// adoptGateways serves a Gateway in place only if all its routes can stay too. A copied route would lose against its older original.
+// adoptGateways serves a Gateway in place only if all its routes can stay too. On the same Gateway, the copy of a route would get no
+// requests, because Gateway API prefers the older of two routes with the same match.
 // originals is the result of describeGatewayAPI from before the conversion.
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.describeGatewayAPI()
@@ -77,8 +82,9 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 		if why := copyReasons[g]; why == "" {
 			c.adoptGateway(g)
 		} else if len(g.routes) == 0 {
-			reportCopied(g.Source, why)
+			reportCopied(g.Source, why) // only a note in the report, because no route is affected
 		} else {
+			// Unlike a note, this finding changes the command's exit code.
 			c.requireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
 		}
 	}

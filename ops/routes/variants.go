@@ -9,7 +9,7 @@ import (
 
 // addVariants fills in the backends, filters, policies and problems of a route in the API's route list. A rule that splits its traffic
 // by weight is stored as one model.Route per backend, called a variant. The list shows such a rule as one entry, so addVariants merges
-// all variants of the search result hit into out.
+// all variants into out. A Hit is one rule that a search of the routes has found, with its host and its variants.
 func (t Table) addVariants(out *Route, hit Hit) {
 	anyAvailable := false
 	for _, variant := range hit.variants {
@@ -30,7 +30,7 @@ func (t Table) addVariants(out *Route, hit Hit) {
 			out.Invalid = variant.Invalid
 		}
 	}
-	out.Partly = anyAvailable && out.Unavailable != ""
+	out.Partly = anyAvailable && out.Unavailable != "" // some backends are unavailable, but not all
 }
 
 // appendMissing appends the elements of more that list does not contain yet. It modifies more.

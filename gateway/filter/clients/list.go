@@ -31,6 +31,7 @@ type List struct {
 }
 
 // ReadList parses IP addresses, networks and country codes. It returns nil if the field is not set, or if the block is invalid.
+// b is the block of an EdgePolicy that is being read, and b.Refuse reports a mistake in it. field is relative to b, such as ".allow".
 func ReadList(b *filter.Block, field string, entries []string) *List {
 	if entries == nil {
 		return nil
@@ -113,5 +114,6 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l.All {
 		networksID = "all " + networksID
 	}
+	// Add takes the name, the value and the default. The value of Secret is compared, but never shown.
 	return s.Add(name, l.String(), "").Secret("networks in "+name, filter.HashPrefix+networksID)
 }

@@ -10,10 +10,10 @@ func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
 	if len(sessions) == 0 {
 		return vipclient.ClusterCredentials{}
 	}
-	// cluster is the client configuration of a session, which is one connection to the cluster.
+	// A session is one connection to the cluster. Take the client configuration of the newest one.
 	config := sessions[len(sessions)-1].restConfig
 	token, err := bearerToken(config)
-	if err != nil || !canFailOver(config) {
+	if err != nil || !canFailOver(config) { // canFailOver is false without a CA, or with a proxy
 		return vipclient.ClusterCredentials{}
 	}
 	return vipclient.ClusterCredentials{
