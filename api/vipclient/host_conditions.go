@@ -22,6 +22,7 @@ func (s Status) HostConditions(c config.Config) (list health.List) {
 		return health.List{health.New(health.VIPProcessStopping, "the VIP process is stopping")}
 	}
 	// VIPProxyNotReady is left out here, and added below only if it matters.
+	// runningHooks lists the VIPs whose hook, the command that reroutes them at the hosting provider, has not finished yet.
 	list = slices.Concat(s.AllConditions().Without(health.VIPProxyNotReady), s.pendingVIPs(), s.runningHooks())
 	if len(s.VIPs) > 0 && !s.Ready { // without VIPs, the daemon's own check of the proxy is enough
 		list.Add(health.VIPProxyNotReady, "this host takes no VIPs, because its proxy cannot serve: %s", s.Health)
@@ -33,9 +34,10 @@ func (s Status) HostConditions(c config.Config) (list health.List) {
 func (s Status) pendingVIPs() (list health.List) {
 	for _, v := range s.VIPs {
 		_, hasFault := s.vipCondition(v)
+		// Servers lists the hosts that announce the VIP by BGP, or are joining them. s.Host is this host.
 		joining := slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})
 		aboutToAnnounce := v.State == speaker.Init || joining
-		releasedToOtherHost := v.Released && v.Owner != ""
+		releasedToOtherHost := v.Released && v.Owner != "" // the administrator has told this host to give the VIP up
 		switch {
 		case hasFault || releasedToOtherHost:
 			continue // AllConditions reports both cases.

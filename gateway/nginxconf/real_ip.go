@@ -2,6 +2,10 @@ package nginxconf
 
 import "strings"
 
+// This file writes the parts of nginx.conf that find the client's IP, port and scheme behind a proxy or load balancer. Once nginx has
+// replaced $remote_addr with the client IP, $realip_remote_addr holds the address of the TCP peer.
+// prefix, name and literal mark the type of a directive's argument: a CIDR, a name, or text that is written as it is.
+
 // trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port.
 func (c conf) trustsProxies() bool {
 	readsForwardedValues := c.settings.UseForwardedHeaders || c.proxyProtocol
@@ -72,6 +76,7 @@ func (c conf) declareTrustVariables(w *writer) {
 		// `headgate explain` simulates a client, whose address it sends in a PROXY protocol header.
 		c.declareTrustedFlag(w, "$proxy_protocol_addr", "$headgate_explain_trusted")
 	} else {
+		// A map with only a default defines a constant.
 		w.lines(`map "" $headgate_trusted { default 0; }`, `map "" $headgate_explain_trusted { default 0; }`)
 	}
 	if c.appendsForwardedFor() {

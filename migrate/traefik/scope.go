@@ -11,6 +11,10 @@ import (
 
 // This file determines which Traefik installation serves an object. It also records how an installation would treat Ingresses that are
 // created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
+//
+// install.get returns one of Traefik's options by its lower-case key, with its value and the input field that it comes from. It marks
+// the option as converted. install.model is the migration framework's record of the installation, which entry points reach as e.model.
+// An "assumed" installation is missing from the input, and is taken to have the Helm chart's defaults.
 
 // register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
 func (t *translation) register(install *installation) {
@@ -153,7 +157,8 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware that cannot be converted makes its routes fail closed, unless the user has accepted it as harmless.
+		// A middleware counts if it was converted to a policy, or if it could not be converted and makes its routes fail closed (Closes).
+		// Neither is true for a middleware that the user has accepted as harmless.
 		isCheck := false
 		if middleware.restrictsAccess {
 			isCheck = middleware.policy != nil || middleware.from.Closes()
@@ -170,7 +175,7 @@ func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	if !e.onMainAddress() || e.port != 443 {
 		return
 	}
-	for _, option := range t.tlsOptionsFor(e, "", nil) {
+	for _, option := range t.tlsOptionsFor(e, "", nil) { // without a host or routers, this yields the default options
 		e.model.Defaults = append(e.model.Defaults, option)
 		// Peek returns the raw value. Any clientAuth section counts, unless it turns client certificates off.
 		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {

@@ -9,6 +9,7 @@ local _M = {}
 local NONE = {}
 -- An ambiguous URL is rejected if it could also mean a route with a check that the request has not passed. This pseudo check, which no
 -- other route has, therefore rejects every ambiguous URL that could mean an own path.
+-- A URL is ambiguous if backends may read it differently than nginx does, for example /callback;x as /callback.
 local CHECKS = { own = true }
 
 -- The filters that can have own paths.
@@ -32,7 +33,8 @@ local function collect_own_paths(found, route)
     return found
 end
 
---- @tparam table entries routes, or rules (matching/hosts.lua)
+--- Find the own paths that the filters of some routes declare.
+-- @tparam table entries routes, or rules (matching/hosts.lua)
 -- @treturn table list of { filter, paths, route }
 local function search_routes(entries)
     local found
@@ -50,7 +52,8 @@ local function search_routes(entries)
     return found or NONE
 end
 
---- A large host is split into pages, most of which survive an update, so we cache the result per page.
+--- Find the own paths of a host, which is a list of routes or rules.
+-- A large host is split into pages, most of which survive an update, so we cache the result per page.
 local function search_host(host)
     if not host.pages then
         return search_routes(host)
@@ -58,7 +61,7 @@ local function search_host(host)
     local found = {}
     for _, page in ipairs(host.pages) do
         page.own = page.own or search_routes(page)
-        table.move(page.own, 1, #page.own, #found + 1, found)
+        table.move(page.own, 1, #page.own, #found + 1, found) -- appends all of page.own to `found`
     end
     return found
 end

@@ -9,9 +9,14 @@
 --   lengths        the lengths of the prefixes, the longest first
 --   regex          a list of { pattern, position }
 --   index          for many regexes, an index that skips those that cannot match (regexes.lua)
---   elder          prefix and lengths for the prefixes that a regex may outrank. Such a prefix keeps a request, unless a matching
---                  regex has a longer literal prefix: "/api/v[12]" outranks "/api". elder.under lists each regex's literal prefix.
+--   elder          a second table with the fields prefix and lengths, for the "outrankable" prefixes. Such a prefix gets a request
+--                  unless a matching regex has a longer literal prefix: "/api/v[12]" outranks "/api".
+--                  elder.under lists each regex's literal prefix.
 --   rules          set on a Gateway API host
+--   rest           the fallback route itself, for requests that match no path
+--
+-- "Pushed" data is the decoded JSON that the daemon has sent. A route's `steps` are its filters, and its `source` is the Kubernetes
+-- object that defines it. A `stamp` identifies a version of the pushed configuration.
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
@@ -37,7 +42,8 @@ local STAR = byte("*")
 -- Clients control the hostnames, so the cache of lookups needs limits.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
--- The fields of a pushed route that requests read, beside its backends and source.
+-- The fields of a pushed route that requests read, beside its backends and source. This module copies and compares them, and
+-- leaves the meaning of most of them to other modules.
 local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
@@ -183,9 +189,10 @@ local function build_paths(decoded, build)
         regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
         index = regexes.index(decoded.regex), passthrough = decoded.passthrough,
     }
-    if decoded.rest then -- a ninth field above would double the table of every host
+    -- LuaJIT sizes tables in powers of two. So `rest` is added only where needed: a ninth field above would double every host's table.
+    if decoded.rest then
         paths.rest = build(decoded.name, decoded.rest)
-        paths.rest.rest = true
+        paths.rest.rest = true -- marks the route as the fallback
     end
     return paths
 end
@@ -268,7 +275,8 @@ function _M.new(deps)
     }, mt)
 end
 
-local function lookup(self, name, stamp)
+-- Find a host by its exact name, its wildcard, or the catch-all name. `broken` is true if that host exists but could not be loaded.
+local function find_host_uncached(self, name, stamp)
     local host, broken = self.hosts:get(name, stamp)
     if host or broken or name == "" then
         return host, broken
@@ -321,7 +329,7 @@ function _M:host(name, stamp)
         cache_host(self, name, found)
         return found.host
     end
-    local host, broken = lookup(self, name, stamp)
+    local host, broken = find_host_uncached(self, name, stamp)
     if host and host.name ~= name then
         cache_host(self, name, { host = host, stamp = stamp })
     end
@@ -381,7 +389,7 @@ local function match_prefix(paths, path)
 end
 
 --- Run one regex of a host.
--- @return as match()
+-- @return the route, the captures, an error, and the entry of paths.regex that has matched; see _M:match
 local function run_regex(self, host, regex, path)
     local pattern, route = regex[1], host[regex[2]]
     local found, err
@@ -419,15 +427,16 @@ local function outranks_prefix(literal, length, path)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil older_prefix_length the length of the matching prefix in paths.elder, if any; a regex must outrank it
+-- @tparam number|nil prefix_length the length of the matching prefix in paths.elder, if any; a regex must outrank it
 -- @return as match()
-local function match_regex(self, host, path, older_prefix_length)
+local function match_regex(self, host, path, prefix_length)
     local paths = host.paths
     local index = paths.index
     local search = index and regexes.begin(index, path)
-    local literal_prefixes = older_prefix_length and paths.elder.under
+    local literal_prefixes = prefix_length and paths.elder.under
     local lower_path = literal_prefixes and path:lower()
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
+        -- Without an index, try every regex. With one, ask it for the next regex that may match.
         local position = i
         if index then
             position = regexes.next(search, path, self.re_find, REGEX_OPTIONS)
@@ -435,7 +444,7 @@ local function match_regex(self, host, path, older_prefix_length)
         if not position then
             return nil
         end
-        if not literal_prefixes or outranks_prefix(literal_prefixes[position], older_prefix_length, lower_path) then
+        if not literal_prefixes or outranks_prefix(literal_prefixes[position], prefix_length, lower_path) then
             local route, found, err, regex = run_regex(self, host, paths.regex[position], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
@@ -446,7 +455,7 @@ local function match_regex(self, host, path, older_prefix_length)
 end
 
 --- Match on a host with prefixes that a regex may outrank (paths.elder).
-local function match_older(self, host, path)
+local function match_outrankable(self, host, path)
     local elder = host.paths.elder
     local position = elder.exact and look_up(elder.exact, path)
     if position then
@@ -484,7 +493,7 @@ function _M:match(host, path)
         return self.rules:match(host, path)
     end
     if paths.elder then
-        return match_older(self, host, path)
+        return match_outrankable(self, host, path)
     end
     if paths.regex then
         return match_regex(self, host, path)
@@ -498,8 +507,11 @@ function _M.rest(_, host)
 end
 
 --- Find the rule for a path, without choosing among its backends.
--- @treturn table|nil type: "exact", "prefix" or "regex"; regex: a list that begins with the
---   pattern; route and captures, or variants
+-- @treturn table|nil the rule, with these fields:
+--   type             "exact", "prefix" or "regex"
+--   regex            for a regex, a list that begins with the pattern
+--   route, captures  the route, and the captures of its regex
+--   variants         in place of those two, the weighted routes of a Gateway API rule that has several
 -- @treturn string|nil why a regex could not be run
 function _M:rule(host, path)
     local paths = host.paths
@@ -530,7 +542,7 @@ function _M:chain(host)
     return { host }
 end
 
---- Make a router that runs the regexes of paths with other functions.
+--- Return a view of this router that uses the given functions, in place of deps.re_find and deps.re_match, to run the regexes of paths.
 function _M:with_regexes(re_find, re_match)
     return setmetatable({
         re_find = re_find, re_match = re_match,

@@ -98,7 +98,8 @@ local function take_turn(self)
     -- `ahead` estimates how many requests of other workers have waited longer. oldest_ticket identifies the first of them.
     local ahead, oldest_ticket = self.queue:ahead()
     local free = limit - total_in_flight(self)
-    -- Tell the queue for which request the free capacity is left. If that request does not take it soon, the queue skips its worker.
+    -- If capacity is free, tell the queue that this worker leaves it to that older request. If the older request does not take the
+    -- capacity soon, the queue skips its worker, so that one stalled worker cannot block all others.
     self.queue:yield_to(free > 0 and oldest_ticket or nil)
     local admitted = false
     if ahead < free then

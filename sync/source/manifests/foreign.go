@@ -11,6 +11,7 @@ import (
 // foreignKind recognizes another product's policy or middleware, such as Istio's AuthorizationPolicy. Such an object may restrict
 // access, so it must not be overlooked: small typos in the group or kind are tolerated.
 func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
+	// Look among the middlewares and plugins ("filters") first, and then among the policies.
 	if k, found := snapshot.ForeignFilterKind(apiVersion, name); found {
 		return k, true
 	}
@@ -23,6 +24,7 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 		return snapshot.Kind{}, false
 	}
 	const maxGroupTypos, maxKindTypos = 2, 1
+	// The Name of another product's kind ends in its group. BareName is the kind as a manifest writes it.
 	for _, k := range snapshot.Kinds() {
 		if k.Foreign() && spelling.Distance(group, k.Group) <= maxGroupTypos && spelling.Distance(name, k.BareName()) <= maxKindTypos {
 			return k, true
@@ -38,7 +40,7 @@ func guessForeign(d document, manifest map[string]any) (_ snapshot.Object, kind 
 	if !found {
 		return nil, ""
 	}
-	o, _ := readObject(k, d.json)
+	o, _ := readObject(k, d.json) // The manifest is already known to be invalid, so use whatever can be read.
 	return o, k.Name
 }
 

@@ -70,8 +70,8 @@ func (b trafficBudget) tryConsume(e TrafficEvent, now time.Time) bool {
 	return true
 }
 
-// ReportTraffic writes the Events that are new and within the limits, even if this host is not the leader. It blocks while it writes,
-// and only one goroutine may call it.
+// ReportTraffic writes the Events that are new and within the limits, even if this host is not the leader, which writes all other
+// Events. It blocks while it writes, and only one goroutine may call it.
 func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	now := time.Now()
 	if w.config.Client() == nil || now.Sub(w.trafficFailedAt) < trafficRetry {
@@ -89,7 +89,7 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 			w.log.Warn("the API server refuses an Event about failing requests", "err", err)
 		default:
 			w.log.Debug("an Event about failing requests was not written: retrying", "err", err)
-			delete(w.traffic, e.key())
+			delete(w.traffic, e.key()) // so that the retry does not count as a duplicate
 			w.trafficFailedAt = now
 			return
 		}

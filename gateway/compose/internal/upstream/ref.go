@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Ref identifies an upstream: a port of a Service, and a variant.
+// Ref identifies an upstream, which is a set of endpoints to balance over. One port of a Service can have several upstreams, called
+// variants. For example, "shop/web/80" is its HTTP upstream, and "shop/web/80#tcp4" has its IPv4 endpoints for TCP forwarding.
 type Ref struct {
 	Service snapshot.Key
 	Port    uint16

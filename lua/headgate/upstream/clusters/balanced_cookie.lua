@@ -23,9 +23,10 @@ local mt = { __index = _M }
 local TAG_LENGTH = 12
 -- How many random keys are tried to find one whose peer is available.
 local NEW_KEYS = 20
--- How many are tried to find one for a certain peer. If none fits, the next request tries again.
+-- How many random keys are tried to find one that hashes to a given peer. If none fits, the next request tries again.
 local REPLACEMENT_KEYS = 500
 
+-- Return a new key for a cluster: its tag, followed by 32 random bits in hexadecimal.
 local function random_key(self, cluster)
     return ("%s%08x"):format(self.tags[cluster], self.random() * 2 ^ 32)
 end
@@ -110,6 +111,7 @@ local function resume_session(self, ctx)
     local failed = not resumable(owner, ctx.tried) and not owner.full
     local keep_cookie = owner.full
     if not keep_cookie then
+        -- Without ctx.tried, resumable ignores this request's failed tries, and so reports whether the peer is available in general.
         keep_cookie = resumable(owner) and not self.change_on_failure
     end
     -- Normally another peer of the same cluster stands in for a failed one. The cluster is chosen anew instead with changeOnFailure,
@@ -128,9 +130,10 @@ end
 
 --- Pick the peer of the session, or begin one.
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- do not pick blocked peers
+    ctx.any = false -- consider only available peers
     local peer, keep_cookie = resume_session(self, ctx)
     if not peer and not keep_cookie then
+        -- Try to begin a session in each cluster, the best one first. nil means that no hash key chooses among equal clusters.
         peer = self.choice:search(ctx, nil, self.begin_in)
     end
     -- Without a session's peer, let the load-balancing algorithm pick one, and leave the cookie as it is.
