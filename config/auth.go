@@ -9,7 +9,8 @@ import (
 // GlobalAuth is the globalAuth section of headgate.yaml. It configures external authentication for every Ingress that does not
 // configure its own. Each field corresponds to an auth-* annotation of ingress-nginx and has the same syntax.
 //
-// The comments and tags of the fields are published as the configuration reference.
+// The comments and tags of the fields are published as the configuration reference. The tag show says how a value may be printed:
+// "plain" as it is, and "url" after redaction. A text without the tag is hidden, because it may be a secret.
 type GlobalAuth struct {
 	// Authentication server for every Ingress without auth-url, unless it has enable-global-auth: "false"; empty: none. Written as the
 	// annotation auth-url.
@@ -87,7 +88,8 @@ func (g *GlobalAuth) Annotations() map[string]string {
 // validateGlobalAuth validates globalAuth with the annotation parser, and the list of paths that are exempt from authentication.
 func (checker *checker) validateGlobalAuth(c *Config) {
 	// Package all combines the parsers of all annotations. errs has the errors by annotation name.
-	_, errs := all.NewReader("").Parse(c.GlobalAuth.Annotations())
+	const useDefaultPrefix = ""
+	_, errs := all.NewReader(useDefaultPrefix).Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {
 		if err := errs[s.annotation]; err != nil {
 			checker.fail("globalAuth."+s.key, "%v", err)

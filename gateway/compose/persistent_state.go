@@ -52,6 +52,9 @@ func (s PersistentState) Equal(other PersistentState) bool {
 }
 
 // LastGood returns the state that must survive a restart of the daemon.
+//
+// A Builder turns snapshots of the Kubernetes objects into the proxy's configuration. Each of its stages keeps a part of the state:
+// intake has the Ingresses and routes, upstreams the Services, certs the Secrets, policies the EdgePolicies, and placement the addresses.
 func (b *Builder) LastGood() PersistentState {
 	if b.persistent == nil { // Cached, because computing these lists visits all Services, Secrets and policies.
 		b.persistent = &PersistentState{Services: b.upstreams.LastGoodServices(), PeerSecrets: b.certs.LastGoodBackendSecrets()}
@@ -80,7 +83,8 @@ func (b *Builder) Restore(saved PersistentState) {
 // Renew returns a new Builder for a changed configuration. The new Builder inherits the state of b, and its first Build is a full
 // build. b is not changed, so the caller can roll back to it.
 //
-// OwnAddresses, APIServers and EdgeAddresses are copied from b, because RefuseAddresses has kept them up to date there.
+// OwnAddresses, APIServers and EdgeAddresses are copied from b, because they change at run time, and b has their current values.
+// They are the addresses that must not be used as backends.
 func (b *Builder) Renew(options Options) *Builder {
 	options.OwnAddresses = b.state.Options.OwnAddresses
 	options.APIServers = b.state.Options.APIServers
@@ -92,7 +96,7 @@ func (b *Builder) Renew(options Options) *Builder {
 
 // inherit copies the state that depends on earlier builds. Everything else in a Builder is only a cache.
 func (b *Builder) inherit(from *Builder) {
-	b.state.RegexVerdicts = maps.Clone(from.state.RegexVerdicts)
+	b.state.RegexVerdicts = maps.Clone(from.state.RegexVerdicts) // which regular expressions the proxy accepts
 	b.certs.Inherit(from.certs)
 	b.upstreams.Inherit(from.upstreams)
 	b.routing.Inherit(from.routing)

@@ -17,7 +17,7 @@ var framingHeader = regexp.MustCompile(`(?i)^(connection|content-length|keep-ali
 
 // convertHeadersMiddleware converts Traefik's "headers" middleware, and stores the outcome in result. That middleware sets custom and
 // security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS. Note and Differs add a line about an input
-// field to the migration report.
+// field to the migration report. Reading a field marks it as converted, so fields are also read where their values end up unused.
 func convertHeadersMiddleware(result *step, config framework.Field) {
 	result.requestHeaders = customHeaders(config.Get("customRequestHeaders"))
 	result.responseHeaders = customHeaders(config.Get("customResponseHeaders"))
@@ -61,7 +61,8 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 	// sslTemporaryRedirect enables the redirect even without sslRedirect.
 	redirects := config.Get("sslRedirect").Bool() || !permanent
 	if redirects && !development {
-		result.urlTransform = redirectToScheme("https", "", redirectStatus(permanent))
+		const noPort = ""
+		result.urlTransform = redirectToScheme("https", noPort, redirectStatus(permanent))
 	}
 	if !development {
 		result.allowedHosts = hosts
@@ -74,6 +75,7 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 	result.cors = readCORS(config)
 }
 
+// customHeaders converts a mapping from header names to values. It leaves out the headers that only the proxy may set.
 func customHeaders(config framework.Field) (headers []header) {
 	config.Use() // Mark the field as converted, even if it is empty.
 	for _, name := range config.Keys() {

@@ -36,8 +36,14 @@ const (
 // sender watches the local conntrack table, and sends the other hosts copies of the flows that they need for a failover. This file
 // handles addresses that have one owner. Addresses that all hosts serve at once (Spread) are passed on to spread.go. A sender is used
 // by a single goroutine.
+//
+// A flow is the conntrack entry of a connection that the kernel forwards to a pod. With a copy of it, the next owner of the address
+// sends the connection's packets to the same pod. Each such flow has the bit conntrack.Mark, and until its first FIN also the bit
+// conntrack.Active. The sender writes records to a link (connection) to each other host:
+//   - opPut adds or renews a copy, and opDelete removes it.
+//   - A snapshot is one opCover for each address that it covers, an opPut for each flow of those addresses, and opEnd.
 type sender struct {
-	*Copier
+	*Copier // has the links, the channels that wake run, and Edge, which knows the owner of each address
 	table   *conntrack.Table
 	events  *conntrack.Events
 	pending map[conntrack.Key]pendingFlow // new flows that wait for minAge
@@ -47,7 +53,7 @@ type sender struct {
 	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
 	purgeAt             time.Time // when purgeIfDue runs again; zero if it is not scheduled
 	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
-	// when such flows may be missing from copies.
+	// when such flows may not have been sent.
 	listInactive bool
 }
 
@@ -57,7 +63,10 @@ type pendingFlow struct {
 }
 
 func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sender {
-	return &sender{Copier: c, table: table, events: events, pending: map[conntrack.Key]pendingFlow{}, copies: map[conntrack.Key]time.Time{}}
+	return &sender{
+		Copier: c, table: table, events: events,
+		pending: map[conntrack.Key]pendingFlow{}, copies: map[conntrack.Key]time.Time{},
+	}
 }
 
 // run is the sender's main loop. While connections come and go, it reads their events in batches, because waking up costs more than
@@ -72,7 +81,7 @@ func (s *sender) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			s.processEvents(minAge) // the lookahead sends all pending flows at once
+			s.processEvents(minAge) // Looking ahead by minAge makes all pending flows due at once.
 			return
 		case <-s.flush: // an address is about to move
 			s.processEvents(minAge)
@@ -85,6 +94,7 @@ func (s *sender) run(ctx context.Context) {
 		next := time.Now().Add(drainInterval)
 		busy := s.processEvents(0)
 		s.sweepIfDue(time.Now())
+		// After NAT source ports have been reassigned to another host, the closed connections that still use them are purged.
 		purgePending := s.purgeIfDue(time.Now())
 		// Keep polling while events arrive, or while a purge of closed connections is unfinished. Otherwise sleep until the next event,
 		// sweep or snapshot.

@@ -14,6 +14,9 @@ import (
 
 // tolerantDecoder reshapes the JSON of an invalid manifest to fit a Go type, as its author probably meant it. It corrects misspelled
 // keys, wrong nesting and wrong value types. The result is never served; it only shows which access checks must fail closed.
+//
+// For example, an Ingress has "anotations" with an auth-url. The decoder reads that key as "annotations", which reveals that the
+// paths of the Ingress were meant to need a login.
 type tolerantDecoder struct {
 	// strays are the entries that fit nowhere.
 	strays []any
@@ -73,6 +76,7 @@ func (d *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 	input := asMap(value)
 	out := map[string]any{}
 	// A string in place of an object, as in "path: /admin" or "parentRefs: [web]", is taken as its value or name.
+	// Both keys are offered. A key that the struct lacks is handled below, like any unknown key.
 	if text, isText := value.(string); isText {
 		input = map[string]any{"value": text, "name": text}
 	}
@@ -176,6 +180,7 @@ func asMap(value any) map[string]any {
 	return entries
 }
 
+// asText formats any JSON value as a string. A list such as ["a", 1] becomes "a,1".
 func asText(value any) string {
 	switch value := value.(type) {
 	case nil:

@@ -18,6 +18,10 @@ import (
 // Gateways holds the result of placing the listeners of all Gateways, which means giving them their ports and certificates. Listeners
 // compete for addresses and ports, so all are placed again when one changes. Ordinary changes of HTTP routes do not cause that. A
 // "closed" listener serves no traffic.
+//
+// A site says on which addresses a Gateway listens: those of the edge hosts, or its own address from a pool. A slot is one address and
+// port, with the listeners that have it. For example, two HTTPS listeners with different hostnames can share the slot 192.0.2.20:443.
+// The model is the resulting configuration of the proxy.
 type Gateways struct {
 	gatewayParts
 	Sites map[claim.Key]*site // the addresses of each Gateway
@@ -59,8 +63,8 @@ type Listener struct {
 type gatewayBuild struct {
 	*Stage
 	gatewayParts
-	leases     map[claim.Key][]model.ServiceAddress
-	clientCAs  map[string]string // PEM by the ID of model.ClientAuthorities
+	leases     map[claim.Key][]model.ServiceAddress // the addresses that are assigned to each object
+	clientCAs  map[string]string                    // PEM by the ID of model.ClientAuthorities
 	quotaUsage usageByNamespace
 	problems   []problem.Problem
 }
@@ -69,7 +73,7 @@ type gatewayBuild struct {
 func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 	if !maps.Equal(why, st.refusedPorts) {
 		st.refusedPorts = maps.Clone(why)
-		st.Inputs.DirtyStreams = true
+		st.Inputs.DirtyStreams = true // makes the next build place all listeners again
 	}
 }
 
@@ -98,12 +102,13 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	for _, l := range st.Leases {
 		g.leases[l.Owner] = l.Served
 	}
-	// Gateways compete by age with the other users of ports, such as LoadBalancer Services.
+	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of
+	// these objects. e.Parsed is an object's current version, and e.Served is nil if the object belongs to another controller.
 	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
 		if s := out.Sites[e.Parsed.Key()]; s != nil {
 			g.placeGateway(e, s)
 		} else if e.Served != nil {
-			g.reserveStreams(e)
+			g.reserveStreams(e) // The object is not a Gateway, so only reserve its TCP and UDP ports.
 		}
 	}
 	// Update the reference counts of the certificates: add the new uses, and then remove the old ones.
@@ -121,7 +126,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	out.ingressHasCustomTLS = ingressHasCustomTLS
 	in.DirtyStreams = true // TCP and UDP streams depend on the listeners, so rebuild them.
 	g.assembleModel()
-	st.AllProblems.Set("listeners", "", g.problems)
+	st.AllProblems.Set("listeners", "", g.problems) // replaces the earlier problems of all listeners
 	return true
 }
 
@@ -142,6 +147,7 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	}
 	outcome.Overlapping = g.overlappingCertificates(e.Parsed.Gateway.Listeners)
 	key := e.Parsed.Meta.Key
+	// Keep the previous pointer if nothing has changed, because the writer of the status detects changes by that pointer.
 	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &outcome)
 }
 
@@ -156,7 +162,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	g.readClientCAs(l, &faults)
 	if l.Served.Closed {
 		l.Served.Certificates = nil
-		l.Served.Waiting = nil
+		l.Served.Waiting = nil // the hostnames that wait for an ACME certificate
 		l.Served.Clients = nil
 		l.usableCertificates = nil
 	}
@@ -193,6 +199,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 
 // reportFaults turns the faults of a listener into problems. They are only warnings if the listener still serves.
 func (g *gatewayBuild) reportFaults(listener *claim.PortListener, faults claim.ListenerFaults) {
+	// field is relative to the listener. missing names the object whose absence causes the fault, if any.
 	report := func(field string, reason problem.Reason, message string, missing problem.Ref) {
 		if message == "" {
 			return
@@ -260,6 +267,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 		}
 		hasOpenListener := false
 		for _, overlappingSlot := range g.Slots.overlapping(s.address, model.TCP, isDedicated) {
+			// Take the listeners of this slot and of the wildcard address, but not those of other specific addresses.
 			if overlappingSlot != s && !overlappingSlot.address.Addr().IsUnspecified() {
 				continue
 			}
@@ -314,7 +322,7 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 func (g *gatewayBuild) canServePoolAddress(l model.Listener, scheme model.Scheme) bool {
 	publicPort := g.Options.Settings.HTTPPort
 	if scheme == model.HTTPS {
-		publicPort = g.Options.Settings.RedirectPort
+		publicPort = g.Options.Settings.RedirectPort // the public HTTPS port, to which redirects lead
 	}
 	hasOtherPublicPort := publicPort != 0 && publicPort != l.Address.Port()
 	if l.Scheme != scheme || l.ProxyProtocol || hasOtherPublicPort {

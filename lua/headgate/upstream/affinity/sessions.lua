@@ -41,12 +41,14 @@ function _M.new(deps)
         return session.directory
     end
 
-    --- @treturn string|nil the name of the peer in the request's token, if that is valid
+    --- Read and verify the request's token.
+    -- @treturn string|nil the peer's name, which is the hash of its address; nil if the token is missing, forged or expired
     function self.read(session)
         -- Work out once which nginx variable holds the token.
         if not session.variable then
             session.variable = session.header and header_variable(session.name) or "cookie_" .. session.name
         end
+        -- without_copy avoids copying a long value into a Lua string. Only its first bytes are copied below.
         local value = deps.get(session.variable, without_copy) or ""
         local token = value:sub(1, MAX_TOKEN_BYTES)
         -- `signed` is the part "<peer>.<start time>".
