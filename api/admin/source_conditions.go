@@ -57,6 +57,8 @@ func (s Source) describeMissingPermissions() string {
 }
 
 // condition returns the reason why the source is not being read correctly. It returns false if there is no fault.
+// Synced is true once the source has been read completely. Failing becomes true with the first failed request, and Healthy becomes
+// false only some seconds later.
 func (s Source) condition() (health.Condition, bool) {
 	switch {
 	case !s.Synced && !s.Healthy && s.Error != "":
@@ -76,7 +78,8 @@ func (s Source) condition() (health.Condition, bool) {
 
 // servedStateConditions returns the reasons why the host serves an older state than the source currently has.
 func (s Status) servedStateConditions() (list health.List) {
-	// The loss guard holds back a sudden mass deletion, in case the API server is faulty.
+	// The loss guard holds back a sudden mass deletion, in case the API server is faulty. held.Now and held.Before describe the
+	// objects that the source lists now, and that it listed before.
 	if held := s.LossGuard.Held; held != nil {
 		list.Add(health.DeletionHeld, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); "+
 			"still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
@@ -92,6 +95,7 @@ func (s Status) servedStateConditions() (list health.List) {
 			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lost)
 		list = append(list, c.LoweringGrade(lost))
 	}
+	// The state log is the file from which nginx restores its routes when it starts.
 	if s.LastKnownGood {
 		list.Add(health.ServingLastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
 	}

@@ -40,6 +40,8 @@ func emitPeerGrades(s vipclient.Status, emit metric.Emit) {
 	}
 }
 
+// metricList declares each metric by its name, its help text, its label names if it has any, and a function that reads it from the
+// status. With labels, that function calls emit(value, label values...) once per series.
 func metricList() metric.Table[vipclient.Status] {
 	vipLabel := []string{"vip"}
 	peerLabel := []string{"peer"} // a peer is another edge host
@@ -104,6 +106,7 @@ func metricList() metric.Table[vipclient.Status] {
 					emit(metric.Bool(member.Alive && member.Ready), string(member.Host))
 				}
 			}),
+		// After a planned move, the old owner keeps its open connections, and the new owner forwards their packets to it.
 		metric.GaugeVec("headgate_vip_kept_flows",
 			"VIPs whose open connections continue after a planned move, by role (forwarding, keeping).",
 			[]string{"role"}, func(s vipclient.Status, emit metric.Emit) {
@@ -115,6 +118,8 @@ func metricList() metric.Table[vipclient.Status] {
 					emit(n, role)
 				}
 			}),
+		// With BGP, routers may hash an open connection to another host. A tunnel between the hosts then brings its packets to the host
+		// that has the connection.
 		metric.Gauge("headgate_vip_tunnel_hosts",
 			"Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.",
 			func(s vipclient.Status) float64 {
@@ -146,6 +151,9 @@ func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	}
 }
 
+// serviceMetrics defines the metrics of the TCP and UDP services that the kernel forwards. A "copy" is a conntrack entry that is
+// replicated to another host, so that the connection survives a failover. With "direct return", a hash picks a Kubernetes node for each
+// flow, and that node responds to the client directly.
 func serviceMetrics() metric.Table[vipclient.Status] {
 	// fromServices reads a number from the Services' status, which is nil on a host without TCP or UDP Services.
 	fromServices := func(value func(*vipclient.Services) uint64) func(vipclient.Status) float64 {

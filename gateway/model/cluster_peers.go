@@ -4,6 +4,7 @@ import "slices"
 
 // ClusterPeers is one Kubernetes cluster of an upstream, together with its healthiest peers (endpoints).
 type ClusterPeers struct {
+	// ClusterShare has the cluster's Name and Weight. A Standby cluster has the weight 0, and is a backup for the weighted clusters.
 	ClusterShare
 	// Peers are the cluster's healthy peers. If it has none, they are its draining peers, and as a last resort the peers that are down.
 	Peers []Peer
@@ -14,7 +15,7 @@ type ClusterPeers struct {
 // Healthy reports whether the cluster has a peer that is neither down nor draining.
 func (c *ClusterPeers) Healthy() bool { return len(c.Peers) > 0 && c.Peers[0].rank() == 0 }
 
-// rank orders peers by how fit they are for a new connection; 0 is the best.
+// rank orders peers by how fit they are for a new connection: 0 is healthy, 1 is draining, 2 is down, and 3 is both.
 func (p Peer) rank() int {
 	rank := 0
 	if p.Draining {

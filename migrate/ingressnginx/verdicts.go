@@ -18,6 +18,12 @@ import (
 
 // evaluateIngresses computes the routes that headgate would serve with the generated configuration. It then gives each Ingress a
 // verdict in the report, relative to ingress-nginx: Alike, Different or NotServed.
+//
+// m is the migration of one ingress-nginx controller. m.objects holds the Kubernetes objects, and m.file is the generated headgate.yaml.
+// This file deals with three kinds of messages:
+//   - A fault is an error from parsing a manifest.
+//   - A problem is what the headgate daemon would report about an object, such as a missing Service.
+//   - A finding is an entry of the migration report. Its Level is one of the three verdicts, and its Lines are suggested commands.
 func (m *migration) evaluateIngresses() {
 	result := m.buildRoutes()
 	// Index the problems by object. Those of an EndpointSlice count for its Service, which is what an Ingress references.
@@ -101,7 +107,7 @@ func (m *migration) buildRoutes() *compose.Result {
 		})
 	}
 	// The effective configuration is headgate.yaml combined with the ingress-nginx ConfigMap. A class may have its own variant.
-	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil)
+	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil) // without last good values, and without a test by nginx
 	m.effective = applied.Config
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
 		m.effective = *applied.Config.OfClass[m.class.Name]
@@ -160,6 +166,7 @@ func (m *migration) problemFindings(ing *snapshot.Ingress, problems map[Ref][]pr
 // The annotation gets the form namespace/name, which ingress-nginx requires for auth-tls-secret.
 func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []string {
 	return []string{
+		// The jq filter drops all metadata except the name.
 		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " +
 			report.Kubectl(ing.Namespace, "create", "-f", "-"),
 		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name,
@@ -176,8 +183,9 @@ func (m *migration) problemToFinding(p problem.Problem) Finding {
 	}
 	switch p.Reason {
 	case problem.BackendNotFound, problem.SecretNotFound, problem.InvalidConfigMap:
-		// p.Missing is the referenced object that was not found. It is only a note if the input has no such object at all.
-		if ref := (Ref{p.Missing.Kind, p.Missing.Key}); !p.Missing.IsZero() && !m.input.seen[ref] {
+		// p.Missing is the referenced object that was not found. If the input does not contain it at all, the migration is not to blame.
+		ref := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
+		if !p.Missing.IsZero() && !m.input.seen[ref] {
 			return m.missingObjectFinding(ref)
 		}
 	case problem.PathConflict, problem.NoRules:
@@ -246,7 +254,7 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 		}
 		for _, p := range problems[ref] {
 			f := m.problemToFinding(p)
-			name := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]")
+			name := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]") // "data[use-geoip2]" gives "use-geoip2".
 			isNoticeable := slices.Contains(strings.Fields(noticeableIgnoredKeys), name) && m.configMapValue(name) != "false"
 			switch {
 			case p.Reason == problem.OverriddenSetting:
@@ -311,11 +319,13 @@ func (m *migration) className() string {
 	return m.controller.class()
 }
 
+// countAnnotations reports, for each known annotation, how many Ingresses use it and how headgate's behavior differs.
 func (m *migration) countAnnotations(relevantIngresses []*snapshot.Ingress) {
+	prefix := m.fullAnnotationName("") // such as "nginx.ingress.kubernetes.io/"
 	counts := map[string]int{}
 	for _, ing := range relevantIngresses {
 		for fullName := range ing.Annotations {
-			if name, hasPrefix := strings.CutPrefix(fullName, m.fullAnnotationName("")); hasPrefix {
+			if name, hasPrefix := strings.CutPrefix(fullName, prefix); hasPrefix {
 				counts[name]++
 			}
 		}

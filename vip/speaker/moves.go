@@ -9,7 +9,11 @@ package speaker
 //   - Preferred: the member is the better choice for an unowned VIP, but that does not justify a move;
 //   - Steadier: both serve the same configuration, but only the member can read updates to it;
 //   - LessImpaired: both serve the same configuration, but this host has a partial fault such as a full disk;
-//   - Better.
+//   - Better: the member serves clearly better, for example because this host is down.
+//
+// For example, this host owns a VIP and its disk fills up. A healthy member is now LessImpaired, which starts the handover timers.
+// If that lasts for the short delay of a few seconds, preferredOwner names the member, and the VIP moves. A member that is only
+// Steadier gets the VIP after the long delay of two minutes.
 
 import (
 	"time"
@@ -42,9 +46,9 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	verdict := served.Compare(&own, &other)
-	// Do not move the VIP to a member that may only seem better. A third host cannot reach the cluster's nodes, and this member does not
-	// probe them (it is "blind"), so it may have the same fault. It could also pass the VIP on to the third host, which would pass it
-	// back here.
+	// A "blind" member does not probe the cluster's nodes, so it would not notice that it cannot reach them. If a third host has lost
+	// the nodes, the blind member may have the same fault, and only seem better. It could also pass the VIP on to that third host, which
+	// would pass it back here. So lower the verdict to Preferred, which causes no move.
 	mayOnlySeemBetter := verdict > served.Preferred && other.Blind() && !own.Blind()
 	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
@@ -123,7 +127,7 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	pinned := vip.pinned && m.level(vip) == vip.pinnedLevel
 	if pinned || m.draining {
 		m.updateHandoverTimers(vip, served.Equal, now)
-		return election.Owner(policy, candidates, m.Host)
+		return election.Owner(policy, candidates, m.Host) // The last argument is the current owner.
 	}
 	best := served.Equal
 	// healthier may get the VIP after a delay. rivals are this host and the members that may preempt it by priority.

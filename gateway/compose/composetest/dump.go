@@ -16,6 +16,12 @@ import (
 )
 
 // Dump formats the result of a build as text, for golden files and failure messages. Settings with their default value are omitted.
+// For example, the Ingress shop/web with one path that leads to port 80 of the Service shop/a gives:
+//
+//	host "shop.example"
+//	  prefix "/" -> shop/a/80 of shop/web
+//	upstream shop/a/80
+//	  10.0.0.1:8080
 func Dump(r *compose.Result) []byte {
 	var w bytes.Buffer
 	for _, h := range r.Model.Hosts {
@@ -37,7 +43,7 @@ func Dump(r *compose.Result) []byte {
 	for _, i := range r.Model.Identities {
 		dumpIdentity(&w, i)
 	}
-	for _, s := range r.Model.HostTLS.Servers {
+	for _, s := range r.Model.HostTLS.Servers { // nginx server blocks with their own ciphers or client CAs; "ca" counts the PEM blocks
 		fmt.Fprintf(&w, "tls server %s ca=%d depth=%d ciphers=%+v\n", s.ID, strings.Count(s.CA, "BEGIN"), s.Depth, s.Ciphers)
 	}
 	for _, h := range r.Model.HostTLS.Hosts {
@@ -70,7 +76,7 @@ func Dump(r *compose.Result) []byte {
 	for _, name := range r.ExternalNames {
 		fmt.Fprintf(&w, "resolve %s\n", name)
 	}
-	for _, pattern := range r.UnknownRegexes {
+	for _, pattern := range r.UnknownRegexes { // regular expressions that nginx has yet to validate
 		fmt.Fprintf(&w, "check %q\n", pattern)
 	}
 	return w.Bytes()
@@ -156,10 +162,12 @@ func dumpRoute(w io.Writer, r *model.Route) {
 
 // dumpProxySettings writes the proxy settings of a route that differ from the defaults.
 func dumpProxySettings(w io.Writer, r *model.Route) {
-	if t := r.Timeouts; t != (model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}) {
+	defaultTimeouts := model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}
+	defaultRetry := model.Retry{Tries: 3}
+	if t := r.Timeouts; t != defaultTimeouts {
 		fmt.Fprintf(w, " timeouts=%s,%s,%s", t.Connect, t.Send, t.Read)
 	}
-	if r.Retry != (model.Retry{Tries: 3}) {
+	if r.Retry != defaultRetry {
 		fmt.Fprintf(w, " retry=%+v", r.Retry)
 	}
 	if r.CookiePath != "" {
@@ -177,7 +185,7 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	if r.Clients != "" {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
-	// Omit the fields that other parts of the dump already show.
+	// The profile holds the route's remaining nginx settings. Omit the fields that other parts of the dump already show.
 	p := r.Profile
 	p.BodyClass = ""
 	p.Steps = false

@@ -30,6 +30,9 @@ var errRestarted = errors.New("the VIP process has restarted")
 
 // Client sends the desired TCP and UDP services from the daemon to the privileged VIP process, which configures the kernel to forward
 // them. It sends the whole state once, and then only differences. It is safe for concurrent use.
+//
+// Requests and responses are JSON Lines, with one line for each service or address. Each response carries the version of the state.
+// The next PATCH repeats that version, and gets 409 Conflict if the VIP process no longer has it.
 type Client struct {
 	http    *http.Client
 	log     *slog.Logger
@@ -40,12 +43,12 @@ type Client struct {
 	sent    *forward.Desired
 	version string
 
-	mu             sync.Mutex       // guards the fields below
-	desired        *forward.Desired // nil before the first Set
-	attemptDone    chan struct{}    // closed when the next attempt to send has finished
-	failureMessage string           // result of FailureMessage
-	acked          *forward.Desired // the state that the last attempt has delivered; nil if it failed
-	verdicts       map[forward.Key]forward.Verdict
+	mu             sync.Mutex                      // guards the fields below
+	desired        *forward.Desired                // nil before the first Set
+	attemptDone    chan struct{}                   // closed when the next attempt to send has finished
+	failureMessage string                          // result of FailureMessage
+	acked          *forward.Desired                // the state that the last attempt has delivered; nil if it failed
+	verdicts       map[forward.Key]forward.Verdict // whether each service can use direct server return
 }
 
 // NewClient returns a client for the VIP process's Unix socket at path.
@@ -121,7 +124,7 @@ func (c *Client) Run(ctx context.Context) error {
 			err = c.send(ctx, desired)
 		}
 		var acked *forward.Desired
-		if err == nil || desired.Empty() {
+		if err == nil || desired.Empty() { // Without services, the VIP process need not run.
 			lastSuccess = time.Now()
 			acked = desired
 			c.setFailureMessage("")
@@ -162,7 +165,8 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	}
 	c.sent = d
 	c.version = version
-	// The response has lines only if the verdicts on direct server return must be updated. Its first line then just says so.
+	// The response has lines only if the verdicts on direct server return must be updated. The first line is then a marker, and
+	// each further line holds the verdict for one service.
 	if len(response) > 0 && response[0].StartsVerdicts {
 		c.storeVerdicts(response[1:])
 	}
@@ -204,7 +208,7 @@ func (c *Client) FetchStats(ctx context.Context) (map[forward.Key]forward.Stats,
 	if none {
 		return all, nil
 	}
-	lines, _, err := c.call(ctx, http.MethodGet, "", nil)
+	lines, _, err := c.call(ctx, http.MethodGet, "", nil) // A GET sends neither a version nor lines.
 	for _, l := range lines {
 		if l.Service != nil {
 			all[l.Service.Key] = l.Stats
@@ -228,7 +232,8 @@ func (c *Client) call(ctx context.Context, method, version string, lines []line)
 	res, err := c.http.Do(request)
 	if err != nil {
 		err = fmt.Errorf("the VIP process does not answer: %w", errors.Unwrap(err)) // without the URL
-		return nil, "", errors.New(socket.DescribeError(err, "the VIP process is not running: systemctl start headgate-vip"))
+		const messageIfNotRunning = "the VIP process is not running: systemctl start headgate-vip"
+		return nil, "", errors.New(socket.DescribeError(err, messageIfNotRunning))
 	}
 	defer func() { _ = res.Body.Close() }()
 	switch res.StatusCode {

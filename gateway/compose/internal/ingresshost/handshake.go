@@ -17,8 +17,8 @@ import (
 // shop.example, then blog/news cannot set other ciphers there. An Entry is one Ingress, and its Served field is the version in use.
 type handshake struct {
 	requesters []*core.Entry        // the Ingresses that request client certificates, oldest first
-	verified   map[*core.Entry]bool // the requesters whose CA is the one in use
-	authority  string               // identifies the CA Secret; see clientcertificate.Filter
+	verified   map[*core.Entry]bool // the requesters whose CA is the one in use; the paths of the others fail closed
+	authority  string               // a hash of the namespace and name of the CA's Secret
 	request    *serverRequest       // nil for the default handshake
 }
 
@@ -30,6 +30,8 @@ type serverRequest struct {
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
+// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first, and ib.Rejected has nginx's error message for each
+// server block that failed in an earlier reload.
 func (ib *ingressBuild) chooseHandshake() {
 	clientCA, caIngress := ib.chooseAuthority()
 	ciphers, cipherIngress := ib.chooseCiphers()
@@ -55,7 +57,8 @@ func (ib *ingressBuild) chooseHandshake() {
 	requester := cmp.Or(caIngress, cipherIngress)
 	ib.handshake.request = &serverRequest{server: server, authority: ib.handshake.authority, requester: requester}
 	// The quota on server blocks is applied after all hosts are built. A host that it denies is built again, and gets here.
-	if ib.stage.servers.denied[ib.ServedName().In(ib.key.Class)] {
+	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
+	if ib.stage.servers.denied[hostKey] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
 			"%d hosts, and %d for "+
 			"all namespaces; each wildcard host counts as one); use the settings of an older host",
@@ -78,10 +81,11 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 		parts = append(parts, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
-		parts = append(parts, string(name)) // nginx tries wildcards one by one, so each counts against the limit
+		// nginx tries wildcards one by one, which costs time. Giving each its own block makes each count against the quota.
+		parts = append(parts, string(name))
 	}
 	if ib.key.Class != "" {
-		parts = append(parts, "class "+string(ib.key.Class)) // the server listens on other addresses
+		parts = append(parts, "class "+string(ib.key.Class)) // Such a class has its own addresses, so it cannot share the block.
 	}
 	s.ID = core.HashOfTexts(parts...)
 	return s
@@ -102,7 +106,7 @@ func (ib *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
 // chooseAuthority picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
 // request client certificates are served only if they use the same CA.
 func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *versions.Version) {
-	var requestedCAs []*certs.Authority
+	var requestedCAs []*certs.Authority // one for each requester; nil if its Secret is unusable
 	for _, e := range ib.entries {
 		if e.Served.Listener.ClientCertificates == nil {
 			continue
@@ -171,5 +175,7 @@ func (ib *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason
 	if v.Listener.Ciphers.List == "" {
 		setting = "ssl-prefer-server-ciphers"
 	}
-	ib.Problems = append(ib.Problems, v.Warning(v.Object.Setting(setting).Field, reason, message).Until(problem.SettingIgnored))
+	annotationField := v.Object.Setting(setting).Field
+	warning := v.Warning(annotationField, reason, message)
+	ib.Problems = append(ib.Problems, warning.Until(problem.SettingIgnored)) // Until adds what happens until the user fixes it.
 }

@@ -1,4 +1,6 @@
 --- Creates the routers, which find the route for a request from its listener, host and path.
+-- This file only wires modules together. The daemon pushes each virtual host as JSON into shared memory. A builder turns that JSON
+-- into Lua tables, a cache keeps them in this worker, and a router looks requests up in the cache.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_re = require "ngx.re"
@@ -27,26 +29,30 @@ local stall = require "headgate.control.stall"
 
 local ngx = ngx
 local dict = core.dict
-local state = core.state
+local state = core.state -- the configuration that the daemon has pushed
 local variables = core.variables
 local get_variable = core.get
-local handover = core.handover
-local retired = core.retired
+local handover = core.handover -- passes values between the phases of a request
+local retired = core.retired -- returns true once a reload has replaced this worker
 local has_host = core.has_host
-local sessions = balancing.sessions
+local sessions = balancing.sessions -- picks the backend of a sticky session
 
--- This worker's cache of the routes of each hostname. state:kind runs the builder on each host that the daemon pushes.
--- `other` builds Ingress hosts. The wrapper lets a worker that a reload has replaced keep each host's previous version too.
-local hosts = state:kind("host", previous_load.with_previous_version(rule_hosts.builder({
+-- rule_hosts builds the hosts of Gateway API routes itself, and leaves those of Ingresses to build_ingress_host.
+local build_host = rule_hosts.builder({
     build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
-}), retired))
+})
+-- state:kind returns this worker's cache of one kind of pushed object. A retired worker also keeps each host's previous version,
+-- because the new version may need an nginx location that this worker lacks.
+local hosts = state:kind("host", previous_load.with_previous_version(build_host, retired))
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
 -- All regexes of routes run through this timer, which limits the CPU time that they may take for one request.
 local regex_timer = regex_time.new({
     pcre = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
-    data = span.data, place = handover.place, clocks = stall.CLOCKS,
+    data = span.data, -- returns a pointer to the bytes of the text to match
+    place = handover.place, -- returns a key that identifies the current request
+    clocks = stall.CLOCKS, -- wall time and CPU time
 })
 local re = regex.new(regex_timer.run)
 
@@ -76,17 +82,22 @@ local listener_table = listeners.new({
 -- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account.
 -- `unverified` skips the check of client certificates. It is only for routers that describe requests instead of serving them.
 local function by_listener(inner_router, unverified)
-    return reserved.router(listener_requests.router({
+    local listener_router = listener_requests.router({
         listeners = listener_table, router = inner_router, get = get_variable, whole = variables.whole,
         connection = connection, destination = client_socket.destination, unverified = unverified,
-    }), config.reserved, get_variable)
+    })
+    return reserved.router(listener_router, config.reserved, get_variable)
 end
 
--- This router keeps all fields of each route, for callers such as `headgate explain`.
-local whole_router = by_listener(new_router(state:kind("host", rule_hosts.builder({
+-- The default router drops the fields of a route that requests do not need. The "whole" router keeps all of them, for callers such as
+-- `headgate explain`.
+local build_whole_host = rule_hosts.builder({
     build_ingress_host = router.build_whole_host, route = router.build_whole_route, for_explain = true,
     dict = dict, decode = cjson.decode,
-}))), true)
+})
+local whole_hosts = state:kind("host", build_whole_host)
+local skip_client_certificates = true
+local whole_router = by_listener(new_router(whole_hosts), skip_client_certificates)
 
 return {
     hosts = hosts,
