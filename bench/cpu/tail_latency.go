@@ -35,6 +35,7 @@ func tailLatency(ctx context.Context, opts options, results *scenarioResults) er
 		fmt.Sprintf("the proxies take turns of %s on one core, at half the capacity of the slower one", tailRoundTime),
 		"latency counts from when a request was due; each turn of headgate has one scrape",
 	}
+	// A row is a comparison of two proxies, its sides. Both serve the same site, which is a generated set of hosts and backends.
 	r := row{site: site{hosts: 200, upstreams: 50, endpoints: 4}, base: startHAProxy, candidate: startHeadgate}
 	return r.withProxies(ctx, opts, func(baseline, ours side) error {
 		rate, err := halfCapacity(ctx, baseline, ours)
@@ -61,6 +62,7 @@ func halfCapacity(ctx context.Context, sides ...side) (int, error) {
 	return int(time.Second / maxCPUPerRequest / 2), nil
 }
 
+// tailRound measures HAProxy for one round. It then measures headgate while endpoints change, and records the percentiles of both.
 func tailRound(ctx context.Context, results *scenarioResults, baseline, ours side, rate int) error {
 	resume := ours.worker.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
 	theirs := sendOnSchedule(ctx, baseline, rate, results)
@@ -87,10 +89,13 @@ func changeEndpoints(ctx context.Context, target side) error {
 	for i := range int(tailRoundTime / interval) {
 		slice := target.site.serviceObjects(i % target.site.upstreams)[1] // Element 1 is the Service's EndpointSlice.
 		slice["metadata"].(object)["name"] = "extra"
-		slice["endpoints"] = []object{{"addresses": []string{target.site.endpointIP(target.site.upstreams, i)}}}
+		unusedIP := target.site.endpointIP(target.site.upstreams, i) // The upstream index is one past the last, so no Service has this IP.
+		slice["endpoints"] = []object{{"addresses": []string{unusedIP}}}
 		text, err := json.Marshal(slice)
 		due := start.Add(time.Duration(i) * interval)
-		if err := errors.Join(err, stage.Wait(ctx, time.Until(due)), target.replaceManifest("extra.json", text)); err != nil {
+		waitErr := stage.Wait(ctx, time.Until(due))
+		writeErr := target.replaceManifest("extra.json", text)
+		if err := errors.Join(err, waitErr, writeErr); err != nil {
 			return err
 		}
 	}
@@ -102,15 +107,18 @@ func changeEndpoints(ctx context.Context, target side) error {
 func sendOnSchedule(ctx context.Context, target side, rate int, results *scenarioResults) []time.Duration {
 	latencies := make([]time.Duration, rate*int(tailRoundTime/time.Second))
 	runtime.GC()
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // Turn off the GC until the end, because its pauses would count as latency.
+	previousGCPercent := debug.SetGCPercent(-1) // Turn off the GC until the end, because its pauses would count as latency.
+	defer debug.SetGCPercent(previousGCPercent)
 	var next, failed atomic.Int64
+	// The clients share one schedule. Whichever client is free takes the next request number, starting at 0.
+	takeRequest := func() int { return int(next.Add(1) - 1) }
 	var clients sync.WaitGroup
 	start := time.Now()
 	for range target.connections() {
 		clients.Go(func() {
 			var conn keepAliveConn
 			defer conn.close()
-			for n := int(next.Add(1) - 1); n < len(latencies); n = int(next.Add(1) - 1) {
+			for n := takeRequest(); n < len(latencies); n = takeRequest() {
 				due := start.Add(time.Duration(n) * time.Second / time.Duration(rate))
 				if stage.Wait(ctx, time.Until(due)) != nil {
 					return

@@ -38,6 +38,9 @@ func percentilesOf(times []time.Duration) percentiles {
 // These are the targets in milliseconds, from the API server's response until all workers serve a change, for up to 10,000 routes.
 const budgetP50, budgetP99 = 8, 50
 
+// report prints the table, a line of totals for each number of routes, and the JSON result. all has one entry for each number of routes.
+// Each entry has two series of timings, both counted from the write: api ends with the API server's response, and served ends when all
+// workers serve the change.
 func report(ctx context.Context, out io.Writer, opts options, all []measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-propagation"), Machine: stage.Machine(),
@@ -58,8 +61,10 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 	for _, results := range all {
 		table.Row(tableRow(results.routes, "endpoint change", results.endpoint)...)
 		table.Row(tableRow(results.routes, "new Ingress", results.ingress)...)
-		summary.Routes, summary.Endpoint, summary.Ingress = results.routes, percentilesOf(results.endpoint.served),
-			percentilesOf(results.ingress.served)
+		// Each entry overwrites the timings, so the summary has those of the last entry.
+		summary.Routes = results.routes
+		summary.Endpoint = percentilesOf(results.endpoint.served)
+		summary.Ingress = percentilesOf(results.ingress.served)
 		summary.EndpointAfter = percentilesOf(results.endpoint.afterResponse())
 		summary.IngressAfter = percentilesOf(results.ingress.afterResponse())
 		summary.Reloads += results.reloads
@@ -105,9 +110,11 @@ func tableRowWithBudget(routes int, kind string, s series, maxP50, maxP99 float6
 		limit += " MISSED"
 	}
 	number := func(ms float64) string { return fmt.Sprintf("%.1f", ms) }
+	fastest := figure.Milliseconds(figure.Percentile(s.served, 0))
+	slowest := figure.Milliseconds(figure.Percentile(s.served, 1))
 	return []string{
-		fmt.Sprint(routes), kind, number(figure.Milliseconds(figure.Percentile(s.served, 0))), number(total.P50), number(total.P99),
-		number(figure.Milliseconds(figure.Percentile(s.served, 1))), number(percentilesOf(s.api).P50),
+		fmt.Sprint(routes), kind, number(fastest), number(total.P50), number(total.P99), number(slowest),
+		number(percentilesOf(s.api).P50),
 		number(after.P50) + " / " + number(after.P99), limit,
 		fmt.Sprint(len(s.served) + s.errors), fmt.Sprint(s.errors),
 	}

@@ -40,9 +40,11 @@ func (m *Manager) SecondariesInUse() (others []SecondaryCluster) {
 type Division struct {
 	// Shares is a fingerprint of the shares, for comparison between hosts. It is "" if the home gets all traffic.
 	Shares string
-	// Shift is the version of the group's replicated shares. It is 0 if this host does not apply them in full.
+	// Shift is the version number of the record, in which the hosts of the group replicate the traffic shares and the home.
+	// It is 0 if this host does not apply that record in full.
 	Shift uint64
-	// ChosenHome is the home that a command has chosen, once this host serves it. Until then, it is "" and ChangingHome is set.
+	// ChosenHome is the cluster that an administrator has made the home with a command, once this host takes its routes from there.
+	// Until then, it is "" and ChangingHome is set.
 	ChosenHome   string
 	ChangingHome bool
 }
@@ -57,8 +59,8 @@ func (m *Manager) Division(applied *component.Sync) (d Division) {
 	if slices.ContainsFunc(applied.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
 		d.Shares = servedShares
 	}
-	// The record holds the group's replicated shares and home. This host applies it in full if it has all the clusters that the record
-	// needs, and its proxy already uses those shares.
+	// This host applies the record in full if it has all the clusters that the record needs, and its proxy already uses those shares.
+	// After a finished migration, the old cluster has been removed on purpose, and does not count as missing.
 	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
 	if knowsAllClusters && servedShares == m.wantedFingerprint() {
 		d.Shift = s.record.Number

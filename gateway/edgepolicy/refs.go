@@ -13,6 +13,9 @@ import (
 	"headgate/internal/spelling"
 )
 
+// An EdgePolicy is headgate's custom resource for settings such as authentication. This file handles two ways to attach one to an object:
+// the object's policies annotation, with a value such as "login, auth/limits", and the list "policies" in headgate.yaml.
+
 // maxRefs is the maximum number of policies that one annotation may list.
 const maxRefs = 16
 
@@ -24,7 +27,7 @@ var policyName = regexp.MustCompile(`^(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]
 func ParseRef(referrer claim.Key, field, text string) claim.PolicyRef {
 	ref := claim.PolicyRef{By: referrer, Field: field}
 	if parts := policyName.FindStringSubmatch(text); parts != nil {
-		ref.Key = claim.Ref{Namespace: parts[1], Name: parts[2]}.In(referrer.Namespace)
+		ref.Key = claim.Ref{Namespace: parts[1], Name: parts[2]}.In(referrer.Namespace) // The namespace defaults to the referrer's.
 	} else {
 		ref.Invalid = problem.Quote(text) + ` is not the name of a policy; write "name" or "namespace/name", with commas between several`
 	}
@@ -90,7 +93,8 @@ type Default struct {
 	Namespaces []string `json:"Namespaces,omitempty"`
 	// Targets selects individual objects. It is an alternative to Namespaces.
 	Targets []claim.Target `json:"Targets,omitempty"`
-	// Replaces lists the access control settings of other gateway products that this policy replaces. If it is set, Policy may be empty.
+	// Replaces lists the access control settings of other gateway products that this policy replaces, such as a Traefik Middleware.
+	// A fingerprint identifies the content of each replaced setting. If Replaces is set, Policy may be empty.
 	Replaces []claim.Replaced `json:"Replaces,omitempty"`
 	// WhereNamed selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
 	WhereNamed bool `json:"WhereNamed,omitempty"`

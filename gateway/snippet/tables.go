@@ -27,14 +27,14 @@ func (x *translation) useTable(name string) error {
 	}
 	// This placeholder detects cycles: it is returned if the table refers to itself while it is being translated.
 	x.tableErrors[name] = errors.New("it depends on itself; write another variable")
-	d := x.tables[name]
+	d := x.tables[name] // the parsed map or geo block
 	table := &model.Table{}
 	read := x.readMap
 	if d.Name == "geo" {
 		read = readGeo
 	}
 	if err := read(d, table); err != nil {
-		// If the error comes from a nested table, unwrap it, so that the message has only one such prefix.
+		// The message gets a prefix such as "map $tier: ". The error of a nested table has a prefix already, which Unwrap removes.
 		x.tableErrors[name] = fmt.Errorf("%s $%.40s: %w", d.Name, name, cmp.Or(errors.Unwrap(err), err))
 		return x.tableErrors[name]
 	}
@@ -104,13 +104,13 @@ func mapRows(rows []directive) []directive {
 		switch key := row.Name; {
 		case key == "hostnames" && row.Args == nil:
 			hostnames = true
-		case hostnames && strings.HasPrefix(key, "*."):
+		case hostnames && strings.HasPrefix(key, "*."): // "*.example.com" needs at least one character before ".example.com".
 			row.Name = `~*(?:.\.)` + regexp.QuoteMeta(key[2:]) + "$"
 			leading = append(leading, row)
 		case hostnames && strings.HasPrefix(key, "."): // ".example.com" also matches example.com itself.
 			row.Name = `~*(?:^|\.)` + regexp.QuoteMeta(key[1:]) + "$"
 			leading = append(leading, row)
-		case hostnames && strings.HasSuffix(key, ".*") && key[0] != '~':
+		case hostnames && strings.HasSuffix(key, ".*") && key[0] != '~': // "www.*" matches names that start with "www.".
 			row.Name = "~*^" + regexp.QuoteMeta(key[:len(key)-1])
 			trailing = append(trailing, row)
 		default:
@@ -145,7 +145,10 @@ func readGeo(d directive, t *model.Table) error {
 	// The first match wins, so put smaller networks before the networks that contain them. Among duplicates, the last row comes first.
 	slices.Reverse(t.Networks)
 	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
-		return cmp.Or(cmp.Compare(b.First, a.First), cmp.Compare(a.Last, b.Last))
+		// First and Last are the ends of a network's address range. A contained network starts later, or else ends earlier.
+		laterStartFirst := cmp.Compare(b.First, a.First)
+		earlierEndFirst := cmp.Compare(a.Last, b.Last)
+		return cmp.Or(laterStartFirst, earlierEndFirst)
 	})
 	return nil
 }

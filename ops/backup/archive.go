@@ -176,6 +176,7 @@ func readIndex(in *tar.Reader) (*Archive, error) {
 	return a, nil
 }
 
+// validate checks the index. Each entry needs a clean absolute path, a known kind, an allowed mode, and a folder that is listed before it.
 func (a *Archive) validate() error {
 	kinds := map[string]Kind{"/": Parent}
 	for _, e := range a.Entries {
@@ -217,7 +218,8 @@ func (a *Archive) readContents(in *tar.Reader) error {
 		if e.isFolder() {
 			wantedType = tar.TypeDir
 		}
-		if "/"+strings.TrimSuffix(header.Name, "/") != e.Path || header.Typeflag != wantedType || header.Size > MaxBytes {
+		memberPath := "/" + strings.TrimSuffix(header.Name, "/") // tar's "etc/headgate/" is "/etc/headgate" in the index
+		if memberPath != e.Path || header.Typeflag != wantedType || header.Size > MaxBytes {
 			return fmt.Errorf("the member %q is not the %s %q that the index lists", header.Name, e.Kind, e.Path)
 		}
 		e.Content, err = io.ReadAll(in)

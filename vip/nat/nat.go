@@ -34,12 +34,13 @@ type Network struct {
 	// Unanswered lists the routed addresses that lie inside a directly connected network. No host replies to ARP for them, so backends
 	// could not reply to them, and the host's own address is used as the NAT source instead.
 	Unanswered []netip.Addr
-	// Returns says where a shared address can be the NAT source. Everywhere else, the host's own address is used.
+	// Returns says where a shared address can be the NAT source. The backends' replies then follow that address when it moves, so
+	// another host can take over the connection. Everywhere else, the host's own address is used.
 	Returns []Return
 }
 
-// Return states that the backends behind Interface can send replies to the shared addresses in Network. The zero value stands for all
-// interfaces and all shared addresses.
+// Return states that the backends behind an interface, such as eth0, can send replies to the shared addresses in a prefix, such as
+// 192.0.2.0/24. The zero value stands for all interfaces and all shared addresses.
 type Return struct {
 	Interface string
 	Network   netip.Prefix
@@ -49,6 +50,12 @@ type Return struct {
 
 // Rules manages the kernel's tables and sysctls. It is not safe for concurrent use, and all calls must come from one network
 // namespace. Its slices and arrays have IPv4 at index 0 and IPv6 at index 1.
+//
+// A table has an open netlink connection (conn) only while its content in the kernel is known. Closing the table therefore makes the
+// next Apply write it from scratch.
+//
+// Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers.
+// The numbers may have advanced while another host forwarded the connection.
 type Rules struct {
 	stateFile string
 	reader    *nfnetlink.Socket
@@ -149,7 +156,8 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 		}
 	}
 	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
-	wasForwarding := r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{})
+	hasEnabledForwardingSysctls := !r.changes.Forwarding[i].equal(forwardingScope{}) // possibly in a previous process
+	wasForwarding := r.forwards[i] || hasEnabledForwardingSysctls
 	if needsTable && wasForwarding {
 		forwards = true
 	}
@@ -193,7 +201,7 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	t.fillAddresses(n)
-	// Rewrite the source NAT chains if any of their inputs has changed.
+	// Rewrite the source NAT chains if any of their inputs has changed. The rules match address ranges instead of single addresses.
 	routed := t.coveringRanges(n, n.Routed)
 	spread := t.coveringRanges(n, n.Spread)
 	unanswered := t.coveringRanges(n, n.Unanswered)
@@ -204,8 +212,8 @@ func (r *Rules) configure(i int, n *Network) error {
 		t.routed = routed
 		t.spread = spread
 		t.unanswered = unanswered
-		t.writeMovable()
-		t.writeSource(n.Returns)
+		t.writeMovable()         // the chains that use a shared address as the NAT source
+		t.writeSource(n.Returns) // the chain that chooses between a shared address and the host's own
 	}
 	// Find out where IP forwarding must be turned on, and which of the host's source routing rules need adapting.
 	routing := sourceRouting{networks: t.sourceRouted}
@@ -232,7 +240,9 @@ func (r *Rules) configure(i int, n *Network) error {
 		return nil
 	}
 	// Finally change the sysctls. Record them in the state file first, so that they can be restored after a crash.
-	nextChanges.Liberal = nextChanges.Liberal || sysctl(liberalKey) == "0"
+	if !nextChanges.Liberal && sysctl(liberalKey) == "0" {
+		nextChanges.Liberal = true // The mode is off now, so this package must turn it off again later.
+	}
 	if nextChanges.Liberal != r.changes.Liberal || !t.forwarding.equal(r.changes.Forwarding[i]) {
 		if err := nextChanges.store(r.stateFile); err != nil {
 			return err
@@ -288,7 +298,8 @@ func (r *Rules) removeFamily(i int, n *Network) error {
 		}
 	}
 	t.sourceRouted = nil
-	// Remove the routing rules that this package has added. An error can be ignored, because without the table they match no packet.
+	// The plan for an empty Network removes the routing rules that this package has added. A planning error can be ignored, because
+	// without the table those rules match no packet.
 	routing, _ := t.planSourceRouting(&Network{})
 	return errors.Join(t.remove(), routing.apply())
 }

@@ -16,7 +16,7 @@ const maxMessageBytes = 1024
 // fault is an error in a Gateway API object. It is reported twice with the same reason: as a condition in the object's status,
 // and as a problem in Events and `headgate status`. A nil *fault means that there is no error.
 type fault struct {
-	field, reason, message string
+	field, reason, message string // for example, field is "spec.parametersRef" and reason is "InvalidParameters"
 	// missing identifies the object whose absence causes the fault, if any.
 	missing problem.Ref
 	// stillServed is set if the object goes on serving in spite of the fault.
@@ -29,7 +29,7 @@ func (f *fault) waitsFor(kind string, key snapshot.Key) *fault {
 	return f
 }
 
-// toProblem converts the fault into a problem of the object that the claim was translated from.
+// toProblem converts the fault into a problem of an object. c is the object's claim, which is its translation into headgate's own types.
 func (f *fault) toProblem(c *claim.Claim) problem.Problem {
 	p := c.Problem(f.field, problem.Reason(f.reason), f.message)
 	p.Missing = f.missing
@@ -63,14 +63,15 @@ func addProblems(c *claim.Claim, faults ...*fault) {
 func conditionTrueUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	if f == nil {
 		// By Gateway API's convention, the reason of a true condition is its own type, such as "Accepted".
-		return conditionTrue(meta, name, newFault("", name, ""))
+		return metav1.Condition{Type: string(name), Status: metav1.ConditionTrue, ObservedGeneration: meta.Generation, Reason: string(name)}
 	}
 	c := conditionTrue(meta, name, f)
 	c.Status = metav1.ConditionFalse
 	return c
 }
 
-// conditionTrue builds a status condition that is True, with the reason and message of f.
+// conditionTrue builds a status condition that is True, with the reason and message of f. That suits condition types for which True
+// reports an error, such as Conflicted.
 func conditionTrue[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	message := f.String()
 	if len(message) > maxMessageBytes {

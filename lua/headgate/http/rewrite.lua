@@ -15,11 +15,12 @@ local _M = {}
 
 --- For the regexes of Ingress paths: anchored, case-insensitive, JIT-compiled, cached.
 _M.REGEX_OPTIONS = "aijo"
---- The key under which captures hold their regex. No group can have this name.
+--- The router stores the matching regex as captures[PATTERN], so that it can be run again. No named group can collide with this key.
 _M.PATTERN = "(regex)"
 
 local SLASH = byte("/")
--- Captures are escaped in pieces of this size. Even if every byte becomes %XX, the result is a short string, which is cheap in LuaJIT.
+-- Captures are escaped in pieces of this size. Even if every byte becomes the three bytes %XX, the result stays below span.LONG, the
+-- length from which Lua strings are avoided because they are expensive to create.
 local PIECE_BYTES = math.floor((span.LONG - 1) / 3)
 
 local function add_literal(list, text)
@@ -27,7 +28,7 @@ local function add_literal(list, text)
 end
 
 --- Split the parts into a list for the path and a list for the query. In each list, literals and group numbers alternate,
--- and the first and last entries are literals.
+-- and the first and last entries are literals. For example, { "/api/", 1, "?v=2" } gives { path = { "/api/", 1, "" }, query = { "v=2" } }.
 local function split_parts(parts)
     local lists = { path = { "" } }
     for _, part in ipairs(parts) do
@@ -69,7 +70,7 @@ local path_out, query_out = buffer.new(), buffer.new()
 -- Append the captured group whose number is list[i], and the literal after it.
 local function put_group(list, i, captures)
     local group = captures and captures[list[i]] or ""
-    put(path_out, group):put(list[i + 1])
+    put(path_out, group):put(list[i + 1]) -- span.put appends a string or a span, and returns the buffer
 end
 
 --- The path of a rewrite.

@@ -18,9 +18,10 @@ import (
 // ten minutes. To notice that earlier, each session (a Kubernetes client with its informers) reviews its permissions regularly.
 
 const (
-	// rechecksPerReview makes the time between two reviews a multiple of Config.Recheck: one minute by default.
+	// rechecksPerReview is the review period as a multiple of the session's recheck interval. By default, that is 4 × 15 s = 1 minute.
 	rechecksPerReview = 4
-	// permissionsPerReview limits the load on the API server: each additional 300 permissions lengthen the pause by one such period.
+	// permissionsPerReview limits the load on the API server, which gets one request for each permission. Every 300 permissions add one
+	// period to the pause between reviews. For example, 700 permissions are reviewed every three periods.
 	permissionsPerReview = 300
 	reviewTimeout        = 10 * time.Second
 )
@@ -87,7 +88,7 @@ func (s *session) reviewPermissions(ctx context.Context) {
 // permissionsInUse returns the permissions that the session relies on. It excludes Secrets, and optional kinds that are not being read.
 func (s *session) permissionsInUse() []Permission {
 	permissions := slices.Concat(s.requiredWatches(), s.writes)
-	// The kinds of Gateway API, and other products' filters, are watched only on demand.
+	// Two groups of kinds are watched only while they are needed: Gateway API, and the custom resources for other products' filters.
 	optionals := s.optionals
 	for _, group := range []*onDemand{&s.gateways, &s.filters} {
 		if group.isDemanded() {
@@ -95,7 +96,8 @@ func (s *session) permissionsInUse() []Permission {
 		}
 	}
 	for _, o := range optionals {
-		if s.tables.unreadCause(o.kind.Name) != "" {
+		isBeingRead := s.tables.unreadCause(o.kind.Name) == ""
+		if !isBeingRead {
 			continue
 		}
 		for _, namespace := range o.namespaces {

@@ -21,8 +21,9 @@ var luaErrorPattern = regexp.MustCompile(`(?s)^[\w-]+\.lua(?::(\d+))?: (.*)`)
 // TryLoad asks nginx to load a plugin without installing it. It returns the plugin's error, if any, and whether nginx responded.
 func TryLoad(ctx context.Context, proxy Loader, p *snapshot.Plugin) (mistake *Error, responded bool) {
 	luaError, err := proxy.LoadPlugin(ctx, p.Name, p.Source, p.Hooks)
+	responded = err == nil
 	if err != nil || luaError == "" {
-		return nil, err == nil //nolint:nilerr // a missing response is not an error in the plugin
+		return nil, responded //nolint:nilerr // a missing response is not an error in the plugin
 	}
 	mistake = &Error{Origin: p.Origin, Message: luaError}
 	if parts := luaErrorPattern.FindStringSubmatch(luaError); parts != nil {

@@ -1,4 +1,6 @@
---- Creates the overload protection: load shedding, and the report on who uses the connections.
+--- Creates the two parts of a worker's overload protection, and connects them to nginx:
+--   shedding  refuses requests when the worker's connections are nearly used up, so that one slow Service cannot take them all
+--   usage     publishes who uses the worker's connections in the shared dict core.meta
 local cjson = require "cjson.safe"
 
 local config = require "headgate.init.config"
@@ -12,6 +14,7 @@ local metrics = ngx.shared.headgate_metrics
 
 local _M = {}
 
+-- For each Service, a function that increments its overload_refusals_total metric. It is created at the first refusal.
 local refusal_counters = {}
 
 local function count_refusal(service)
@@ -31,7 +34,7 @@ _M.usage = usage.new({
     count_closed = filter_counters.new(metrics, "overload_closed_total"),
 })
 
--- Counts this worker's connections. It is nil until start(), and stays nil if nginx's structs are unknown.
+-- Reads this worker's connections from nginx's C structs. It is nil until start(), and stays nil if this nginx build has another layout.
 local connections
 
 --- Publish this worker's connection usage. Call this once a second. After a reload, the new worker with the same ID publishes instead.
