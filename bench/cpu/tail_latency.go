@@ -65,7 +65,7 @@ func halfCapacity(ctx context.Context, sides ...side) (int, error) {
 // tailRound measures HAProxy for one round. It then measures headgate while endpoints change, and records the percentiles of both.
 func tailRound(ctx context.Context, results *scenarioResults, baseline, ours side, rate int) error {
 	resume := ours.worker.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
-	theirs := sendOnSchedule(ctx, baseline, rate, results)
+	baselineLatencies := sendOnSchedule(ctx, baseline, rate, results)
 	resume()
 
 	before, beforeErr := ours.worker.gateway.Status(ctx)
@@ -76,9 +76,9 @@ func tailRound(ctx context.Context, results *scenarioResults, baseline, ours sid
 	after, afterErr := ours.worker.gateway.Status(ctx)
 
 	results.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
-	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(theirs, 0.5))
-	results.addComparison("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(theirs, 0.99))
-	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(theirs, 0.999))
+	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(baselineLatencies, 0.5))
+	results.addComparison("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(baselineLatencies, 0.99))
+	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(baselineLatencies, 0.999))
 	return errors.Join(beforeErr, changesErr, afterErr)
 }
 
