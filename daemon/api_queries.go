@@ -18,6 +18,8 @@ import (
 )
 
 // queryOperations returns the read-only API operations. Each responds with the JSON that the matching command prints with -o json.
+// api.Read takes the operation's ID, its method and path, a summary for the API reference, and the handler. The handler's second
+// parameter is filled from the request according to its struct tags, and is api.None for an operation without input.
 func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
@@ -74,6 +76,7 @@ func (srv *apiServer) listProblems(_ context.Context, in problemsInput) (api.Pag
 	problems := slices.DeleteFunc(srv.reporter.ownStatus().Problems, func(p admin.Problem) bool {
 		return in.Namespace != "" && p.Namespace != in.Namespace
 	})
+	// The last argument returns the text in which the request's search words are looked up.
 	return api.Paginate(in.Paging, problems, admin.Problem.Line), nil
 }
 

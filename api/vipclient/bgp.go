@@ -45,6 +45,7 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	for _, configured := range c.VIP.All() {
 		wanted := configured.Mode(plan)
 		actual := runningModes[configured.Name]
+		// The two modes have different types, so compare them value by value.
 		byAllDiffers := (wanted == bgpconfig.All) != (actual == speaker.ByAll)
 		byOwnerDiffers := (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner)
 		if byAllDiffers || byOwnerDiffers {
@@ -55,7 +56,10 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	// The VIPs that remain in the map are not configured. Only those that the process has created for pools may still be announced.
 	for _, v := range s.VIPs {
 		// Skip this check if c has no BGP settings at all. The user may have given only --runtime-dir, so that c is not the real configuration.
-		if !plan.Empty() && runningModes[v.Name].BGP() && !strings.HasPrefix(v.Name, ServiceGroupPrefix) {
+		hasBGPSettings := !plan.Empty()
+		isUnconfiguredBGPVIP := runningModes[v.Name].BGP() // false for the VIPs that were deleted from the map above
+		isForPool := strings.HasPrefix(v.Name, ServiceGroupPrefix)
+		if hasBGPSettings && isUnconfiguredBGPVIP && !isForPool {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}

@@ -22,7 +22,7 @@ const http1, http2 protocol = 1, 2
 
 // client sends requests to one of the two compared proxies (a "side"). It uses a single connection, and reconnects when necessary.
 type client struct {
-	site      site
+	site      site // the workload; it has site.hosts hostnames, and site.host(i) returns the i-th
 	protocol  protocol
 	transport *http.Transport
 }
@@ -39,7 +39,7 @@ func newClient(target side, version protocol, sessions tls.ClientSessionCache) c
 		}
 		return &pair, nil
 	}
-	return client{target.site, version, &http.Transport{
+	return client{site: target.site, protocol: version, transport: &http.Transport{
 		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: waitTimeout,
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // the value that browsers use
 		TLSClientConfig: &tls.Config{
@@ -68,6 +68,7 @@ func (c client) send(ctx context.Context, r request, serial int64, body io.Write
 	if err != nil {
 		return nil, fmt.Errorf("make a request: %w", err)
 	}
+	// The URL always has the first hostname, so that all requests share one connection. Only the Host header varies.
 	req.Host = c.site.host(int(serial) % c.site.hosts)
 	req.Header.Set("User-Agent", "") // Omit the header, as wrk does.
 	for _, line := range r.headers {
@@ -92,6 +93,7 @@ func (c client) send(ctx context.Context, r request, serial int64, body io.Write
 
 // fetch returns the response body of a plain HTTP GET. It is for helper endpoints, such as the backend's status page.
 func fetch(ctx context.Context, address, path string) (string, error) {
+	// The site and the serial number 0 are placeholders. They only supply the scheme and a Host header.
 	c := newClient(side{address: address, site: siteWithOneUpstream(1)}, http1, nil)
 	defer c.close()
 	var body strings.Builder

@@ -50,7 +50,8 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			return printWithFaults(cmd, output, drain, printClusterDrain, len(remainingTraffic(drain)))
+			hostsWithTraffic := len(remainingTraffic(drain)) // the command exits with 1 if there are any
+			return printWithFaults(cmd, output, drain, printClusterDrain, hostsWithTraffic)
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "give up after this `time`")

@@ -49,6 +49,7 @@ func (f *Filters) AttachedPolicies() Attached {
 }
 
 // ReferencesPolicies reports whether the object, one of its rules or one of its Gateways references a policy.
+// A Claim is the parsed form of one object, such as an Ingress or HTTPRoute: the hosts, paths and streams that it asks to have served.
 func (c *Claim) ReferencesPolicies() bool {
 	for i := range c.Hosts {
 		host := &c.Hosts[i]

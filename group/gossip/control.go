@@ -54,7 +54,8 @@ func (op operation) isControl() bool {
 // request is a message to another host. Requests and responses can contain secrets, so never log them.
 //
 // Instance, AgeMs, Refused and Address describe the sending process. They decide which host gives way if two have the same name.
-// Turn is the version of the sender's keyring.
+// Instance is a random number that the process draws at its start, and Refused says that it has already given way.
+// Turn is the version of the sender's keyring, and increases whenever another secret comes into use.
 type request struct {
 	Op       operation `json:"op"`
 	Secret   string    `json:"secret,omitempty"`
@@ -119,8 +120,9 @@ func (g *Gossip) serverGreeting(ring *keyring, clientKeyID string) greeting {
 	return us
 }
 
-// authenticate decides whether a client belongs to the group, and records a condition if it does not. proves checks that the client knows
-// the secret that its greeting refers to. The result is this host's greeting with the verdict.
+// authenticate decides whether a client belongs to the group, and records a problem for the status if it does not.
+// peer is the client's address, and them is its greeting. The callback checks that the client knows the secret that its greeting refers
+// to. The result is this host's greeting with the verdict.
 func (g *Gossip) authenticate(peer string, them greeting, proves func(Secret) bool) greeting {
 	ring := g.ring.Load()
 	us := g.serverGreeting(ring, them.KeyID)

@@ -14,6 +14,10 @@ import (
 	"headgate/sync/source/rbac"
 )
 
+// This file brings the cluster's roles and bindings in line with a Plan, which says what headgate's ServiceAccount needs. Missing
+// permissions are added. Unneeded permissions are only reported, unless Plan.Prune asks to remove them.
+// c.reportf prints one line for each result, such as "unchanged  Role shop/headgate-edge".
+
 // rbacFields are the fields of roles and bindings that this package reads and writes.
 type rbacFields struct {
 	Rules    []rbacv1.PolicyRule `json:"rules,omitempty"`
@@ -117,7 +121,7 @@ func allows(rule, target rbacv1.PolicyRule, verb string) bool {
 		slices.Contains(rule.APIGroups, target.APIGroups[0]) && slices.Contains(rule.Resources, target.Resources[0])
 }
 
-// describeRule returns a text such as "list, watch ingresses.networking.k8s.io", for a rule that subtract has returned.
+// describeRule returns a text such as "list, watch ingresses.networking.k8s.io", for a rule with at most one resource.
 func describeRule(rule rbacv1.PolicyRule) string {
 	words := slices.Concat([]string{strings.Join(rule.Verbs, ", ")}, rule.NonResourceURLs)
 	if len(rule.Resources) > 0 {
@@ -146,7 +150,7 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 	case *have.RoleRef != *want.RoleRef:
 		return fmt.Errorf("%s: roleRef names the %s %s, and cannot be changed; delete the binding, and run this command again",
 			describe(binding), have.RoleRef.Kind, have.RoleRef.Name)
-	case slices.Contains(have.Subjects, want.Subjects[0]):
+	case slices.Contains(have.Subjects, want.Subjects[0]): // The ServiceAccount is the only subject of a planned binding.
 		c.reportf("unchanged", "%s", describe(binding))
 		return nil
 	}

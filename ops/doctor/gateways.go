@@ -29,10 +29,12 @@ func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) 
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	var classes gatewayv1.GatewayClassList
-	text, err := client.Discovery().RESTClient().Get().AbsPath("/apis", kind.Group, version,
-		kind.Resource).SetHeader("Accept", "application/json").DoRaw(ctx)
+	// The typed client does not know Gateway API, so list the classes with a raw request.
+	listRequest := client.Discovery().RESTClient().Get().AbsPath("/apis", kind.Group, version, kind.Resource)
+	text, err := listRequest.SetHeader("Accept", "application/json").DoRaw(ctx)
 	if apierrors.IsForbidden(err) {
 		r.ok("the roles do not allow Gateway API; to use it: headgate rbac --gateway-api")
+		// Drop the feature that needs GatewayClasses, so that its permissions are not reported as missing.
 		options.Features = slices.DeleteFunc(options.Features, func(f snapshot.Feature) bool { return f == kind.Feature })
 	} else if err == nil && json.Unmarshal(text, &classes) == nil {
 		options.GatewayAPI = options.GatewayAPI || slices.ContainsFunc(classes.Items, func(c gatewayv1.GatewayClass) bool {

@@ -113,7 +113,7 @@ func Kinds() []filter.Kind { return kinds() }
 
 // Annotations lists every annotation of an Ingress that headgate serves, sorted by name.
 func Annotations() []annotations.Annotation {
-	list := annotations.OfRouting()
+	list := annotations.OfRouting() // the annotations that belong to no filter, such as backend-protocol
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
 			// If an annotation that restricts access is invalid, its paths must fail closed (RestrictsAccess). A DefaultIfInvalid
@@ -126,7 +126,7 @@ func Annotations() []annotations.Annotation {
 	return list
 }
 
-// NewReader makes a reader of Annotations; "" means annotations.DefaultPrefix.
+// NewReader returns a parser for all Annotations. prefix is the part of their names before the "/", and "" means annotations.DefaultPrefix.
 func NewReader(prefix string) *annotations.Reader {
 	return annotations.NewReader(prefix, Annotations())
 }

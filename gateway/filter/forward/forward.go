@@ -15,11 +15,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		// AdmitsAll means that the filter identifies no client, so it cannot substitute for another access check.
-		Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", readBlock),
+		Zero:      Filter{},          // identifies the Go type
+		Access:    filter.Restricts,  // the filter counts as access control
+		AdmitsAll: true,              // it identifies no client, so it cannot substitute for another access check
+		Module:    "forward.handler", // the Lua module that runs the filter
+		Policy:    filter.ReadsBlock("forward", readBlock),
 	}
 }
 
@@ -57,6 +60,8 @@ func MaySet(name string) bool {
 	return headerName.MatchString(name) && !reserved.MatchString(strings.ToLower(name))
 }
 
+// readBlock validates the block and adds the filter to the policy. b.Refuse reports an error for one entry, such as ".X-User", or for
+// the whole block ("").
 func readBlock(b *filter.Block, spec *Spec) {
 	if len(*spec) == 0 {
 		b.Refuse("", "no header is named; write one such as {X-User: sub}, or remove the field")
@@ -103,6 +108,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
+// Describe lists the headers of each policy for display. Add takes a setting's name, its value and its default.
 func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
 		var headers []string

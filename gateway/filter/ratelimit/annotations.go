@@ -10,12 +10,13 @@ import (
 
 // settings hold the annotations that begin with "limit-".
 type settings struct {
-	Filter
-	annotations.SourceRanges
+	Filter                   // the limits, as they are pushed to the proxy
+	annotations.SourceRanges // the networks in limit-allowlist (Allow) and limit-whitelist (Whitelist)
 }
 
 func (s *settings) limitsRequests() bool { return s.PerSecond+s.PerMinute+s.InFlight > 0 }
 
+// fromIngress adds the rate limit filter to an Ingress, if its parsed annotations limit requests or bandwidth.
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
 	// Allow and Whitelist are the two annotations as written. Allowlist is the resulting set of clients that are exempt from the limits.
@@ -35,6 +36,8 @@ func fromIngress(in *filter.Ingress) {
 	in.Add(s.Filter)
 }
 
+// declareAnnotations defines the limit-* annotations. All of them are parsed into one settings value, whose defaults are the first
+// argument of Family. numberAnnotation takes a name, a description, an example value, and a function that stores the number.
 func declareAnnotations() []annotations.Annotation {
 	const scopeNote = " All paths of the Ingress and all workers of an edge host count together."
 	const groupScopeNote = scopeNote + " With limitScope: group, so do all hosts."

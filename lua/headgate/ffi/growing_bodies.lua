@@ -10,6 +10,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- These are functions of libc. __asm__ gives each a private name, so that it cannot clash with another module's declaration.
 pcall(ffi.cdef, [[
 int headgate_store_time(int64_t *at) __asm__("time");
 int headgate_open(const char *path, int flags) __asm__("open");
@@ -101,7 +102,7 @@ function _M.new(deps)
         if not fits.cleanup or not fits.variable then
             return
         end
-        local cleanup = C.ngx_http_cleanup_add(request, 0)
+        local cleanup = C.ngx_http_cleanup_add(request, 0) -- 0: nginx need not allocate data for the handler
         if cleanup == nil then
             return
         end

@@ -1,8 +1,10 @@
 --- A budget for the memory that streamed uploads may hold in one worker. If a pod stops reading,
--- each of its uploads fills its whole flow control window.
+-- nginx buffers a whole flow control window for each upload to that pod.
 local _M = {}
 
---- @tparam number budget bytes. A namespace gets half of what the other namespaces leave free.
+--- Create the budget of a worker. A namespace gets half of what the other namespaces leave free. For example, with a budget of
+-- 100 MiB, of which others use 40 MiB, a namespace may use 30 MiB.
+-- @tparam number budget the total size in bytes
 -- @tparam function defer defer(callback) runs the callback when the current request ends
 -- @treturn function function(namespace, bytes) reserves memory until the current request ends, or
 --   returns false

@@ -63,7 +63,7 @@ type RouteFigures struct {
 func ParseLabel(label string) RouteKey {
 	var k RouteKey
 	for _, field := range []*string{&k.Host, &k.Object, &k.Service, &k.Port, &k.Kind} {
-		*field, label, _ = strings.Cut(label, "\n")
+		*field, label, _ = strings.Cut(label, "\n") // take the next line; missing fields stay empty
 	}
 	if k.Kind == "" && k.Object != "" {
 		k.Kind = "Ingress"
@@ -139,7 +139,8 @@ func (c *counts) quantile(q float64) float64 {
 	for i, upper := range bucketBoundsMs() {
 		n := float64(c.Durations[i])
 		if rank <= n {
-			return round(lower+(upper-lower)*rank/n, 10)
+			interpolated := lower + (upper-lower)*rank/n // assumes that the durations are spread evenly over the bucket
+			return round(interpolated, 10)
 		}
 		rank = rank - n
 		lower = upper

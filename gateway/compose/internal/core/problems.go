@@ -29,7 +29,7 @@ func newProblemSet() ProblemSet {
 
 func (s *ProblemSet) adjustCounts(problems []problem.Problem, delta int) {
 	for _, p := range problems {
-		collection.Store(&s.changes, p, struct{}{})
+		collection.Store(&s.changes, p, struct{}{}) // Store creates the map if it is nil.
 		s.refCounts[p] += delta
 		if s.refCounts[p] == 0 {
 			delete(s.refCounts, p)
@@ -57,8 +57,8 @@ func (s *ProblemSet) List() []problem.Problem {
 	if len(s.changes) > 0 {
 		// Insert the changed problems that are still reported, and remove the others.
 		keys := slices.SortedFunc(maps.Keys(s.changes), errorsFirst)
-		s.sorted = collection.MergeSorted(s.sorted, keys, errorsFirst,
-			func(p problem.Problem) (problem.Problem, bool) { return p, s.refCounts[p] > 0 })
+		keepIfReported := func(p problem.Problem) (_ problem.Problem, keep bool) { return p, s.refCounts[p] > 0 }
+		s.sorted = collection.MergeSorted(s.sorted, keys, errorsFirst, keepIfReported)
 		s.changes = nil
 		if len(s.sorted) == 0 {
 			s.sorted = nil
