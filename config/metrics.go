@@ -5,6 +5,12 @@ import (
 	"slices"
 )
 
+// The comments on the fields below, and the tags "values" and "example", go into the reference manual. The other tags mean:
+//   - change:"restart": a reload does not apply a change.
+//   - show:"plain": the value is not secret, and may be printed.
+//   - perHost:"true": the value may differ between the hosts of a group.
+//   - path:"input": the value names a file that headgate reads, which matters to `headgate backup`.
+
 // Metrics is the "metrics" section of headgate.yaml. It says which Prometheus metrics are collected, and where they are served.
 type Metrics struct {
 	// Prometheus metrics, read-only, under /metrics; "" turns them off.

@@ -27,6 +27,7 @@ type growingCluster struct {
 }
 
 // startCluster starts the API server, and creates the IngressClass and the Services, but no routes yet.
+// binary is the program that runs the API server. cluster.EndpointIP(n) returns the address of the n-th backend.
 func startCluster(ctx context.Context, s *stage.Stage, binary string) (*growingCluster, error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: binary})
 	if err != nil {
@@ -49,7 +50,7 @@ func startCluster(ctx context.Context, s *stage.Stage, binary string) (*growingC
 // growTo adds Ingresses until the cluster has at least the given number of routes. The first Ingress leads to the probed Service.
 func (c *growingCluster) growTo(ctx context.Context, routes int) error {
 	existingIngresses := c.routes / cluster.PathsPerIngress
-	newIngresses := (routes - c.routes + cluster.PathsPerIngress - 1) / cluster.PathsPerIngress
+	newIngresses := (routes - c.routes + cluster.PathsPerIngress - 1) / cluster.PathsPerIngress // rounded up
 	c.routes += newIngresses * cluster.PathsPerIngress
 	return cluster.ForEachParallel(ctx, newIngresses, func(ctx context.Context, i int) error {
 		n := existingIngresses + i

@@ -3,6 +3,8 @@ package filter
 import "reflect"
 
 // A policy's check (a filter that allows or denies requests) is a struct with a field List, whose entries embed Origin.
+// Origin identifies the entry's policy. The types of these structs differ, so this file handles them by reflection.
+//
 // Usually, each route that uses the policy is pushed to the proxy with its own copy of those entries. A large check is pushed only
 // once, and the routes get references to it, which lua/headgate/route/stored_checks.lua resolves.
 // This is transparent to the filters, both in Go and in Lua.
@@ -26,7 +28,7 @@ func StoreIfLarge(w World, check Filter) Filter {
 	name := StoredPrefix(check.Kind()) + Hash(body)
 	// Share pushes the check to the proxy under that name, once for all routes.
 	w.Share(name, func() any { return check })
-	return withOrigins(check, func(o *Origin) { o.Stored = name })
+	return withOrigins(check, func(o *Origin) { o.Stored = name }) // An entry with Stored is encoded as a reference to that name.
 }
 
 // Inlined undoes StoreIfLarge, so that a route can be described or pushed on its own.
@@ -48,7 +50,7 @@ func HasStored(f any) bool {
 	return false
 }
 
-// WithOwner returns a check whose entries say who has attached their policy.
+// WithOwner returns a check whose entries say who has attached their policy, for example the Gateway.
 func WithOwner(check Filter, owner Owner) Filter {
 	return withOrigins(check, func(o *Origin) { o.Owner = owner })
 }
@@ -82,6 +84,7 @@ func withOrigins(f Filter, edit func(*Origin)) Filter {
 	if !IsPolicyCheck(f) {
 		return f
 	}
+	// Make an addressable copy of the struct, because a value inside an interface cannot be modified.
 	edited := reflect.New(reflect.TypeOf(f)).Elem()
 	edited.Set(reflect.ValueOf(f))
 	list := entriesOf(edited)

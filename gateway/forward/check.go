@@ -23,6 +23,7 @@ func (s *Service) Validate() error {
 	ip := s.Address.Addr()
 	usableIP := Routable(ip) || ip.IsUnspecified()
 	affinityInRange := s.Affinity >= time.Second && s.Affinity <= maxAffinity
+	isInvalid := func(p netip.Prefix) bool { return !p.IsValid() }
 	switch {
 	case s.Transport != model.TCP && s.Transport != model.UDP:
 		return errors.New("the transport is neither tcp nor udp")
@@ -34,8 +35,8 @@ func (s *Service) Validate() error {
 		return fmt.Errorf("the limits are %d backends, each with a weight, and %d endpoints over all of them", maxShares, MaxPeers)
 	case s.Affinity != 0 && !affinityInRange:
 		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
-	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) ||
-		!slices.Equal(s.Sources, disjointPrefixes(s.Sources, ip)):
+	// disjointPrefixes sorts the ranges, and drops nested ranges and those of the other IP family. So it leaves a correct list unchanged.
+	case slices.ContainsFunc(s.Sources, isInvalid) || !slices.Equal(s.Sources, disjointPrefixes(s.Sources, ip)):
 		return errors.New("the source ranges are not sorted, disjoint networks of the service's address family")
 	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
 		return errors.New("the endpoints are not sorted")

@@ -6,6 +6,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file writes the HTTP/3 parts of nginx.conf. In the arguments of a directive, a literal is constant text, and join concatenates
+// its parts. c.clientPort returns the port that clients use for a listener.
+
 func (c conf) hasHTTP3() bool {
 	return slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.HTTP3 })
 }
@@ -50,7 +53,7 @@ func (c conf) declareHostVariable(w *writer) {
 			publishedPort := c.clientPort(l)
 			if l.HTTP3 && publishedPort != httpsPort && !seen[port] {
 				seen[port] = true
-				w.directive("", port, join{literal("$host:"), publishedPort})
+				w.directive("", port, join{literal("$host:"), publishedPort}) // a map entry, which has no name: "8443 $host:8443;"
 			}
 		}
 	}, "map $server_port $headgate_authority")

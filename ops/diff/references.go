@@ -20,7 +20,8 @@ import (
 
 // references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. An ID refers to a
 // profile (a set of proxy settings in nginx.conf) or to a list of client IP ranges. IDs are derived from the content, so one lookup
-// table serves both the old and the new state.
+// table serves both the old state (c.current) and the new one (desired).
+// A pushed object has a name, its "pointer", and a JSON body. c.current.Pointers maps each name to the hash of its body.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
 		Default: defaults, DefaultBody: c.current.Options.DefaultMaxBodyBytes,
@@ -60,6 +61,7 @@ type Identity struct {
 func Identities(all []*model.Identity) []Identity {
 	var public []Identity
 	for _, i := range all {
+		// The length marks the boundary between the two texts, so that different pairs never give the same input.
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %s%s", len(i.Certificate), i.Certificate, i.CA))
 		public = append(public, Identity{
 			ID: i.ID, Content: hex.EncodeToString(sum[:8]), Verify: i.Verify, Depth: i.Depth, Name: i.Name, ServerName: i.ServerName,
@@ -111,7 +113,10 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 	if profile.HTTP10 {
 		version = "1.0"
 	}
+	// A size of 0 in a profile selects the default.
+	const defaultBodyBufferKiB, defaultBufferCount, defaultTempFileMiB = 8, 4, 1024
 	size := profile.BufferKiB()
+	tempFileMiB := max(0, cmp.Or(profile.MaxTempFile, defaultTempFileMiB)) // -1 disables temporary files, which nginx writes as 0.
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
 		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(profile.InterceptErrors)},
@@ -124,11 +129,11 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 		{Name: "proxy-buffering", Value: onOff(profile.Buffering)},
 		{Name: "proxy-request-buffering", Value: onOff(!profile.RequestUnbuffered)},
 		{Name: "proxy-next-upstream", Value: annotations.FormatNextUpstream(profile.RetryOn, profile.RetryNonIdempotent)},
-		{Name: "client-body-buffer-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BodyBuffer, 8))},
+		{Name: "client-body-buffer-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BodyBuffer, defaultBodyBufferKiB))},
 		{Name: "proxy-buffer-size", Value: fmt.Sprintf("%dk", size)},
-		{Name: "proxy-buffers-number", Value: strconv.Itoa(int(cmp.Or(profile.Buffers, 4)))},
+		{Name: "proxy-buffers-number", Value: strconv.Itoa(int(cmp.Or(profile.Buffers, defaultBufferCount)))},
 		{Name: "proxy-busy-buffers-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BusyBuffers, 2*size))},
-		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", max(0, cmp.Or(profile.MaxTempFile, 1024)))},
+		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", tempFileMiB)},
 	}
 	return append(append(settings, p.backendTLSSettings(profile.Identity)...), p.fastCGISettings(profile.FastCGI)...)
 }
@@ -172,6 +177,7 @@ func (p profileDescriber) fastCGISettings(id model.FastCGIID) filter.Settings {
 	}
 	var params []string
 	for _, param := range f.Params {
+		// Value keeps a value that is known to be harmless, and passes any other to redact.Digest.
 		value := redact.Hider(redact.Digest).Value(param.Name, param.Value)
 		if param.Variable != "" {
 			value = "$" + param.Variable

@@ -15,11 +15,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		// Ignored names the JSON fields that do not change who is admitted.
-		Zero: Filter{}, Access: filter.Restricts, Module: "forwardauth.ext_authz", Ignored: []string{"path", "profile"},
+		Zero:   Filter{},                // identifies the Go type of the settings
+		Access: filter.Restricts,        // The filter is an access check.
+		Module: "forwardauth.ext_authz", // the Lua module that runs it
+		// Ignored names the JSON fields that do not change who is admitted. Both belong to call.Call.
+		Ignored:    []string{"path", "profile"},
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
 	}
 }
@@ -29,13 +32,14 @@ type Filter struct {
 	Checks []Check `json:"checks"`
 }
 
-// ReadsBody implements filter.BodyReader.
+// ReadsBody implements filter.BodyReader. The request body must be buffered if a server is to receive it.
 func (f Filter) ReadsBody() bool {
 	return slices.ContainsFunc(f.Checks, func(c Check) bool { return c.MaxBodyBytes > 0 })
 }
 
 // Check describes the call to one authentication server.
 type Check struct {
+	// Call identifies the server (Callee), and says which changes by the rule's earlier filters it sees.
 	call.Call
 	GRPC bool `json:"grpc"`
 	// Prefix is prepended to the request's path with the HTTP protocol. It is percent-encoded and does not end in a slash.
@@ -54,7 +58,9 @@ func (Filter) Kind() string { return "ext_authz" }
 func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	// readHeaderNames validates the names and converts them to lower case.
 	readHeaderNames := func(field string, list []string) []string {
-		return strings.Fields(strings.ToLower(strings.Join(filter.Tokens(r, field, list), " ")))
+		names := filter.Tokens(r, field, list)
+		// A valid name has no spaces, so joining and splitting only serves to convert all names at once.
+		return strings.Fields(strings.ToLower(strings.Join(names, " ")))
 	}
 	check := Check{Call: call.FromRule(r, config.BackendRef)}
 	if config.ForwardBody != nil {
@@ -93,6 +99,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return merged
 }
 
+// Resolve looks up the upstream of each server.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Checks = slices.Clone(f.Checks)
 	for i := range f.Checks {
@@ -103,6 +110,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (f Filter) Describe() (s filter.Settings) {
 	for i, c := range f.Checks {
 		name := fmt.Sprintf("externalAuth[%d]", i)

@@ -6,6 +6,15 @@
 -- with a less specific reason. A "try" is one attempt to send the request to a backend endpoint.
 --
 -- fits.upstream is true if our C declarations match the running nginx. In a request, `states` is an array with one entry per try.
+--
+-- `r` is nginx's ngx_http_request_t, and r.upstream its ngx_http_upstream_t, which we read as an array of pointer-sized words. We look
+-- for these fields in it, listed in their order in memory:
+--   log     the log of the client's connection; the search for `pipe` starts here
+--   pipe    points to the structure through which nginx copies a buffered response
+--   writer  sends the request to the endpoint, and so points to that connection
+--   buffer  the read buffer, an ngx_buf_t; our declaration calls its field `end` "limit"
+--   length  the number of response bytes that are still missing
+--   state   points to the current try's entry in r.states; the search for `length` starts here
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -21,7 +30,7 @@ pcall(ffi.cdef, [[
 /* ngx_chain_writer_ctx_t, preceded by the last field of ngx_output_chain_ctx_t */
 typedef struct { void *self, *out, *last; headgate_connection *connection; void *pool; }
     headgate_writer;
-/* ngx_event_pipe_t, from its flags on */
+/* ngx_event_pipe_t, from its flags on; "before" and "after" skip the fields that we do not read */
 typedef struct { int flags; intptr_t before[6], length, after[5]; void *pool; } headgate_pipe;
 void headgate_ssl_recv(void) __asm__("ngx_ssl_recv");
 ]])
@@ -105,6 +114,7 @@ end
 --- Locate the "pipe", which is the structure through which nginx copies a buffered response. It is the first pointer after the log field.
 local function find_pipe(r)
     local words = cast(POINTERS, r.upstream)
+    -- The log field is at one of two offsets. The words between it and the pipe hold no pointers.
     local log = words[FIRST_LOG] == r.connection.log and FIRST_LOG or LAST_LOG
     for word = log + 1, FIRST_WRITER do
         if cast(NUMBERS, words)[word] >= SMALLEST_POINTER then
@@ -127,6 +137,7 @@ end
 local function closed_connection(r)
     local writer = writer_of(r)
     local connection = writer and writer.connection
+    -- A closed connection has the descriptor -1. Its slot has not been reused if it still points to this client's log.
     if connection ~= nil and connection.fd == -1 and connection.log == r.connection.log then
         return connection
     end
@@ -152,6 +163,7 @@ local function pipe_is_incomplete(r)
     if words == nil or words[1] ~= r.connection then
         return nil
     end
+    -- Try both offsets. At the right one, the pipe's pool is the request's pool.
     local pipe = cast(PIPE, words + PIPE_FLAGS_WITH_THREADS)
     if pipe.pool ~= r.pool then
         pipe = cast(PIPE, words + PIPE_FLAGS_WITHOUT_THREADS)

@@ -5,6 +5,8 @@ local C = ffi.C
 
 local _M = {}
 
+-- The four structs are sockaddr_un, iovec, a cmsghdr followed by one descriptor, and msghdr. They have private names, because all
+-- modules share one namespace of C declarations.
 ffi.cdef [[
 typedef struct { uint16_t family; char path[108]; } headgate_unix_address;
 typedef struct { const char *base; size_t length; } headgate_iovec;
@@ -37,6 +39,7 @@ local MAX_EPOLL_FD = 8192
 local iovec = ffi.new("headgate_iovec")
 local rights = ffi.new("headgate_rights",
     ffi.offsetof("headgate_rights", "fd") + ffi.sizeof("int"), SOL_SOCKET, SCM_RIGHTS)
+-- The values follow the order of the fields: no destination address (nil, 0), one part (iovec, 1), and the control message.
 local header = ffi.new("headgate_message", nil, 0, iovec, 1, rights, ffi.sizeof(rights))
 local epoll_fd = 0
 

@@ -38,7 +38,7 @@ type fetchAttempt struct {
 
 // fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
 type fetchResult struct {
-	endpoints snapshot.ProviderEndpoints // the provider's URLs; Keys is the URL of its key set
+	endpoints snapshot.ProviderEndpoints // the provider's URLs; JWKS is the URL of its key set
 	keys      []jwk.Key
 	lifetime  time.Duration // time until the next refresh
 	origins   []string
@@ -179,8 +179,8 @@ func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) 
 		return document{}, "", sanitizeError(err)
 	}
 	request.Header = http.Header{"Accept": {"application/json"}, "User-Agent": {"headgate"}}
-	// With the setting internalURL, the request bypasses the provider's public address. Many providers build their issuer from Host and
-	// this header.
+	// With the setting internalURL, the request bypasses the provider's public address. Many providers derive their issuer URL from the
+	// request, so tell them the public scheme. Otherwise they could report an issuer with http://, which would not match.
 	if a.settings.IsInternal(u) {
 		request.Header.Set("X-Forwarded-Proto", "https")
 	}
@@ -189,7 +189,7 @@ func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) 
 		return document{}, "", sanitizeError(err)
 	}
 	defer response.Body.Close()
-	if to, err := response.Location(); err == nil && response.StatusCode/100 == 3 {
+	if to, err := response.Location(); err == nil && response.StatusCode/100 == 3 { // any 3xx status
 		return document{}, to.String(), nil
 	}
 	if response.StatusCode != http.StatusOK {

@@ -13,6 +13,9 @@ import (
 	"headgate/sync/source/manifests"
 )
 
+// A Store holds the manifests that users have uploaded with `headgate apply`, and its state maps each manifest's name to its content.
+// The daemon builds its input from layers, each of which adds objects to the snapshot below it. This file is the layer of the Store.
+
 // Over returns base, the snapshot of the cluster or the manifest folders, with the objects of `headgate apply` added.
 func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().over(base) }
 
@@ -39,7 +42,7 @@ func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
 		faults = append(faults, snapshot.Fault{Origin: o.Metadata().Origin, Kind: o.Kind, Key: o.Metadata().Key, Warning: true,
 			Message: "the cluster or folder defines it too, and the applied one is served: remove one of the two"})
 	}
-	return patch(base, objects, faults).WithPlugins(plugins, nil)
+	return patch(base, objects, faults).WithPlugins(plugins, nil) // nil: no further faults
 }
 
 // alsoIn returns the objects for which the snapshot has an object of the same kind and name.
@@ -87,7 +90,7 @@ func patch(base *snapshot.Snapshot, objects []manifests.Object, faults []snapsho
 // Overlay is the snapshot layer of the applied manifests, and the only way to change a Store.
 type Overlay struct {
 	*Store
-	*layers.Notifier
+	*layers.Notifier // signals changes to the reconcile loop, and provides the layer's current Version
 
 	mu            sync.Mutex         // guards the fields below
 	base          *snapshot.Snapshot // the objects below this layer, as last read by the reconcile loop; nil before that
@@ -102,12 +105,14 @@ func NewOverlay(s *Store) *Overlay {
 	return &Overlay{Store: s, Notifier: layers.NewNotifier(), progress: make(chan struct{})}
 }
 
-// Over implements layers.Layer. The result is always complete, because Open has read all manifests.
+// Over implements layers.Layer. The second result says that the layer is fully loaded. That is always true, because all manifests
+// were read when the Store was opened.
 func (o *Overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return o.Store.Over(base), true
 }
 
-// Track implements layers.Tracker. Later changes of manifests are checked against base.
+// Track implements layers.Tracker. The reconcile loop calls it when it has read this version of the layer on top of base.
+// Later changes of manifests are checked against base.
 func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
