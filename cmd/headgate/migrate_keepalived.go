@@ -49,7 +49,7 @@ Exit codes:
 		"config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
 	flags.StringArrayVar(&flagValues.members, "member", nil,
 		"`address` of a host, this one or another; may be given several times (default those that the file names)")
-	acceptFormerFlags(cmd)
+	acceptFormerFlags(cmd) // --peer, the name in release 0.2, still works for --member
 	return cmd
 }
 

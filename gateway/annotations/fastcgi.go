@@ -41,6 +41,7 @@ func fastCGIParams() Annotation {
 			strings.Join(model.FastCGIVariables(), ", $") + ". The paths return 503 if the ConfigMap is missing, wrong or larger than 8 KiB. " +
 			"A change reloads nginx.",
 		Values: ConfigMapValues, Default: "the standard parameters", Example: "php-params", Risk: Medium, Scope: Paths,
+		// Reference parses the ConfigMap's name into the field that the callback returns.
 		Parse:          Reference(func(v *Values) *claim.Ref { return &v.FastCGIParams }),
 		NoEffectReason: fastCGIIndex().NoEffectReason,
 	}

@@ -35,7 +35,7 @@ return function(settings)
     config.countries = settings.state_log and settings.state_log:gsub("[^/]+$", "countries")
     -- The quota files go under bodies/, because the proxy's systemd unit may write to that part of the state directory.
     config.quota_folder = settings.state_log and settings.state_log:gsub("[^/]+$", "bodies/quotas")
-    -- Convert these lists to sets, for fast lookups.
+    -- Convert these lists to sets, for fast lookups. Each names some "profiles", which are nginx locations with their own proxy settings.
     local sets = { "profiles", "streaming", "own_headers", "streamed_copies", "wide_copies" }
     for _, set in ipairs(sets) do
         config[set] = {}

@@ -16,6 +16,7 @@ import (
 // This file turns two versions of an object that is pushed to nginx (a host, an upstream, a certificate and so on) into the
 // "+", "-" and "~" lines of `headgate diff`. An object's name, such as "host/shop.test", is called its pointer.
 // luastate.Describe splits an object into parts, such as the paths of a host, and each part has a list of settings.
+// Secrets in the values have been replaced by digests, which can be compared. redact.WithoutDigests hides these for display.
 
 // object is a pushed object in the JSON form that luastate.Redacted produces.
 type object struct {
@@ -58,10 +59,12 @@ func kindRank(kind string) int {
 // displayName converts a pointer to the kind and name that the report shows. For example, "cert/shop/tls" becomes "certificate" and
 // "shop/tls".
 func displayName(pointer string) (kind, name string) {
+	// Some pointers contain a hash of possibly secret content. Blank that part out.
 	prefix, name, _ := strings.Cut(luastate.ConcealedPointer(pointer, redact.Blank), "/")
-	kind = map[string]string{
+	kindByPrefix := map[string]string{
 		"host": hostKind, "sni": sniKind, "upstream": upstreamKind, "cert": certificateKind, "setting": settingKind,
-	}[prefix]
+	}
+	kind = kindByPrefix[prefix]
 	if id, ok := strings.CutPrefix(pointer, luastate.ListenerPointer); ok {
 		return listenerKind, printable(id)
 	}
@@ -196,12 +199,12 @@ func changedSettings(before, after filter.Settings) []settingChange {
 		old, existed := unmatched[s.Name]
 		delete(unmatched, s.Name)
 		if existed || !s.Default {
-			add(settingChange{s.Name, old, s})
+			add(settingChange{name: s.Name, before: old, after: s})
 		}
 	}
 	for _, s := range before {
 		if _, gone := unmatched[s.Name]; gone && !s.Default {
-			add(settingChange{s.Name, s, filter.Setting{}})
+			add(settingChange{name: s.Name, before: s})
 		}
 	}
 	return all

@@ -37,7 +37,7 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 				return
 			}
 			key := [2]string{family, name}
-			if tables[key] == nil {
+			if tables[key] == nil { // Assume that plain nft manages the table, until detectProgram finds signs of another tool.
 				tables[key] = &table{family: family, name: name, program: nft, zones: map[string]string{}}
 			}
 			visit(tables[key], m.Attributes)
@@ -55,7 +55,7 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 			chains = append(chains, Chain{table: t, name: name, hook: hook, dropsByDefault: policy == verdictDrop})
 		}
 	})
-	// Then add what their tables' rules show.
+	// Then read the rules, and record in each table and chain what they drop or accept.
 	rulesErr := dump(unix.NFT_MSG_GETRULE, func(t *table, a nfnetlink.Attributes) {
 		summary := parseExpressions(a.At(unix.NFTA_RULE_EXPRESSIONS))
 		chains.recordRule(t, a.At(unix.NFTA_RULE_CHAIN).Text(), summary)
@@ -116,7 +116,7 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 // parseExpressions summarizes an nftables rule. Any test of "ct status" counts as matching headgate's connections, because firewalld
 // accepts them with "ct status dnat". The cases that end with continue are actions, and all other expressions are conditions.
 func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
-	mark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
+	mark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark) // the conntrack mark of the connections that headgate forwards
 	loadedInterfaceName := false
 	for _, e := range expressions.All {
 		data := e.At(unix.NFTA_EXPR_DATA)

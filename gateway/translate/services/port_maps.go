@@ -35,6 +35,7 @@ type ClassPortMaps struct {
 // Kind implements claim.Source.
 func (PortMaps) Kind() string { return "ConfigMap" }
 
+// keys lists the configured ConfigMaps. A ConfigMap that is named for both TCP and UDP is listed once.
 func (p PortMaps) keys() []snapshot.Key {
 	keys := []snapshot.Key{p.TCP, p.UDP}
 	for _, class := range p.Classes {
@@ -87,6 +88,7 @@ func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 	return false
 }
 
+// Owns is always true, because the configuration names these ConfigMaps explicitly.
 func (*portReader) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return true, nil }
 
 // Keep exports the last valid entries, so that Restore can import them after a restart.
@@ -94,6 +96,8 @@ func (r *portReader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	into.PortMaps = slices.SortedFunc(maps.Values(r.lastGood), func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
 }
 
+// Restore imports the last valid entries of the ConfigMaps that are still configured. It returns no claims, because the next Read
+// makes them.
 func (r *portReader) Restore(kept snapshot.Kept) []*claim.Claim {
 	for _, c := range kept.PortMaps {
 		if c != nil && slices.Contains(r.keys(), c.Key) {
@@ -116,6 +120,7 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 		lastGoodData = previous.Data
 	}
 	// If the ConfigMap as a whole could not be loaded, keep all previous entries. Unreadable holds the reason.
+	// A problem with the field "" concerns the whole object, and UntilThen tells the user what applies until it is fixed.
 	if in.TooLarge || in.Unreadable != "" {
 		data = lastGoodData
 		reason := cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")

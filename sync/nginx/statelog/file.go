@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fileMode lets only the daemon and nginx's group read the log, because the log contains private keys.
+// fileMode lets only the daemon and nginx's group read the state log. That file is the copy on disk of the routes, endpoints and
+// certificates that were pushed to nginx, and so contains private keys.
 const fileMode = 0o640
 
 func openLog(path string) (*os.File, error) {
@@ -29,7 +30,8 @@ func (l *Log) setPermissions(f *os.File) error {
 		return fmt.Errorf("set the mode of the state log: %w", err)
 	}
 	if l.cfg.GID != 0 {
-		if err := f.Chown(-1, l.cfg.GID); err != nil {
+		const keepOwner = -1
+		if err := f.Chown(keepOwner, l.cfg.GID); err != nil {
 			return fmt.Errorf("give the state log to group %d: %w", l.cfg.GID, err)
 		}
 	}

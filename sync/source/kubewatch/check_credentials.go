@@ -17,6 +17,7 @@ func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
 		return vipclient.ClusterCredentials{}
 	}
 	return vipclient.ClusterCredentials{
+		// ServerName is "kubernetes.default.svc", the name for which each API server's certificate is verified.
 		CA: string(config.CAData), ServerName: ServerName, Token: token, Certificate: string(config.CertData), Key: string(config.KeyData),
 	}
 }

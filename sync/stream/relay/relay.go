@@ -26,12 +26,14 @@ const (
 
 // relay is the state of the TCP and UDP proxy process. The daemon sends it a Table of streams (routes). Each stream has a service,
 // which holds its load balancers and counters, and the event loops proxy the connections.
+//
+// The relay listens on most ports itself. If a TLS stream shares its port with HTTPS, nginx accepts the connection and "hands it over".
 type relay struct {
 	log             *slog.Logger
 	loops           []*loop
 	stopEventFD     int // an eventfd that wakes all loops at shutdown
 	stopped         atomic.Bool
-	files           runtimeFiles
+	files           runtimeFiles // the lock file, the daemon's control socket, and the socket for handovers from nginx (Intake)
 	freeConnections atomic.Int64 // how many more connections the limit allows
 	access          accessLog
 	upgrades        int // how often the process has replaced its binary
@@ -252,7 +254,7 @@ func (r *relay) status() Status {
 	}
 	for i, s := range r.listed {
 		out.Streams[i] = s.status()
-		li := r.listeners[s.port()]
+		li := r.listeners[s.port()] // may be nil if nginx listens on the port
 		if s.HandedOver || li.err == nil {
 			continue
 		}

@@ -18,6 +18,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file turns the ports that objects request (claim.Stream) into the streams that the gateway serves (model.Stream), with one for
+// each address. A core.Entry is the state of one such object, and its field Served is the version in force, or nil.
+// A request says where it wants to listen:
+//
+//   - OnAllocated: on the addresses that a LoadBalancer Service has been assigned.
+//   - OnListeners: on the addresses of the proxy's listeners, for an entry of the tcp-services or udp-services ConfigMap.
+//   - OnGateway: on a Gateway's listener, for a TCPRoute, UDPRoute or TLSRoute.
+
 // streamOutputs holds the streams (forwarded TCP and UDP ports) of the last build, and their dependencies. Streams compete for
 // addresses and ports, so all are rebuilt when one changes. Changed endpoints affect only the upstreams.
 type streamOutputs struct {
@@ -25,6 +33,7 @@ type streamOutputs struct {
 	all, open []*model.Stream // sorted; open omits the streams that are waiting for endpoints
 }
 
+// streamParts holds the results that a build collects, and that stay in use until the next one.
 type streamParts struct {
 	byKey                map[streamKey]*model.Stream
 	needsEndpoints       map[streamKey]bool // streams that listen only while they have endpoints
@@ -51,8 +60,8 @@ type streamBuild struct {
 	streamParts
 	leases     map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
 	used       map[string]streamUsage               // quota usage, by namespace
-	routeSlots map[RouteSlot]*core.Entry
-	overQuota  *core.Entry // the object that has just exceeded its quota; its other ports are skipped
+	routeSlots map[RouteSlot]*core.Entry            // the route that has won each Gateway listener, or each server name on one
+	overQuota  *core.Entry                          // the object that has just exceeded its quota; its other ports are skipped
 	problems   []problem.Problem
 }
 
@@ -100,7 +109,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	s.addPassthroughStreams()
 	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
 	for ref := range s.usedUpstreams {
-		st.upstreams.Use(ref, nil)
+		st.upstreams.Use(ref, nil) // nil, because a stream does not override the Service's load-balancing settings
 	}
 	for ref := range out.usedUpstreams {
 		st.upstreams.Release(ref)
@@ -169,7 +178,7 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 		if !withinQuota {
 			continue
 		}
-		// A stream without an upstream keeps its port, but refuses connections.
+		// A stream without an upstream keeps its port, but refuses connections. That also applies if its object has a reason to fail closed.
 		if port != 0 && entry.Closed == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
 			// A LoadBalancer Service that the administrator has created with `headgate apply` gets a separate upstream, which may point to the
@@ -182,7 +191,8 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 			s.usedUpstreams[ref] = struct{}{}
 		}
 		s.add(&stream)
-		if requested.RequiresEndpoints && !stream.InKernel() { // the kernel refuses connections by itself
+		// A stream that the kernel forwards need not close its port, because the kernel refuses connections while there is no endpoint.
+		if requested.RequiresEndpoints && !stream.InKernel() {
 			s.needsEndpoints[keyOfStream(&stream)] = true
 		}
 	}
@@ -224,7 +234,7 @@ func (s *streamBuild) setOptions(stream *model.Stream, requested *claim.Stream, 
 func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*snapshot.Service, uint16) {
 	const meanwhile = "; until then connections are refused"
 	if requested.Backend.Invalid != "" {
-		return nil, 0 // the source has reported it
+		return nil, 0 // the problem was reported when the object was translated
 	}
 	key := snapshot.Key{Namespace: cmp.Or(requested.Namespace, entry.Served.Meta.Namespace), Name: requested.Backend.Service}
 	s.services[key] = struct{}{}
@@ -234,8 +244,8 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// The Service asks for the PROXY protocol, but the annotations in effect are an older version without it. Refuse connections, because
-	// pods that expect a PROXY header would trust a forged one from the client.
+	// The Service asks for the PROXY protocol, but one of its annotations is invalid, so an older version without that request is in effect.
+	// Refuse connections, because pods that expect a PROXY header would trust a forged one from the client.
 	_, wantsProxyProtocol := service.Annotations[annotations.ProxyProtocol]
 	if wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,
