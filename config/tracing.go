@@ -12,6 +12,7 @@ import (
 )
 
 // Tracing is the "tracing" section of headgate.yaml. It says which requests get OpenTelemetry spans, and where the spans are sent.
+// The comments and tags of the fields are published as the configuration reference.
 type Tracing struct {
 	// OTLP/HTTP receiver of the spans; a URL without a path gets /v1/traces. Empty: nothing is traced.
 	Endpoint string `mapstructure:"endpoint" values:"http or https URL" example:"http://127.0.0.1:4318" show:"url"`
@@ -71,7 +72,8 @@ type Tracing struct {
 var (
 	// percentage matches 0% to 100%, with up to four decimals.
 	percentage = regexp.MustCompile(`^(100(\.0{1,4})?|[0-9]{1,2}(\.[0-9]{1,4})?)%$`)
-	// spanText matches 1 to 256 printable characters. The repetition is nested because compiling {1,256} would allocate 10 MB.
+	// spanText matches 1 to 256 printable characters: \PC is any character outside the Unicode category C (control and similar).
+	// The repetition is nested because compiling {1,256} would allocate 10 MB.
 	spanText = regexp.MustCompile(`^(\PC{1,16}){1,16}$`)
 )
 

@@ -24,6 +24,9 @@ const (
 
 // grader long-polls the daemon for this host's health level ("grade"). It passes the grade to the speaker, the state machine that
 // moves virtual IPs to the healthiest host.
+//
+// A GradeReport has an Assessment, which is the grade with the facts that lower it. With(fact, detail) returns a copy that has one more
+// fact, such as grade.NoDaemon. The report's field Serves summarizes the routes in nginx, so that hosts can compare them.
 type grader struct {
 	// await returns the daemon's report once it differs from known, or after a timeout. set passes a report to the speaker.
 	await func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
@@ -44,14 +47,14 @@ func (p *Process) newGrader() *grader {
 			return admin.AwaitGrade(ctx, p.config.RuntimeDir, known)
 		},
 		set: func(ctx context.Context, r admin.GradeReport) {
-			// it fails only while the process stops
+			// SetFitness fails only while the process stops.
 			_ = p.speaker.SetFitness(ctx, speaker.Fitness{Assessment: r.Assessment, Preparing: r.Preparing, LoadedConfig: r.Serves})
 		},
 	}
 }
 
-// setNetwork records why most nodes are unreachable. The daemon also sends this fact together with the IP routes to pods.
-// For daemons of older releases, it is the only health information.
+// setNetwork records why most nodes are unreachable. This fact arrives separately from the reports, with the IP routes to pods that the
+// daemon sends. A daemon of an older release sends no other health information.
 func (g *grader) setNetwork(ctx context.Context, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -152,7 +155,8 @@ func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin
 func (h *daemonHistory) recordFailure(requestedAt, now time.Time) bool {
 	if h.absentSince.IsZero() {
 		h.absentSince = now
-		if now.Sub(requestedAt) > 2*admin.GradeWait { // The daemon hung, so count from the start of the request.
+		// A working daemon responds within GradeWait. If the request took far longer, the daemon hung, so count from the request's start.
+		if now.Sub(requestedAt) > 2*admin.GradeWait {
 			h.absentSince = requestedAt
 		}
 	}

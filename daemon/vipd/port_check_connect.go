@@ -35,8 +35,9 @@ const (
 	batchSize = 40
 )
 
-// handleConnectQuery tests ports on behalf of another host. It connects only to ports that this host itself knows as targets, so it
-// cannot be used as a port scanner.
+// handleConnectQuery tests ports on behalf of another host. That host cannot see by itself whether a firewall blocks its ports, so its
+// `headgate doctor` asks this host to connect to them. The function connects only to ports that this host itself knows as
+// targets, so it cannot be used as a port scanner.
 func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byte, error) {
 	var addresses []netip.AddrPort
 	if err := json.Unmarshal(request, &addresses); err != nil || len(addresses) > batchSize {
@@ -51,7 +52,8 @@ func connectAll(
 	ctx context.Context, addresses []netip.AddrPort, targets map[netip.AddrPort]portTarget, throttle func(),
 ) []vipclient.Outcome {
 	var localNetworks []netip.Prefix
-	own, _ := net.InterfaceAddrs() // after an error, no port of a VIP is reported as closed
+	// After an error, every virtual IP (VIP) seems to be behind a router, so its failed tests are merely skipped.
+	own, _ := net.InterfaceAddrs()
 	for _, a := range own {
 		if network, err := netip.ParsePrefix(a.String()); err == nil {
 			localNetworks = append(localNetworks, network)
@@ -61,7 +63,7 @@ func connectAll(
 	var running sync.WaitGroup
 	for i, address := range addresses {
 		running.Go(func() {
-			throttle()
+			throttle() // may pause briefly, so that this real-time process leaves CPU time for nginx
 			if target, ok := targets[address]; ok {
 				outcomes[i] = target.connect(ctx, localNetworks)
 			} else {
@@ -91,6 +93,7 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 			return skippedSourceNotAllowed
 		}
 		// A forwarded service refuses connections if it has no endpoints (peers), or if one of its weighted backends has none.
+		// A Local service is served by a process on the host, and needs no endpoints here.
 		hasEmptyBackend := slices.ContainsFunc(service.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })
 		lacksEndpoints := len(service.Peers) == 0 || hasEmptyBackend
 		if !service.Local && lacksEndpoints {

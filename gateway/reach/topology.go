@@ -14,6 +14,10 @@ import (
 // This file works out the network topology: the address and next hop of each node, and its pod CIDRs ("blocks").
 // For example, a node has the address 192.0.2.11 on the network of eth0, and the block 10.244.1.0/24. If the block is safe to route,
 // the planner may later add the route "10.244.1.0/24 via 192.0.2.11 dev eth0".
+//
+// p.in is the planner's input: the Kubernetes objects (Snapshot), this host's networks and routes (Host), the settings (Options) and
+// the forbidden addresses (Deny). A prefixMap does longest-prefix matching, like a routing table: find returns the longest stored prefix
+// that covers its argument, and that prefix's value.
 
 // hop is an entry of the host's routing table that headgate did not add.
 type hop struct {
@@ -22,6 +26,7 @@ type hop struct {
 	down      bool // its link is down
 }
 
+// usable reports whether the entry exists, and is not a blackhole, unreachable or prohibit route.
 func (h hop) usable() bool { return h.To.IsValid() && !h.Discards }
 
 // hopsOf builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
@@ -117,7 +122,7 @@ func (p *Planner) readClusterNodes(c *cluster) {
 			n.blocks = object.PodCIDRs
 			n.blocksFrom = "spec.podCIDRs"
 		}
-		n.stale = true
+		n.stale = true // the node's routes and probes must be recomputed
 		n.problems = nil
 		before := n.sites
 		p.pickNodeAddresses(n, cilium[name].InternalIPs)
@@ -236,7 +241,8 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
-		if n.ignoreReason == "" { // this cannot be the host's own node, which pickNodeAddresses marks as ignored
+		// pickNodeAddresses marks the host's own node as ignored, so look only at ignored nodes.
+		if n.ignoreReason == "" {
 			continue
 		}
 		for _, block := range n.blocks {

@@ -153,6 +153,7 @@ func (l *location) convertBasicAuth(secret, realm framework.Field, policyName st
 
 func (l *location) convertAPIKey(spec framework.Field) {
 	secret := spec.Get("clientSecret")
+	// Each entry of the Secret maps a client's ID to its API key.
 	clientIDs, _ := l.SecretKeys(spec.Object().Namespace, secret.Text())
 	if clientIDs == nil {
 		l.failClosed(spec, "Secret %s must be copied, and the input lacks it or its keys; add it, or read the cluster", secret.Text())
@@ -253,6 +254,7 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	for _, backend := range l.BackendRefs {
 		namespace := l.namespaceOf(backend)
 		service := string(backend.Name)
+		// The last two arguments are the CA, and the name that the backend's certificate must have.
 		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.resolveSecret(ca, "ca.crt"),
 			cmp.Or(name, service+"."+namespace+".svc"))
 	}
@@ -295,7 +297,8 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 	case !clientIPKeyPattern.MatchString(key):
 		limit.key.Differs("the limit counts for each client address instead")
 	}
-	requests, _ := strconv.Atoi(parts[1]) // The pattern allows at most nine digits, so this cannot fail.
+	number, unit := parts[1], parts[2]
+	requests, _ := strconv.Atoi(number) // The pattern allows at most nine digits, so this cannot fail.
 	if burst > requests {
 		limit.burst.Differs("a client may send %d requests at once, as many as in one period", requests)
 	}
@@ -303,7 +306,7 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 		limit.status.Differs("requests over the limit get 429")
 	}
 	period := "second"
-	if parts[2] == "m" {
+	if unit == "m" {
 		period = "minute"
 	}
 	entry := framework.Map{"requests": requests, "per": period}

@@ -9,7 +9,8 @@ import (
 // TemporaryFolder creates a folder for an nginx that runs only for a moment. The caller removes it.
 func TemporaryFolder(prefix string) (string, error) {
 	parent := os.TempDir()
-	if len(parent) > 40 {
+	const maxParentLength = 40 // leaves room for the names of the new folder and of the sockets in it
+	if len(parent) > maxParentLength {
 		parent = "/tmp" // nginx creates Unix sockets in the folder, and a socket path may have at most 107 bytes
 	}
 	dir, err := os.MkdirTemp(parent, prefix)

@@ -5,6 +5,9 @@ import "time"
 // This file handles virtual IPs (VIPs) in the mode ByAll. Such a VIP has no single owner. All healthy hosts announce it by BGP, and
 // routers spread the connections over them (ECMP). The state Active means that this host announces the VIP, and Backup that it does
 // not.
+//
+// machine is this host's state machine, and m.members are the other hosts. Each host publishes its state in a message.
+
 const (
 	// joinDelay is the notice that a host gives the other hosts before it announces a VIP. Routers then redistribute existing
 	// connections, so all hosts must be ready to forward packets to each other.
@@ -118,7 +121,8 @@ func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
 	return m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
 }
 
-// join announces the VIP after joinDelay, or at once if no other host serves it.
+// join announces the VIP after joinDelay, or at once if no other host serves it. It does not block: the first call starts the delay, and
+// a later call completes the join.
 func (m *machine) join(vip *vipState, now time.Time) {
 	if vip.bgp.joiningSince.IsZero() {
 		vip.bgp.joiningSince = now

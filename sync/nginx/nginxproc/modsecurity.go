@@ -26,8 +26,10 @@ func (s Search) coreRules() string {
 		pattern  string
 		optional bool
 	}{
-		{"/etc/modsecurity/crs/crs-setup.conf", false}, {"/etc/modsecurity/crs/REQUEST-*.conf", true},
-		{"/usr/share/modsecurity-crs/rules/*.conf", false}, {"/etc/modsecurity/crs/RESPONSE-*.conf", true},
+		{pattern: "/etc/modsecurity/crs/crs-setup.conf"},
+		{pattern: "/etc/modsecurity/crs/REQUEST-*.conf", optional: true},
+		{pattern: "/usr/share/modsecurity-crs/rules/*.conf"},
+		{pattern: "/etc/modsecurity/crs/RESPONSE-*.conf", optional: true},
 	} {
 		pattern := filepath.Join(s.root(), file.pattern)
 		if matches, err := filepath.Glob(pattern); err == nil && len(matches) > 0 {

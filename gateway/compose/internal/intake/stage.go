@@ -12,13 +12,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage is the first build stage. It has a reader for each kind of object, and keeps the last good version of each object.
+// Stage is the first of the stages that turn Kubernetes objects into the gateway's configuration. It has a reader for each kind of
+// object. A reader translates an object into a "claim": the hosts, paths and ports that the object asks for. The stage also keeps the
+// last good version of each object, which can be served while an edit is invalid.
 type Stage struct {
-	*core.State
-	certs     *certs.Stage
-	upstreams *upstream.Stage
-	routing   *routing.Stage
-	policies  *attach.Stage
+	*core.State // the data that all stages share
+	certs       *certs.Stage
+	upstreams   *upstream.Stage
+	routing     *routing.Stage
+	policies    *attach.Stage
 
 	readers map[string]claim.Reader // by kind
 	// lastGood has the newest version of each object that could be served.
@@ -52,7 +54,8 @@ func New(
 func (st *Stage) Reserve(objects int) { collection.Reserve(&st.lastGood, objects) }
 
 // Report asks the Gateway API reader to compute the statuses of its objects. It also returns the Secrets and ConfigMaps that they
-// reference.
+// reference. That reader is the only one that implements claim.Reporter. findings holds the build's problems, and the addresses and
+// ports that the Gateways have been given.
 func (st *Stage) Report(findings claim.Findings) (report claim.Report, secrets, configMaps []snapshot.Key) {
 	for _, reader := range st.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {

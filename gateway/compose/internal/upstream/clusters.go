@@ -42,7 +42,8 @@ func (u *upstreamBuild) whyHomeOnly() string {
 		return "it has the annotation " + clustersAnnotation + ": home"
 	case serviceOptsIn || u.balancing.clusters == claim.AllClusters:
 		return ""
-	// Check both the Service that has the endpoints and the one that routes name. They differ if the latter is an ExternalName.
+	// Find out whether a filter, such as external authentication, calls the Service. Check both the Service that has the endpoints and
+	// the one that routes name. They differ if the latter is an ExternalName.
 	case u.callers[u.service.Key] > 0 || u.callers[u.upstreams[u.id].ref.Service] > 0:
 		return "the gateway itself calls it, for example to authenticate clients"
 	case u.usesClusterIP():
@@ -67,7 +68,8 @@ func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 		parts[i] = u.buildPart(c)
 		u.joinPart(parts[i], uint8(i), share) // there are at most eight clusters
 	}
-	// Two clusters may list the same external server. distinctPeers keeps the first, so put the cluster with the higher weight first.
+	// Two clusters may list the same external server. When duplicates are removed later, the first one is kept, so put the peers of the
+	// cluster with the higher weight first.
 	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
@@ -82,6 +84,7 @@ func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 }
 
 // precedence ranks clusters by weight. A standby cluster ranks above weight 0, and below any positive weight.
+// Doubling the weights makes room for it: weight 0 gives 0, standby 1, and weight 1 gives 2.
 func precedence(share model.ClusterShare) int {
 	if share.Standby {
 		return 1
