@@ -32,6 +32,9 @@ type BGP struct {
 //
 // Its JSON form is part of the join string, the token with which a new host joins the group. Older releases reject unknown fields
 // there, so newer fields must be omitted when they are empty.
+//
+// A router is named either by its Address or, for unnumbered BGP, by the Interface that leads to it. Hosts restricts the session to some
+// gateway hosts, and Source is the session's local address.
 type BGPPeer struct {
 	Name          string   `mapstructure:"name" yaml:"name,omitempty" json:"Name"`
 	Address       string   `mapstructure:"address" yaml:"address,omitempty" json:"Address"`
@@ -59,6 +62,9 @@ type TCPAO struct {
 }
 
 // BGPAdvertisement is an entry of bgp.advertisements. If both VIPs and Pools are empty, it selects all VIPs and all pools.
+//
+// From says whether all healthy hosts announce an address, or only its owner. Peers and Hosts restrict to which routers and from which
+// hosts it is announced. The other fields set the prefix length and the BGP attributes of the routes.
 type BGPAdvertisement struct {
 	VIPs                []string `mapstructure:"vips" yaml:"vips,flow,omitempty" json:"VIPs"`
 	Pools               []string `mapstructure:"pools" yaml:"pools,flow,omitempty" json:"Pools"`

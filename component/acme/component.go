@@ -33,7 +33,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 		Stop:       component.StopWithSources,
 		Layer:      &m.overlay,
 		AfterBuild: m.addProblems,
-		AfterSync:  func(run component.Sync) { m.Want(run.Result.Orders) },
+		AfterSync:  func(run component.Sync) { m.Want(run.Result.Orders) }, // the certificates that the served routes need
 		Status:     func(s *admin.Status) { s.ACME = m.Faults() },
 		Metrics:    metricTable().Collector(func() *Manager { return m }),
 		MetricDocs: metricTable().Docs(),
@@ -47,7 +47,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 func disabledComponent(h *component.Host) component.Component {
 	c := component.Component{
 		Name:       "acme",
-		Operations: operations(nil),
+		Operations: operations(nil), // Even without a Manager, the API reference is generated from these.
 		MetricDocs: metricTable().Docs(),
 		Topics:     map[gossip.Topic]http.Handler{topic: http.HandlerFunc(serveDisabled)},
 	}
@@ -66,9 +66,10 @@ func configOf(h *component.Host) Config {
 		ACME:      h.Config.ACME,
 		Host:      h.Name,
 		Dir:       h.Paths.ACME,
-		SetTokens: h.Proxy.SetTokens,
+		SetTokens: h.Proxy.SetTokens, // gives the proxy its responses to HTTP-01 challenges
 		Socket:    h.Paths.ACMESocket,
 		Resolver:  h.Config.DNS.Servers,
+		// Served lists the certificates that the proxy still has from before the daemon's start.
 		Served:    func() []string { return issuedNames(h.SavedObjectNames()) },
 		Addresses: func() []netip.Addr { return publicAddresses(h) },
 		Listeners: h.Config.Listeners,
@@ -76,7 +77,7 @@ func configOf(h *component.Host) Config {
 		Now:       time.Now,
 		Log:       h.Log.With("component", "acme"),
 	}
-	if len(cfg.DNS.Resolvers) > 0 {
+	if len(cfg.DNS.Resolvers) > 0 { // The name servers in the acme section take precedence over the general ones.
 		cfg.Resolver = cfg.DNS.Resolvers
 	}
 	if h.Config.InGroup() {
@@ -89,7 +90,7 @@ func configOf(h *component.Host) Config {
 }
 
 // issuedNames returns the host names of the ACME certificates in a list of the proxy's objects. A certificate appears in that list as
-// "cert/<namespace>/<name>".
+// "cert/<namespace>/<name>", and ACME certificates have a pseudo-namespace, as in "cert/@acme/shop.example".
 func issuedNames(pointers []string) (names []string) {
 	for _, pointer := range pointers {
 		if name, found := strings.CutPrefix(pointer, "cert/"+claim.IssuedNamespace+"/"); found {
@@ -119,7 +120,7 @@ func (m *Manager) addProblems(r *compose.Result) *compose.Result {
 func withoutProblemsOfStore(r *compose.Result) *compose.Result {
 	ofIssuedSecret := func(p problem.Problem) bool { return p.Object.Namespace == claim.IssuedNamespace }
 	if slices.ContainsFunc(r.Problems, ofIssuedSecret) {
-		r = new(*r)
+		r = new(*r) // Change a copy, not the caller's result.
 		r.Problems = slices.DeleteFunc(slices.Clone(r.Problems), ofIssuedSecret)
 	}
 	return r

@@ -12,11 +12,13 @@ import (
 // This file lists the fields of the pushed JSON objects that may be shown to users. Field names, numbers and booleans are always shown.
 // Any string without a rule here is redacted, so a new field or filter is safe by default.
 //
-// objectRule("a b", rules) shows the fields a and b as they are, and applies the given rules to other fields.
+// objectRule("a b", rules) shows the fields a and b as they are, and applies the given rules to other fields. For example, the rule for
+// "cert" below shows the "chain" of a certificate, and replaces its "key" by a hash. The names are the keys of the JSON that Lua reads,
+// and a "pointer" is the name under which an object is pushed.
 
 // ruleForPointer returns the redaction rule for the object with the given key, such as "host/shop.example".
 func ruleForPointer(pointer string) redactionRule {
-	// A value that several routes share gets its rule from its Go type.
+	// A value that several routes share gets its rule from its Go type, of which the registry holds a zero value.
 	if shared := sharedTypeAt(pointer); shared != nil {
 		return ruleForType(reflect.TypeOf(shared.Zero))
 	}
@@ -40,6 +42,7 @@ func ruleForPointer(pointer string) redactionRule {
 
 var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, and needed for every body
 	"host": objectRule("name", redactionRules{
+		// "elder" has the paths that a regex may outrank, and "rest" is the fallback route.
 		"regex": showStrings, "elder": objectRule("under", nil), "pages": redactPageHashes, "routes": routeRule(), "rest": routeRule(),
 		"rules": matchRule("regex", nil),
 	}),
@@ -96,6 +99,7 @@ func ruleForType(t reflect.Type) redactionRule {
 		return hideStrings
 	}
 	// The rows of "headers" are [name, value], and the rows of "edits" are [operation, name, value].
+	// nameValueRule takes the index of the name and the index of the value.
 	byTag := redactionRules{
 		"plain": showStrings, "url": redactURLs, "value": redactHeaderValues, "headers": nameValueRule(0, 1), "edits": nameValueRule(1, 2),
 		"hash": hashSecretKey, "nothing": hideWholeValue,

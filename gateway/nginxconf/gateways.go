@@ -18,6 +18,7 @@ func (c conf) writeServers(w *writer) {
 			c.writeServer(w, l)
 			continue
 		}
+		// The key has everything that the listeners of a block must share. Its IP address stays empty.
 		groupKey := model.Listener{Address: netip.AddrPortFrom(netip.Addr{}, l.Address.Port()), Scheme: l.Scheme, HTTP2: l.HTTP2}
 		index, known := groupIndex[groupKey]
 		if !known {
@@ -66,5 +67,8 @@ func (c conf) gatewayPorts() []name {
 
 // needsClientHelloPhase reports whether a Gateway has a TLS listener or verifies client certificates.
 func needsClientHelloPhase(g *model.Gateways) bool {
-	return g != nil && slices.ContainsFunc(g.Listeners, func(l *model.PortListener) bool { return l.Stream || l.Clients != nil })
+	return g != nil && slices.ContainsFunc(g.Listeners, func(l *model.PortListener) bool {
+		isTLSListener, verifiesClients := l.Stream, l.Clients != nil
+		return isTLSListener || verifiesClients
+	})
 }

@@ -21,7 +21,7 @@ import (
 // Reading the value (Text, Int, Bool) marks the field as converted. Navigating to it (Get, Key, Items) does not. The report lists all
 // fields that no converter has read. A missing field yields zero values. So does a field of the wrong type, which is also reported.
 type Field struct {
-	object *Object
+	object *Object // nil for a value that is in no input object, such as a default of the old gateway
 	path   string
 	value  any
 }
@@ -88,6 +88,7 @@ func (f Field) Use() {
 		return
 	}
 	// used holds the paths of the converted fields, and entered holds the paths of their parents. "" is the root of the object.
+	// For example, using spec.rules[0] enters "", "spec" and "spec.rules".
 	f.object.used[f.path] = true
 	f.object.entered[""] = true
 	for i, r := range f.path {
@@ -262,7 +263,8 @@ func (f Field) addFinding(level report.Level, message string) {
 	if f.object == nil {
 		return
 	}
-	if !slices.ContainsFunc(f.object.findings, func(other *finding) bool { return other.at.path == f.path && other.message == message }) {
+	isSameFinding := func(other *finding) bool { return other.at.path == f.path && other.message == message }
+	if !slices.ContainsFunc(f.object.findings, isSameFinding) {
 		added := &finding{at: f, level: level, message: message}
 		added.downgradeIfAccepted()
 		f.object.findings = append(f.object.findings, added)

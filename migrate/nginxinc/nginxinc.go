@@ -64,6 +64,7 @@ type converter struct {
 	owners map[gatewayHost]*framework.Object
 }
 
+// convert converts the ConfigMap of each installed controller, and then the Ingresses, VirtualServers and TransportServers.
 func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion}
 	c.findInstallations()
@@ -73,12 +74,14 @@ func convert(conversion *framework.Conversion) {
 	c.assignHostOwners()
 	c.convertIngresses()
 	c.convertVirtualServers()
-	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), reportIfRejected) {
+	// Leave out the TransportServers that the controller has marked as invalid. reportIfRejected adds a finding for each of them.
+	validServers := slices.DeleteFunc(c.Objects(kindTransport), reportIfRejected)
+	for _, server := range validServers {
 		c.convertTransportServer(server)
 	}
 	// links each route to the installation of its class
 	c.Assign(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
-	c.addGatewayChecks()
+	c.addGatewayChecks() // The snippets in a ConfigMap become access checks for the whole Gateway.
 }
 
 // conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all

@@ -26,6 +26,9 @@ func streamUpstream(id string, u *model.Upstream) *Upstream {
 //
 // A client in clusterTestNetworks can select a cluster with the header model.ClusterHeader. The proxy's dry run of the request stops
 // before the load balancer, which reads that header, so this function works out the header's effect itself.
+//
+// e.Upstream is the explanation's entry for the chosen Service port, e.Result is the daemon's last built configuration, and e.input is
+// the request as the user has described it.
 func (e *explainer) explainClusterChoice() {
 	if e.Upstream == nil || e.Result == nil {
 		return
@@ -74,7 +77,7 @@ func (e *explainer) selectCluster(name string) {
 	if len(e.Upstream.Peers) == 0 {
 		e.Outcome = Failure
 		e.Status = http.StatusServiceUnavailable
-		e.Sent = nil
+		e.Sent = nil // No request would be sent to a backend.
 		e.Reason = NoEndpoints
 		e.Why = fmt.Sprintf("the Service has no endpoint in a cluster named %q", name)
 	}

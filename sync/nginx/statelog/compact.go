@@ -16,6 +16,10 @@ import (
 	"headgate/internal/statefile"
 )
 
+// The state log stores nginx's configuration objects in two kinds of records. A "body" is the JSON of an object, under its hash. A
+// "pointer" maps the object's name, such as "host/shop.example", to that hash. Each update appends new records, so earlier ones become
+// obsolete. A compaction rewrites the file with only the live records, whose size is l.liveSize.
+
 // syncPeriod is the minimum time between two fsyncs, and between two attempts to recover from a write error.
 const syncPeriod = time.Second
 

@@ -24,7 +24,7 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// Run polls the proxy for reports until ctx is canceled.
+// Run polls the proxy for reports until ctx is canceled. The Meter adds them to this host's request statistics, which cover the last hour.
 func (m *Meter) Run(ctx context.Context, c Config) error {
 	m.load(c.File, time.Now())
 	log := failureLog{log: c.Log}
@@ -73,13 +73,16 @@ func (m *Meter) load(file string, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	// A step holds the request counts of ten seconds. Copy the steps of the last hour into the ring buffer m.hour.
+	// A step holds the request counts of ten seconds, and its Number is the Unix time divided by ten.
+	// Copy the steps of the last hour into the ring buffer m.hour.
 	for _, s := range steps {
 		if stepOf(now)-s.Number <= hourSteps {
-			*ring(m.hour[:]).getOrReset(s.Number) = s.Counts
+			slot := ring(m.hour[:]).getOrReset(s.Number)
+			*slot = s.Counts
 		}
 	}
-	// The restored steps cover the current window, so rates are computed over its full length.
+	// Request rates are averaged over a window of the latest windowSteps steps. The restored steps cover that window, so act as if
+	// measuring had begun one full window ago.
 	m.measuredSeconds = windowSteps * stepSeconds
 	m.began = m.polledAt.Add(-windowSteps * stepSeconds * time.Second)
 }

@@ -1,6 +1,9 @@
 --- Describes the access checks of a route as a set of strings, with one string per check. Equal checks give equal strings.
 -- So we can tell whether a request that has passed the checks of one route has also passed the checks of another route.
 --
+-- For example, if /admin has the set { login, allow-list } and /docs has { login }, a request that was admitted to /admin has also
+-- passed the checks of /docs, but not the other way round.
+--
 -- The checks come from these fields of a route:
 --   steps        the settings of its filters, by name
 --   steps.auth   authentication by Ingress annotations; `any` is true for "satisfy any"
@@ -26,7 +29,7 @@ local function serialize(value, ignored)
     if type(value) ~= "table" then
         return format("%q", tostring(value))
     elseif value.stored then
-        return value.stored -- a hash of the content: see route/stored_checks.lua
+        return value.stored -- a large check is pushed separately, under this name, which contains a hash of its content
     end
     local parts = {}
     for key, inner in pairs(value) do
@@ -52,7 +55,9 @@ local function new_describer(filter)
             conf = conf[part]
         end
         if conf then
-            return (custom_describer or describe)(conf, route, describe)
+            -- A filter's own describer gets `describe` as a helper. `describe` itself ignores the further arguments.
+            local describer = custom_describer or describe
+            return describer(conf, route, describe)
         end
     end
 end
@@ -67,6 +72,7 @@ for _, filter in ipairs(filter_list) do
     end
 end
 
+--- Return a list with one string for each check of the filter `name`, whose settings on the route are `conf`.
 local function describe_checks(name, conf, route)
     local texts = {}
     for _, describer in ipairs(DESCRIBERS[name] or UNKNOWN_FILTER_DESCRIBERS) do
@@ -80,6 +86,7 @@ local function describe_checks(name, conf, route)
     -- With "satisfy any", passing one alternative is enough, so all alternatives together form a single check.
     local snippet = route.steps.rules or NONE
     -- Add the alternatives that admit a client by its IP address, including the allow and deny rules of a snippet.
+    -- They become named fields of the list, which serialize() writes along with its elements.
     texts.byAddress = conf.byAddress
     texts.clients = route.clients
     if snippet.restricts then
@@ -91,7 +98,7 @@ end
 -- Routes with the same checks share one set.
 local shared_sets = setmetatable({}, { __mode = "v" })
 
---- Make the set for a pushed route. Its filters must not have been prepared yet.
+--- Make the set for a route as the daemon has pushed it. Call this before the filters prepare their settings, which changes them.
 -- @treturn table|nil nil if it has no check
 function _M.build(route)
     local filters = route.steps or NONE
@@ -134,7 +141,7 @@ function _M.of(route)
     return route.checks or NONE
 end
 
---- Does a set have bans, which cover() leaves out?
+--- Report whether a set has bans. cover() ignores them, so the caller must then evaluate them for the request's path.
 function _M.has_bans(set)
     return set[BANS] == true
 end
