@@ -16,11 +16,11 @@ const (
 )
 
 // counters is an immutable reading of the kernel's counters for forwarded ports. It is used to detect a host firewall that drops
-// forwarded connections.
+// forwarded connections. For example, a firewall's forward chain has the policy "drop", and no rule that accepts the Services' traffic.
 type counters struct {
 	totals nat.Totals
 	drops  []nat.Drops
-	// firewalled holds the drops that are explained by a forward chain without a rule for the services. Other drops may be bans of
+	// firewalled is the subset of drops that such a forward chain explains. Other drops may be deliberate bans of
 	// individual clients. Drops never cause a failover, because any client could provoke them.
 	firewalled []nat.Drops
 
@@ -30,7 +30,7 @@ type counters struct {
 
 // readCounters updates s.counters. The caller must hold s.mu.
 func (s *services) readCounters() {
-	if s.rules == nil {
+	if s.rules == nil { // There are no NAT rules whose counters could be read.
 		return
 	}
 	old := s.counters.Load()
@@ -41,12 +41,14 @@ func (s *services) readCounters() {
 		if d.InARow < minSuspiciousDrops {
 			continue
 		}
-		if next.chainsReadAt.IsZero() { // Reuse the cached chains, but only while the drops continue.
+		// Take over the chains from the previous reading. A reading without suspicious drops never gets here, and so clears that cache.
+		if next.chainsReadAt.IsZero() {
 			next.blockingChains = old.blockingChains
 			next.chainsReadAt = old.chainsReadAt
 		}
 		if time.Since(next.chainsReadAt) > firewallCheckInterval {
-			chains, _ := firewall.ReadNFTables(s.p.throttle.yield) // the next check tries again
+			// yield lets this real-time process pause during a long read. After an error, the next check tries again.
+			chains, _ := firewall.ReadNFTables(s.p.throttle.yield)
 			next.blockingChains = chains.DroppingByDefault(firewall.Forward)
 			next.chainsReadAt = time.Now()
 		}

@@ -21,8 +21,9 @@ import (
 // policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
 
-// ownsGateway reports whether a Gateway belongs to the product. If the input lacks its class, and the class name suggests no other
-// well-known product, it assumes so when the input has policies of this product.
+// ownsGateway reports whether a Gateway belongs to the product that this Conversion converts. Normally its GatewayClass decides. If the
+// input lacks that class, ownsGateway guesses: the Gateway belongs to the product if the class name suggests no other well-known
+// product, and the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").peekText()
 	owns, classInInput := c.ownsClass("GatewayClass", class)
@@ -50,7 +51,7 @@ func (c *Conversion) copyGatewayAPI() {
 			g.listenersBySet = map[*Object][]gatewayv1.Listener{}
 			o.Key("spec").Decode(&g.Spec)
 			dropCoreGroup(g.Spec.Listeners)
-			c.closeForParameters(g)
+			c.closeForParameters(g) // Fails closed if a parametersRef cannot be read, because it might keep the Gateway private.
 			c.gateways = append(c.gateways, g)
 		}
 	}
@@ -150,7 +151,7 @@ func (c *Conversion) copyRoute(o *Object) {
 		r.Rules = append(r.Rules, c.copyRule(r, f))
 	}
 	if len(r.Rules) == 0 {
-		r.Rules = []*Rule{{}}
+		r.Rules = []*Rule{{}} // Gateway API's default is one rule that matches every request.
 	}
 	c.AddRoute(r)
 }
@@ -164,6 +165,7 @@ func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
 		owns, _ := c.ownsClass("", parent.Key("name").peekText()) // The empty kind makes ownsClass go by the name alone.
 		return owns
 	}
+	// A rule that refers to one of the product's API groups, as an ExtensionRef filter does, is a further hint.
 	rulesJSON := report.Compact(o.Get("spec.rules").value)
 	isGroupInRules := func(k Kind) bool { return strings.Contains(rulesJSON, `"group":"`+k.Group+`"`) }
 	return slices.ContainsFunc(missing, isNamedAfterProduct) ||
@@ -183,7 +185,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			rule.copyFilters(part)
 		default:
 			// Decode each key separately, so that an error is reported at that key.
-			ruleWithOneKey := Field{f.object, part.path, Map{name: part.value}}
+			ruleWithOneKey := Field{object: f.object, path: part.path, value: Map{name: part.value}}
 			ruleWithOneKey.Decode(&rule.HTTPRouteRule)
 		}
 	}
@@ -211,7 +213,9 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 func (r *Rule) copyFilters(list Field) {
 	for _, f := range list.Items() {
 		if ref := f.Key("extensionRef"); ref.Exists() && ref.Key("group").peekText() != policyGroup {
-			r.Extensions = append(r.Extensions, Extension{ref.Key("group").peekText(), ref.Key("kind").peekText(), ref.Key("name").peekText(), f})
+			r.Extensions = append(r.Extensions, Extension{
+				Group: ref.Key("group").peekText(), Kind: ref.Key("kind").peekText(), Name: ref.Key("name").peekText(), Field: f,
+			})
 			continue
 		}
 		var filter gatewayv1.HTTPRouteFilter
@@ -266,8 +270,9 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 		return nil
 	}
 	raw := kind.New()
-	_ = json.Unmarshal([]byte(report.Compact(o.Copy())), raw) // This cannot fail, because the type accepts any JSON object.
-	trimmed, _ := kind.Trim(raw)                              // Trim reduces the object to the summary that the daemon keeps.
+	objectJSON := report.Compact(o.Copy())
+	_ = json.Unmarshal([]byte(objectJSON), raw) // This cannot fail, because the type accepts any JSON object.
+	trimmed, _ := kind.Trim(raw)                // Trim reduces the object to the summary that the daemon keeps.
 	policy, _ := trimmed.(*snapshot.ForeignPolicy)
 	return policy
 }

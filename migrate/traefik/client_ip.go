@@ -10,7 +10,8 @@ import (
 )
 
 // readTrustedProxies reads which proxies may tell a Traefik entry point the client IP, by X-Forwarded-For or by the PROXY protocol.
-// Each option has its input field in "from", on which Note and Differs add a line to the migration report.
+// Each option has its input field in "from", on which Note and Differs add a line to the migration report. Close also makes the
+// affected routes fail closed. addSettingValues writes a setting into the generated headgate.yaml.
 func (t *translation) readTrustedProxies(e *entryPoint) {
 	if trustAll := e.option("forwardedheaders.insecure"); trustAll.isTrue() {
 		trustAll.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
@@ -74,7 +75,8 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 			continue
 		}
 		merged := *exempt
-		// Depend on the fallback's input, so that the merged router fails closed whenever the fallback does.
+		// A step is a converted middleware. This extra step does nothing, but links the merged router to the fallback's input, so that
+		// the merged router fails closed whenever the fallback does.
 		merged.steps = append(steps, &step{from: fallback.from})
 		merged.matches = slices.Clone(exempt.matches)
 		for j := range merged.matches {
@@ -91,9 +93,11 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 func (r *router) findFallback(lowerPriority []*router) (clients string, fallback *router) {
 	for _, m := range r.matches {
 		matchClients := r.clientsOf(m)
-		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool {
-			return slices.ContainsFunc(other.matches, func(o rule.Match) bool { _, overlaps := o.Intersect(m); return overlaps })
-		})
+		sharesRequests := func(o rule.Match) bool {
+			_, overlaps := o.Intersect(m)
+			return overlaps
+		}
+		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool { return slices.ContainsFunc(other.matches, sharesRequests) })
 		// Give up if the match has no ClientIP matcher, has a negated one, or has no fallback.
 		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 {
 			return "", nil
@@ -123,6 +127,7 @@ func sameBackends(a, b *service) bool {
 // mergeExemptSteps returns the steps (converted middlewares) of the merged router. Each access check that only the fallback has gets
 // an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
 func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
+	// A step has an effect if any field besides its origin (from) is set.
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
 	// The fallback must have the exempt router's effective steps too, in the same order. unmatched holds those not yet found there.
 	unmatched := slices.DeleteFunc(slices.Clone(exempt.steps), func(st *step) bool { return !hasEffect(st) })
@@ -135,10 +140,10 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 		switch {
 		case !hasEffect(st):
 			steps = append(steps, st)
-		case len(unmatched) > 0 && unmatched[0] == st:
+		case len(unmatched) > 0 && unmatched[0] == st: // Both routers have this step.
 			steps = append(steps, st)
 			unmatched = unmatched[1:]
-		case st.restrictsAccess && st.policy != nil:
+		case st.restrictsAccess && st.policy != nil: // Only the fallback has this check, so copy its policy and add the exception.
 			spec := maps.Clone(st.policy.Spec)
 			spec["except"] = []framework.Map{{"clients": toCIDRs(commaList(clients))}}
 			exempting := *st

@@ -36,6 +36,7 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	}
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(lifetime.Seconds()))}}
 	if host != "" {
+		// Bind the token to a Secret that exists only for this host. Deleting that Secret then revokes the token.
 		request.Spec.BoundObjectRef, err = c.bindToHost(ctx, account, host)
 		if err != nil {
 			return nil, err
@@ -66,8 +67,10 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	return text, nil
 }
 
-// serverForEdge returns the administrator's own server, unless an edge host could not use it. k3s and RKE2 write a loopback address into
-// their kubeconfig, and Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts.
+// serverForEdge returns the API server and CA for the new kubeconfig. That is the chosen server, if there is one, or else the server in
+// the administrator's kubeconfig (c.admin). But an edge host cannot always use the latter: k3s and RKE2 write a loopback address into
+// their kubeconfig, and Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts. In those cases, serverForEdge
+// asks the cluster for the addresses of its API servers.
 func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluster, error) {
 	admin := rest.CopyConfig(c.admin)
 	if err := rest.LoadTLSFiles(admin); err != nil {
@@ -87,7 +90,7 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 		listed, err := kubewatch.ListServers(ctx, c.client)
 		if len(listed) > 0 {
 			cluster.Server = "https://" + listed[0].String()
-			cluster.TLSServerName = kubewatch.ServerName
+			cluster.TLSServerName = kubewatch.ServerName // "kubernetes.default.svc", which every API server's certificate has
 		} else if rancher {
 			return nil, errors.Join(errors.New("your kubeconfig names Rancher's proxy, which by default refuses the tokens of ServiceAccounts: "+
 				"name the cluster's own API server with --api-server https://NODE:6443"), err)

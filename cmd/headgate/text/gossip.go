@@ -12,6 +12,7 @@ import (
 // GossipStatus prints the state of the gossip protocol, over which the edge hosts of a group talk to each other. Problems come first,
 // followed by the member hosts and the encryption keys.
 func GossipStatus(w io.Writer, status gossip.Status) error {
+	// A page prints a label and a formatted text on each line, and replaces any control characters in the text.
 	p := &page{labelWidth: 11, controlReplacement: ' '}
 	if status.Clash != "" { // this host must not serve, because another host has the same name
 		p.addLine("REFUSED", "%s", status.Clash)

@@ -49,7 +49,7 @@ function _M.batch(dict, later)
         item_count = item_count + 1
         if #out >= BATCH_BYTES then
             flush()
-        elseif item_count == 1 then
+        elseif item_count == 1 then -- the first item of a batch schedules its flush
             local timer_started = later(BATCH_SECONDS, flush)
             if not timer_started then
                 flush()
@@ -63,7 +63,7 @@ end
 -- @tparam table|nil dict nil if the feature is off
 function _M.handler(ngx, dict)
     return function()
-        local parts = { "0 0\n" }
+        local parts = { "0 0\n" } -- the first line; it is replaced below unless the feature is off
         local bytes = 0
         if dict then
             repeat
@@ -74,7 +74,7 @@ function _M.handler(ngx, dict)
                 end
             until not item or bytes >= MAX_RESPONSE_BYTES
             local dropped = dict:get(DROPPED_KEY) or 0
-            dict:incr(DROPPED_KEY, -dropped)
+            dict:incr(DROPPED_KEY, -dropped) -- setting it to 0 would lose what other workers have counted since the line above
             parts[1] = string.format("%d %d\n", dict:llen(ITEMS_KEY) or 0, dropped)
         end
         ngx.header["Content-Type"] = "application/octet-stream"

@@ -33,8 +33,8 @@ local function record_request(self, peer, in_session)
     local cluster = peer.cluster
     self.activity:record(cluster.name, in_session)
     if in_session and not cluster.in_use then
-        -- The session stays in a cluster with weight 0, which reachable_peers() needs to know. The first flag spares it the slow
-        -- lookup in ngx.ctx until this has happened at least once.
+        -- The session stays in a cluster with weight 0, which reachable_peers() needs to know. That is recorded for this
+        -- request in ngx.ctx. Reading ngx.ctx is slow, so kept_any_session says whether any request has had such a session yet.
         self.kept_any_session = true
         self.ngx.ctx.headgate_kept_session = true
     end
@@ -83,7 +83,7 @@ local function reachable_peers(self)
     return self.peers_in_use + (has_kept_session and 1 or 0)
 end
 
--- Make upstream.count a computed field, because its value depends on the current request.
+-- Make upstream.count, the number of its peers, a computed field, because its value depends on the current request.
 local function count_for_each_request(self, upstream)
     local defaults = getmetatable(upstream).__index
     upstream.count = nil
@@ -133,7 +133,7 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
     upstream.runtime.is_test = function() return self:requested_test_cluster() ~= nil end
     upstream.clusters = self
     upstream.affinity = self
-    upstream.ready = self.choice
+    upstream.ready = self.choice -- `ready` is the algorithm that picks among the ready peers
     if self.peers_in_use < upstream.count then -- some peers are in clusters with weight 0
         count_for_each_request(self, upstream)
     end

@@ -11,6 +11,9 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
+// The relay is the process that proxies the TCP and UDP traffic that the kernel cannot simply forward, for example because it needs TLS
+// or a PROXY header. If a TLS route shares the port 443 with HTTPS, nginx accepts the connection, and "hands it over" to the relay.
+
 // Table is the relay's whole configuration. It contains private keys. It is stored as JSON, which the next release must be able to read.
 type Table struct {
 	Streams []Stream `json:"streams,omitempty"`
@@ -43,7 +46,8 @@ type Stream struct {
 	// Clusters groups the peers by Kubernetes cluster, and is nil if there is only one. An older binary ignores it and uses Peers, which
 	// therefore omits clusters with weight 0.
 	Clusters []Cluster `json:"clusters,omitempty"`
-	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. See model.Model.BypassedNodePorts.
+	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. They lead to pods that the gateway used to
+	// reach through a NodePort, and now reaches directly.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
 	// If Backends is set, it replaces SendProxy, Affinity and Peers. An older binary that ignores it then finds no peers, and rejects
@@ -84,6 +88,7 @@ type Peer struct {
 func TableOf(m *model.Model) Table {
 	var t Table
 	if m.Gateways != nil {
+		// The flag Stream marks a listener with the protocol TLS.
 		t.TLSListeners = slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })
 	}
 	for _, s := range m.Streams {
@@ -98,8 +103,8 @@ func TableOf(m *model.Model) Table {
 			t.TrustedProxies = m.Settings.TrustedProxies
 		}
 		u := m.UpstreamNamed(s.Upstream)
-		out.Affinity = u.ClientIP
-		out.Peers = usablePeers(u.PeersInUse())
+		out.Affinity = u.ClientIP               // the timeout of the affinity by client IP
+		out.Peers = usablePeers(u.PeersInUse()) // PeersInUse omits the clusters that get no new traffic
 		out.ServerNames = s.ServerNames
 		out.Certificates = s.Certificates
 		out.Clusters = clustersOf(u)

@@ -9,17 +9,24 @@ import (
 	"headgate/sync/stream/relay"
 )
 
+// The Supervisor runs the stream process, which proxies TCP and UDP, and sends it its configuration: the "table" of ports and endpoints.
+// Until the daemon has read the cluster, that is the table from the daemon's previous run (supervisor.original).
+
 // ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started, and
 // has the result sent to the stream process. Each call starts again from the original table. After the first Apply, the table comes
 // from the current model, and this method does nothing.
 func (supervisor *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 	supervisor.mu.Lock()
 	defer supervisor.mu.Unlock()
-	var table relay.Table
-	if supervisor.original == nil || json.Unmarshal(supervisor.original.encoded, &table) != nil { // decoding makes a deep copy
+	if supervisor.original == nil {
+		return
+	}
+	var table relay.Table // a deep copy of the original, made by decoding its JSON
+	if err := json.Unmarshal(supervisor.original.encoded, &table); err != nil {
 		return
 	}
 	isExcluded := func(p relay.Peer) bool { return excluded[p.Address] }
+	// With several Kubernetes clusters, peers are also listed by cluster, so they must be removed from both lists.
 	exclude := func(peers *[]relay.Peer, clusters []relay.Cluster) {
 		*peers = slices.DeleteFunc(*peers, isExcluded)
 		for i := range clusters {

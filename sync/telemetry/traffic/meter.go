@@ -11,6 +11,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// The daemon polls the proxy for records such as "in this second, this route had 40 requests and 2 errors". The Meter adds them up in
+// steps of ten seconds. "Counts" are such raw sums, and "figures" are derived from them: the request rate, the share of errors, and
+// latency percentiles. A "label" is the text that identifies a route by its host name, Kubernetes object and Service port.
+
 const (
 	// Requests are counted in steps of stepSeconds.
 	stepSeconds = 10
@@ -78,7 +82,8 @@ func (m *Meter) advance(now time.Time) {
 	currentStep := stepOf(now)
 	if currentStep != stepOf(m.polledAt) {
 		maps.DeleteFunc(m.routes, func(_ string, steps *[windowSteps]step) bool {
-			return !slices.ContainsFunc(steps[:], func(s step) bool { return currentStep-s.Number < windowSteps })
+			isInWindow := func(s step) bool { return currentStep-s.Number < windowSteps }
+			return !slices.ContainsFunc(steps[:], isInWindow)
 		})
 	}
 	if len(m.routes) == 0 {

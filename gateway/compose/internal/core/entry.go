@@ -14,9 +14,10 @@ import (
 )
 
 // Entry is the build state of one Ingress, route, Gateway or load balancer. It tracks several versions of the object, because the last
-// good version is served while the newest one is invalid.
+// good version is served while the newest one is invalid. For example, if an edit gives an Ingress an invalid annotation, Parsed and
+// Newest describe the edited Ingress, and Served describes the Ingress as it was before the edit.
 type Entry struct {
-	// Source is the kind of the claim.Source that has read the object.
+	// Source names the translator (a claim.Source) that has read the object, such as the one for Ingresses.
 	Source string
 	// Ours is set if the object is meant for this gateway, for example by its class.
 	Ours bool
@@ -57,7 +58,7 @@ func (e *Entry) AsksForTLS() bool {
 // which resets Closed.
 func (e *Entry) ReapplyQuota() {
 	if e.Share == fairshare.Closed && e.Closed == "" {
-		e.Closed = NoRoomInState
+		e.Closed = NoRoomInState // The "state" is the configuration in the proxy's shared memory.
 	}
 }
 
@@ -103,8 +104,9 @@ func (s *servedKeys) Sorted() map[string][]snapshot.Key {
 	maps.Copy(lists, s.lists)
 	for kind, changes := range s.changes {
 		keys := slices.SortedFunc(maps.Keys(changes), snapshot.Key.Compare)
-		lists[kind] = collection.MergeSorted(lists[kind], keys, snapshot.Key.Compare,
-			func(k snapshot.Key) (snapshot.Key, bool) { return k, changes[k] })
+		// MergeSorted asks for the new value of each changed key. It inserts that value, or removes the key if the second result is false.
+		newValueOf := func(k snapshot.Key) (snapshot.Key, bool) { return k, changes[k] }
+		lists[kind] = collection.MergeSorted(lists[kind], keys, snapshot.Key.Compare, newValueOf)
 		if len(lists[kind]) == 0 {
 			delete(lists, kind)
 		}
