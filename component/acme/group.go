@@ -35,10 +35,10 @@ type request struct {
 }
 
 type groupResponse struct {
-	// RecordsDigest covers all records. WantsDigest covers the CA's URL and the domain names that need a certificate. It is "" while the
-	// host cannot order.
+	// RecordsDigest is a hash of all records.
 	RecordsDigest string `json:"records,omitempty"`
-	WantsDigest   string `json:"wants,omitempty"`
+	// WantsDigest is a hash of the CA's URL and of the domain names that need a certificate. It is "" while the host cannot order.
+	WantsDigest string `json:"wants,omitempty"`
 	// List has pairs of record name and digest. It is empty after the last page.
 	List   [][2]string     `json:"list,omitempty"`
 	Record json.RawMessage `json:"record,omitempty"`
@@ -137,7 +137,7 @@ func (m *Manager) whyCannotOrder() error {
 // checkRecordsLoaded returns an error until the stored certificates have been read from the cluster and from disk. Before that, this
 // host orders no new names, because duplicate orders use up the CA's rate limits.
 func (m *Manager) checkRecordsLoaded() error {
-	if m.cfg.Cluster != nil {
+	if m.cfg.Cluster != nil { // The records are also stored as Kubernetes Secrets.
 		if listed, err := m.cfg.Cluster.ReadStatus(); !listed {
 			return cmp.Or(err, errStarting)
 		}
@@ -235,7 +235,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 		m.agrees = false
 	}
 	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (*member, error) {
-		m := cmp.Or(g.members[host], &member{lastAgreed: time.Now()})
+		m := cmp.Or(g.members[host], &member{lastAgreed: time.Now()}) // the known member, or else a new one
 		return m, g.pollMember(ctx, host, m, wants)
 	})
 	for _, result := range results {
@@ -246,7 +246,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 
 // pollMember fetches the records in which one host differs from this one, and notes in m whether both want the same certificates.
 func (g *groupView) pollMember(ctx context.Context, host string, m *member, wants string) error {
-	response, err := g.call(ctx, host, request{})
+	response, err := g.call(ctx, host, request{}) // An empty request asks for the digests.
 	if err != nil {
 		return err
 	}
@@ -336,9 +336,10 @@ func (g *groupView) isReachable(host string) bool {
 	return m != nil && m.reachable
 }
 
-// hasNewerCASetting is called when another host has used a different CA than this host would. age is the time since then. It reports
-// whether this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if the other host now
-// uses the same CA. The check keeps two hosts with different CAs from replacing each other's certificates forever.
+// hasNewerCASetting keeps two hosts with different values of acme.ca from replacing each other's certificates forever.
+// For example, host ordered a certificate from CA A an hour ago (age), but this host is configured with CA B. The function reports
+// whether B is the newer setting. That is assumed if this host made the order itself, if it has started within that hour, or if the other
+// host now uses B too.
 func (g *groupView) hasNewerCASetting(host string, age time.Duration) bool {
 	m := g.members[host]
 	usesSameCANow := m != nil && m.agrees

@@ -41,7 +41,7 @@ type chunk struct {
 	objects []*Object
 	buckets [chunkLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
 	// occupied has a bit for each value in buckets, so that a search for a hash can skip most chunks.
-	occupied [1 << bucketBits / 8]byte
+	occupied [bucketCount / 8]byte
 }
 
 func (c *chunk) markOccupied() {
@@ -52,18 +52,23 @@ func (c *chunk) markOccupied() {
 
 func (c *chunk) isOccupied(bucket uint16) bool { return c.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
 
-// bucketBits gives 4,096 buckets, so two given objects rarely share a bucket.
-const bucketBits = 12
+// Three hex digits give 4,096 buckets, so two given objects rarely share a bucket.
+const (
+	bucketBits  = 12
+	bucketCount = 1 << bucketBits
+)
 
 // bucketOf parses the last three hex digits of a hash.
 func bucketOf(hash string) (bucket uint16) {
 	lastDigits := hash[max(0, len(hash)-3):]
 	for _, digit := range []byte(lastDigits) {
-		// The low four bits are 0-9 for '0'-'9', and 1-6 for 'a'-'f'. Only letters have bit 6 set, which adds the missing 9.
-		value := (digit & 15) + 9*(digit>>6)
+		// Convert the digit without a branch. In ASCII, '0'-'9' are 0x30-0x39, and 'a'-'f' are 0x61-0x66.
+		lowBits := digit & 0x0f // 0-9 for a decimal digit, and 1-6 for a letter
+		isLetter := digit >> 6  // 0 or 1
+		value := lowBits + 9*isLetter
 		bucket = bucket<<4 + uint16(value)
 	}
-	return bucket % (1 << bucketBits)
+	return bucket % bucketCount
 }
 
 // NewState makes a State of objects that are sorted by pointer.
@@ -84,7 +89,7 @@ func NewState(objects ...*Object) State {
 	return s
 }
 
-// Objects returns all objects, in a new list.
+// Objects returns all objects, in a new list. They are the objects that s does not share with an empty State.
 func (s State) Objects() []*Object { return s.unsharedObjects(State{}) }
 
 // unsharedObjects lists the objects in the chunks that s does not share with other.
@@ -101,7 +106,7 @@ func (s State) unsharedObjects(other State) []*Object {
 // Empty reports that there is no object.
 func (s State) Empty() bool { return len(s.chunks) == 0 }
 
-// Kept returns the objects that are not pushed (see Object.Kept). The list must not be changed.
+// Kept returns the objects that are not pushed, because they have Keep set or are too large. The list must not be changed.
 func (s State) Kept() []*Object { return s.kept }
 
 // DictBytes returns the memory that the objects need in nginx's shared dict. A body that several pointers share counts each time.
@@ -128,12 +133,14 @@ func (s State) search(pointer string) (chunkIndex, index int, found bool) {
 	return chunkIndex, index, found
 }
 
-// EachChange calls change for each pointer whose Object differs in next. old is nil for an addition, and next is nil for a deletion.
+// EachChange calls change for each pointer whose Object differs between s and next. The first argument of change is nil for an
+// addition, and the second is nil for a deletion.
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.unsharedObjects(next)
 	after := next.unsharedObjects(s)
 	// Merge the two sorted lists. Objects are compared by identity first, which saves most string comparisons.
 	for _, o := range after {
+		// Old objects that sort before o have no counterpart, so they were deleted.
 		for len(before) > 0 && before[0] != o && before[0].Pointer < o.Pointer {
 			change(before[0], nil)
 			before = before[1:]
@@ -158,7 +165,7 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 // RemoveUsedHashes deletes from the set every hash that a pushed object of this state has, leaving only unused hashes.
 func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
 	// Collect the buckets of the given hashes. Only objects in these buckets need a map lookup.
-	var isWanted [1 << bucketBits]bool
+	var isWanted [bucketCount]bool
 	var wanted []uint16
 	for hash := range hashes {
 		if bucket := bucketOf(hash); !isWanted[bucket] {
@@ -178,7 +185,7 @@ func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
 	}
 }
 
-// replacement is a new version of an object. One of the two may be nil.
+// replacement holds the old and the new version of an object. old is nil for an addition, and next is nil for a deletion.
 type replacement struct{ old, next *Object }
 
 // replace returns a copy of the state with the replacements applied. ok is false if a replacement adds or removes a pointer,

@@ -72,7 +72,7 @@ func (o *ownerHistory) update(status *Status) {
 }
 
 // describeChange builds the record for a VIP whose owner has just changed. If this host was not involved, the reason is inferred from
-// the state of the previous owner.
+// the state of the previous owner. status.Host is this host, and status.Members are the other hosts.
 func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	c := OwnerChange{At: status.Time, VIP: vip.Name, From: o.host, To: vip.Owner, Reason: HandedOver}
 	var previous MemberStatus
@@ -83,7 +83,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	}
 	switch {
 	case c.From == status.Host || c.To == status.Host:
-		c.Reason = vip.Reason
+		c.Reason = vip.Reason // the reason for this host's own change of state
 	case c.From == "" && !o.startupWaitOver: // this host has only now learned who the owner is
 		c.Reason = Started
 	case c.From == "":
@@ -115,7 +115,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 
 // priorityOf returns the priority that a host has published for the VIP, or 0 if it has published none.
 func (v *VIPStatus) priorityOf(host election.Host) uint8 {
-	for _, view := range v.Views {
+	for _, view := range v.Views { // A view is what one host says about the VIP.
 		if view.Host == host {
 			return view.Priority
 		}

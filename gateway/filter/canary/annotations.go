@@ -21,7 +21,7 @@ type settings struct {
 }
 
 // Mark turns an Ingress into a canary, by setting in.Canary from its annotations. It drops settings that have no effect.
-// On a canary, only the annotations that annotations.Reader.OfCanary returns apply.
+// On a canary, only the annotations for canaries, load balancing and session affinity apply.
 func Mark(in *filter.Ingress) {
 	const nameBytes = 1024 // room for the names of the upstream, the object and the cookies
 	c := annotations.Get[settings](in.Values).Canary
@@ -39,6 +39,9 @@ func Mark(in *filter.Ingress) {
 	in.Filters.Bytes += nameBytes + len(filter.Encode(c.CanaryRule))
 }
 
+// declareAnnotations declares the canary annotations. They form a family: their Parse functions all fill in one settings value.
+// With DefaultIfInvalid, an invalid value only causes a warning. NoEffectReason says why an annotation is ignored, given the others.
+// Risk is the annotation's level in ingress-nginx's annotations-risk-level.
 func declareAnnotations() []annotations.Annotation {
 	words := []string{"sticky", "legacy"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{

@@ -67,12 +67,11 @@ type Config struct {
 	Sockets []string
 	// ErrorLog is nginx's error log, which is read to explain a failed reload. It is "" if nginx logs to standard error.
 	ErrorLog string
-	// Output gets standard output and error of a managed nginx; it is appended to. Required in
-	// managed mode.
+	// Output is the file to which a managed nginx appends its standard output and error. It is required in managed mode.
 	Output string
 	// LogDir is the folder of nginx's logs, or "". Log files that nginx -t creates there are made writable for nginx's user.
 	LogDir string
-	// ReloadTimeout is how long a worker of the new generation may take to report; 0 means 10 s. A busy nginx gets more: see pollMaster.
+	// ReloadTimeout is how long a worker of the new generation may take to report; 0 means 10 s. It is extended while nginx is busy.
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
@@ -84,7 +83,7 @@ type Config struct {
 	ProxyDir string
 	// BeforeTest runs before each nginx -t, and so before each reload. It may be nil.
 	BeforeTest func() error
-	// ReloadUnit reloads an external nginx of another user, which this process may not signal. See UnitReloader. It may be nil.
+	// ReloadUnit asks systemd to reload an external nginx of another user, which this process may not signal. It may be nil.
 	ReloadUnit func(context.Context) error
 	// Unit is the systemd unit in which nginx runs, or "". Sockets of this unit are not reported as port conflicts.
 	Unit string
@@ -105,7 +104,8 @@ type Observer interface {
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
 // ErrSocketGone means that the file of the control socket was deleted while an external nginx is running.
-// Only a restart recreates the file, because a reload reuses the existing sockets.
+// Only a restart recreates the file, because a reload reuses the existing sockets. The text is only the remedy, because
+// findUsableMaster puts the description in front of it.
 var ErrSocketGone = errors.New("systemctl restart headgate-proxy, or restart nginx in whatever way it was started")
 
 // Proxy is the local nginx. Its methods are safe for concurrent use; Apply, Test, Resume and a
@@ -319,7 +319,7 @@ func (p *Proxy) findMaster(ctx context.Context) bool {
 		return false
 	}
 	p.cfg.Log.Info("proxy adopted", "pid", master.pid)
-	p.setMaster(master, nil)
+	p.setMaster(master, nil) // nil: an adopted master is not a child of this process
 	return true
 }
 

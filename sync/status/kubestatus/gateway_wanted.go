@@ -15,6 +15,10 @@ import (
 	"headgate/sync/status/programmed"
 )
 
+// The gatewayWriter writes the status of Gateway API objects and EdgePolicies to the API server. This file decides what to write.
+// A workItem names one object by kind and key, and Desired holds the statuses that the latest build has computed.
+// A gatewayStatus has the status fields of all these kinds. "have" is the object's current status, and "want" is the status to write.
+
 // desiredStatus returns headgate's part of an object's status, or nil if headgate is not responsible for the object. That includes a
 // "shadowed" Gateway, which headgate serves during a migration while the old controller still writes its status.
 func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus {
@@ -69,6 +73,8 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 	return nil
 }
 
+// isForShadowedGateway reports whether an entry of status.parents or status.ancestors refers to a shadowed Gateway.
+// The build marks such entries with NoController, so that they are not written.
 func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayapi.NoController }
 
 // gatewayAddresses returns the addresses for a Gateway's status. A Gateway without its own address (OnHosts) shares the addresses that
@@ -130,7 +136,7 @@ func (g *gatewayWriter) withdrawnStatus(
 		if !history.wasOurs || g.hasController(s, parent) {
 			return nil
 		}
-	default:
+	default: // a route or a BackendTLSPolicy
 		return &gatewayStatus{}
 	}
 	// Keep the addresses, so that the Gateway gets them back if its GatewayClass was deleted by mistake and is restored.
@@ -171,11 +177,11 @@ func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.
 	confirmed := true
 	addressesChanged := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
 	// check handles the conditions of one listener, given by its index, or those of the whole object. The hosts are asked at most once.
-	check := func(have []metav1.Condition, want *[]metav1.Condition, listener int) {
-		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) {
+	check := func(currentConditions []metav1.Condition, wantedConditions *[]metav1.Condition, listener int) {
+		if !apimeta.IsStatusConditionTrue(*wantedConditions, conditionProgrammed) {
 			return
 		}
-		previous := apimeta.FindStatusCondition(have, conditionProgrammed)
+		previous := apimeta.FindStatusCondition(currentConditions, conditionProgrammed)
 		confirmedEarlier := previous != nil && previous.Status == metav1.ConditionTrue && previous.ObservedGeneration == query.Generation
 		if confirmedEarlier && !addressesChanged {
 			return
@@ -185,8 +191,8 @@ func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.
 		}
 		if why := response.PendingReason(listener); why != "" {
 			confirmed = false
-			*want = slices.Clone(*want) // copy the conditions, because they are shared with the desired state
-			c := apimeta.FindStatusCondition(*want, conditionProgrammed)
+			*wantedConditions = slices.Clone(*wantedConditions) // copy the conditions, because they are shared with the desired state
+			c := apimeta.FindStatusCondition(*wantedConditions, conditionProgrammed)
 			c.Status = metav1.ConditionFalse
 			c.Reason = reasonPending
 			c.Message = why

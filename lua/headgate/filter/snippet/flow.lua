@@ -2,11 +2,20 @@
 -- through the server's actions, the matching location blocks, and then program.paths, the block for the Ingress's own paths. After a
 -- rewrite, the path is looked up again.
 --
--- A `scope` is one such block. A function that can send a response returns true if it did. r.snippet holds the interpreter's state:
+-- For example, the server's action "rewrite ^/old/(.*) /new/$1 last" turns /old/a into /new/a. If /new/a belongs to the same route,
+-- the locations run for that path. If it belongs to another route of the namespace, the request restarts there.
+--
+-- `conf.program` is the translated snippet. r:answer(status, reason) sends an error, and r:note(text) adds a line to `headgate explain`.
+--
+-- A `scope` is one nginx block. A function that can send a response returns true if it did. r.snippet holds the interpreter's state:
 --   moved     true if the path was rewritten since the last lookup
 --   internal  true if a rewrite or an error page has led here, which permits scopes that are marked as internal
 --   groups    the captures of the last regex
 --   lists     the allow/deny lists that the client must pass later
+--   scope     the block whose header rules apply
+--   page      true once the request has been restarted to serve an error page
+--   status    the status to send with an error page
+--   diverted  true if the error page comes from the backend of another route
 --
 -- route.made_by or route.source is { kind, namespace, name, ... } of the Kubernetes object that defines a route.
 local access = require "headgate.filter.snippet.access"
@@ -82,20 +91,22 @@ local function enter_locations(conf, r)
 end
 
 --- Run the locations and program.paths for the current path. r.snippet.moved stays set if the path must be looked up again.
+-- @treturn boolean|nil true if a response was sent
 local function run_path(conf, r)
     local state, program = r.snippet, conf.program
     local chosen
     if program.server.locations or program.paths.locations then
         chosen = enter_locations(conf, r)
     end
-    if chosen == true or state.moved then
+    if chosen == true or state.moved then -- a location has responded, or has rewritten the path (chosen is then nil)
         return chosen
     end
     state.groups = r.captures or state.groups -- $1 and so on refer to the route's own regex, if it has one
     local outcome = enter_scope(r, program.paths)
     if state.moved and not outcome and r.route.rewrite then
         -- The annotation rewrite-target acts as the location's last rewrite, so no new lookup is needed if its regex still matches.
-        state.moved = not r:recapture()
+        local still_matches = r:recapture()
+        state.moved = not still_matches
     end
     state.scope = chosen or state.scope
     return outcome == true
@@ -180,11 +191,13 @@ local function fetch_page(r)
         state.internal = true
         state.moved = false
         state.lists = {}
-        ngx.req.set_header("Authorization", state.authorization) -- basicauth has removed it
+        -- The restarted request must authenticate again, so put back the header that Basic authentication has removed.
+        ngx.req.set_header("Authorization", state.authorization)
         return restart(r, route)
     end
     local args = r.get("args") or ""
-    -- The other route must be open, speak plain HTTP (no special `pool`), rewrite nothing, and have a single backend.
+    -- The other route must have no checks or filters (either sets route.unavailable), because they would be skipped. It must also
+    -- speak plain HTTP (no special connection `pool`), rewrite nothing, and have a single backend.
     local is_plain = not route.unavailable and not route.pool and not route.rewrite
     state.diverted = false
     if not is_plain or not route.backend then
@@ -202,7 +215,7 @@ end
 -- @treturn boolean|nil true if an error page is served
 function _M.page(conf, r, rule)
     local state = r.snippet
-    local target = rule.value(r)
+    local target = rule.value(r) -- expands the nginx variables in the target
     -- Choose the status for the client.
     if rule.status then -- as in "error_page 404 =200"
         state.status = rule.status
@@ -219,7 +232,7 @@ function _M.page(conf, r, rule)
             return true
         end
         return state.moved and fetch_page(r)
-    elseif sub(target, 1, 1) ~= "/" then
+    elseif sub(target, 1, 1) ~= "/" then -- a URL
         return actions.redirect(r, target, REDIRECTS[rule.status] and rule.status or FOUND)
     end
     local path, query = match(target, "^([^?]*)%??(.*)")
