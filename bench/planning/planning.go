@@ -75,7 +75,7 @@ func nodeName(n int) string { return fmt.Sprintf("node-%04d", n) }
 
 // podAddress gives each node its own /24 network. For example, pod 2 of node 257 has the address 10.129.1.2.
 func podAddress(node, pod int) netip.Addr {
-	return netip.AddrFrom4([4]byte{10, byte(128 + node>>8), byte(node), byte(pod)})
+	return netip.AddrFrom4([4]byte{10, byte(128 + node/256), byte(node % 256), byte(pod)})
 }
 
 func pod(node, number int) reach.Endpoint {
@@ -91,7 +91,7 @@ func newCluster() *cluster {
 	for n := range Nodes {
 		in.Snapshot.Nodes = append(in.Snapshot.Nodes, &snapshot.Node{
 			Meta: snapshot.Meta{Key: snapshot.Key{Name: nodeName(n)}}, Ready: true,
-			InternalIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 50, byte(1 + n>>8), byte(n)})},
+			InternalIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 50, byte(1 + n/256), byte(n % 256)})},
 			PodCIDRs:    []netip.Prefix{netip.PrefixFrom(podAddress(n, 0), 24)},
 		})
 	}
@@ -109,7 +109,7 @@ func newCluster() *cluster {
 // timeReplan updates the plan as the daemon would, and returns the duration in milliseconds. changed is a modified backend, or nil.
 func (c *cluster) timeReplan(changed *reach.Backend) float64 {
 	start := time.Now()
-	oldTable := c.plan.Table
+	oldTable := c.plan.Table // The table says which endpoints this host can reach.
 	if changed != nil {
 		oldTable.Choose(changed) // selects the endpoints of the backend that this host can reach
 	}
@@ -138,7 +138,8 @@ func (c *cluster) simulateHealthyNetwork() {
 	}
 }
 
-// replacePod moves a pod that is a probe target to another node. That is the most expensive change of a single endpoint.
+// replacePod moves the first pod of backend i to another node. That pod is a target of the reachability probes, which makes this the
+// most expensive change of a single endpoint.
 func (c *cluster) replacePod(i int) *reach.Backend {
 	b := *c.in.Backends.Slice()[i]
 	const unusedPodNumber = 200

@@ -22,7 +22,7 @@ import (
 const (
 	// rescanInterval covers file systems that send no change events.
 	rescanInterval = 30 * time.Second
-	// retryInterval applies while the proxy has not responded to a test.
+	// retryInterval applies while the proxy has not responded to a request to test-load a plugin.
 	retryInterval = time.Second
 	// A scan waits until there have been no events for quietPeriod, but at most for settleTimeout. An editor may save by deleting and
 	// renaming, and the moment in between must not count as a removal.
@@ -37,7 +37,8 @@ type Config struct {
 	Logger         *slog.Logger
 }
 
-// Source is the snapshot layer of the plugins. Its methods may be called from any goroutine.
+// Source is a snapshot layer: it adds the plugins on top of a snapshot of the Kubernetes objects, and notifies the daemon when they
+// change. Its methods may be called from any goroutine.
 type Source struct {
 	*layers.Notifier
 	config  Config
@@ -63,6 +64,7 @@ func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 
 // Run watches the folder until ctx ends. Errors on disk are reported as faults, and do not stop it.
 func (s *Source) Run(ctx context.Context) error {
+	// saved maps each plugin's name to the Lua source of its last good version.
 	saved, err := statefile.Load(goodFile(s.config.StateDir), statefile.JSON[map[string]string])
 	if err != nil {
 		s.config.Logger.Warn("the last good versions of plugins are lost", "err", err)
@@ -125,7 +127,7 @@ func (s *Source) Rescan(ctx context.Context) error {
 	scanned := make(chan struct{})
 	select {
 	case s.rescans <- scanned:
-	case <-ctx.Done():
+	case <-ctx.Done(): // the next select returns the error
 	}
 	select {
 	case <-scanned:

@@ -48,7 +48,7 @@ func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 // holderOf returns the name of the host that owns the VIP, or "". It only returns this host if the address really works here: it is
 // active, no other device uses it, and it has a BGP session if it needs one.
 func (p *Process) holderOf(vip netip.Addr) string {
-	if p.speaker == nil {
+	if p.speaker == nil { // The speaker announces the VIPs to the network, and knows the owner of each.
 		return ""
 	}
 	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.

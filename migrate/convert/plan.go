@@ -13,6 +13,8 @@ import (
 	"headgate/migrate/report"
 )
 
+// addStep appends an instruction and its shell commands to the plan that `headgate migrate` prints. Many commands are formatted by
+// report.Kubectl, whose first argument is the namespace, or "" for none.
 func (m *migration) addStep(text string, commands ...string) {
 	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: commands})
 }
@@ -41,12 +43,14 @@ func (m *migration) writePlan() {
 	m.planSecrets()
 	m.planServices()
 	// Do a dry run first. kubectl continues after a rejected object, and if that is a protected route, a public route would get its requests.
-	apply := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml") + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
+	dryRun := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml")
+	apply := dryRun + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
 	if m.hasAdoption() { // --in-place: the existing objects are served unchanged
 		m.planInPlace(apply)
 		return
 	}
 	// The user runs the command twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
+	// In both cases, planDetaching may add a step that stops headgate from watching the old gateway's objects before they are deleted.
 	if m.TakeOver {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself."
@@ -77,6 +81,7 @@ func (m *migration) writePlan() {
 func (m *migration) experimentalFields() (used []string) {
 	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
 		if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
+			// Search the route's JSON for the key, such as "retry":, to find the field at any depth.
 			return slices.Contains(framework.RouteKinds(), o.Kind) && strings.Contains(report.Compact(o.Body), `"`+field+`":`)
 		}) {
 			used = append(used, field)
@@ -107,7 +112,9 @@ func (m *migration) planSecrets() {
 }
 
 // copyCommand returns a bash command that builds a Secret from existing Secrets, without showing any value. It returns "" if a
-// confidential value cannot be read from an existing Secret.
+// confidential value cannot be read from an existing Secret. Each key is filled through a process substitution, roughly like this:
+//
+//	kubectl create secret generic new --from-file=auth=<(kubectl get secret old -o 'jsonpath={.data.users}' | base64 -d)
 func copyCommand(s framework.Secret) string {
 	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
@@ -134,6 +141,7 @@ func (m *migration) servicesToChange() []snapshot.Key {
 	return slices.SortedFunc(maps.Keys(m.Services), snapshot.Key.Compare)
 }
 
+// planServices adds the step that sets annotations and appProtocol on existing Services.
 func (m *migration) planServices() {
 	var lines []string
 	for _, key := range m.servicesToChange() {

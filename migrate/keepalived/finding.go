@@ -80,7 +80,7 @@ const (
 // findings collects Findings. It merges equal findings from several lines into one.
 type findings struct {
 	list    []Finding
-	index   map[string]int // by kind and message
+	index   map[string]int // maps a finding's kind and message to its position in list
 	dropped int            // how many findings exceeded maxFindings
 }
 

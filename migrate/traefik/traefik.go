@@ -17,7 +17,8 @@ const (
 )
 
 // Product tells the migration framework how to recognize Traefik and convert its objects. The Harmless lists name the fields and
-// annotations that never restrict access. GuardingValues holds the prefixes of the Helm values that can.
+// annotations that never restrict access, so routes keep working if those are not converted. GuardingValues holds the prefixes of the
+// Helm values that may restrict access.
 func Product() framework.Product {
 	product := framework.Product{
 		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
@@ -105,6 +106,7 @@ func conversionTable() []framework.Row {
 // translation holds the state of one conversion.
 type translation struct {
 	*framework.Conversion
+	// installations has one entry for each deployment of Traefik, such as an internal and a public one.
 	installations []*installation
 	// middlewareSteps caches the converted middlewares, by installation, namespace and name.
 	middlewareSteps map[string][]*step
@@ -132,8 +134,9 @@ type translation struct {
 	checksForwardedIP  bool
 }
 
+// pendingSetting holds the values collected so far for one key of headgate.yaml.
 type pendingSetting struct {
-	from   framework.Field
+	from   framework.Field // the first input field that contributed a value
 	values []string
 }
 
@@ -148,6 +151,7 @@ func (t *translation) addSettingValues(from framework.Field, key string, values 
 	setting.values = slices.Compact(setting.values)
 }
 
+// convert translates all of Traefik's objects in the input, and adds the resulting routes, policies and settings to c.
 func convert(c *framework.Conversion) {
 	t := &translation{
 		Conversion: c, middlewareSteps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{},

@@ -310,7 +310,8 @@ func collectNetwork(context.Context, *collector) ([]byte, error) {
 	for _, a := range addresses {
 		fmt.Fprintf(&b, "%s %s flags %#x valid %d\n", names[a.LinkIndex], a.IPNet, a.Flags, a.ValidLft)
 	}
-	routes, routeErr := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
+	routes, routeErr := netlink.RouteListFiltered(netlink.FAMILY_ALL, allTables, netlink.RT_FILTER_TABLE)
 	b.WriteString("\n== routes\n")
 	for _, r := range routes {
 		fmt.Fprintf(&b, "%s table %d protocol %d metric %d\n", r, r.Table, r.Protocol, r.Priority)
@@ -320,7 +321,8 @@ func collectNetwork(context.Context, *collector) ([]byte, error) {
 	for _, r := range rules {
 		fmt.Fprintln(&b, r)
 	}
-	neighbours, neighbourErr := netlink.NeighList(0, netlink.FAMILY_ALL)
+	const allLinks = 0
+	neighbours, neighbourErr := netlink.NeighList(allLinks, netlink.FAMILY_ALL)
 	b.WriteString("\n== neighbours\n")
 	for _, n := range neighbours {
 		fmt.Fprintf(&b, "%s %s %s state %#x\n", names[n.LinkIndex], n.IP, n.HardwareAddr, n.State)

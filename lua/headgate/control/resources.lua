@@ -1,5 +1,6 @@
 --- Reports how full the proxy's finite resources are, for GET /v1/resources. The daemon turns the
 -- report into metrics and status lines; component/resources/kinds.go lists the kinds.
+-- A typical entry is { used = 900, limit = 1024, refused = false, users = { ["shop/web"] = 700 } }.
 local descriptors = require "headgate.ffi.descriptors"
 local filter_counters = require "headgate.telemetry.filter_counters"
 
@@ -9,8 +10,9 @@ local _M = {}
 local RECENT_SECONDS = 60
 -- Open file descriptors are counted only on every fifth call of tick().
 local TICKS_PER_COUNT = 5
--- The dicts that reject new entries when they are full. For the caches, being full is normal,
--- and the daemon enlarges the dict of the pushed state by itself.
+local NEVER_EXPIRES = 0
+-- The shared dicts to report, which reject new entries when they are full. The caches are left out, because being full is normal for
+-- them. So is the dict with the routes, which the daemon enlarges by itself.
 local DICTS = { "meta", "peers", "metrics", "traffic", "traces", "group" }
 -- Keys in the shared dict `meta`. The worker's ID is appended to the first key.
 local OPEN_FILES_PREFIX, DROPPED_LINES_KEY = "open files/", "dropped log lines"
@@ -64,13 +66,14 @@ function _M.new(deps)
     local self = {}
 
     --- Publish this worker's number of file descriptors. Every worker calls it once a second.
-    -- @tparam function yield lets others run
+    -- @tparam function yield pauses the count, so that the worker can serve requests in between
     function self.tick(yield)
         local due = ticks % TICKS_PER_COUNT == 0
         ticks = ticks + 1
         if due and ngx.worker.id() then -- helper processes have no ID
             local open, limit = descriptors.count(yield)
-            meta:safe_set(OPEN_FILES_PREFIX .. ngx.worker.id(), open, 0, limit) -- the flags hold the limit
+            -- The limit is stored in the entry's "user flags", which meta:get() returns as its second result.
+            meta:safe_set(OPEN_FILES_PREFIX .. ngx.worker.id(), open, NEVER_EXPIRES, limit)
         end
     end
 

@@ -5,10 +5,12 @@ local _M = {
     load = 0, -- increases with each reload (load_number.lua)
     profiles = {}, -- the set of profile names
     streaming = {}, -- the profiles that do not buffer bodies
-    streamed_copies = {}, wide_copies = {}, -- the profiles that have variants for large uploads (route/uploads.lua)
+    -- A profile's location can have two copies for large uploads (route/uploads.lua).
+    streamed_copies = {}, -- the profiles with a copy that passes the body on as it arrives, for when the disk has no room
+    wide_copies = {}, -- the profiles with a copy that also has a larger HTTP/2 window
     custom_retries = false, -- the administrator has set upstreams.nextUpstream
-    own_headers = {}, -- the profiles for which Lua must clear forwarding headers (forwarding.lua)
-    plain_steps = nil, -- the variant of the default profile that also runs the filters' phases
+    own_headers = {}, -- the profiles for which Lua must clear forwarding headers that the client has sent (forwarding.lua)
+    plain_steps = nil, -- the name of the profile that equals the default one, but also runs filters such as authentication
     authorities = {}, -- the client certificate CA of each hostname that has its own server block
     gateway_ports = {}, -- "address:port" of the servers that only Gateways have
     listeners = 0, -- the number of listeners
@@ -22,17 +24,23 @@ local _M = {
     hsts = false, -- hosts with TLS get Strict-Transport-Security
     loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash
     http3 = false, -- whether there are QUIC listeners
-    -- These switches enable rules that apply to all hostnames (route/global_rules.lua).
+
+    -- These three switches enable rules that apply to all hostnames (route/global_rules.lua).
     request_rules = false, -- whether there are rules such as blocked client IPs
     odd_headers = false, -- whether nginx accepts header names such as X_User
     route_variables = false, -- whether the $headgate_route_* variables must be set
+
     max_header_bytes = 8192, -- the longest header line of a request: http.largeHeaderBufferSize
-    reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
+    reserved = nil, -- the dashboard's hostname, and the only namespace whose routes may serve it (reserved.lua)
+
+    -- Proxies in front of headgate, and the headers with which they describe a client.
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
     configured_headers = {}, -- names of the headers that the configuration sets or trusts
     trusted_proxies = {}, -- the CIDRs of the trusted proxies
     trusts = false, -- whether any proxy in front of headgate is trusted
     trusts_headers = false, -- whether trusted proxies may send the forwarding headers
+
+    -- Files, sockets and limits of individual features. The nil entries only document the available keys.
     body_space = nil, body_folder = nil, -- the disk space and the folder for buffered bodies (bodies.lua)
     body_most = nil, -- the default limit for one buffered body, in bytes; 0 means no limit
     countries = nil, -- the path of the IP-to-country database

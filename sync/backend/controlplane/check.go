@@ -36,7 +36,7 @@ func (r checkResult) alive() bool {
 func (r checkResult) String() string {
 	switch {
 	case r.err != nil:
-		return healthcheck.StableError(r.err).Error()
+		return healthcheck.StableError(r.err).Error() // omits varying details, so that a repeated failure keeps the same text
 	case r.accessDenied():
 		return fmt.Sprintf("alive, but its readiness is unknown: /readyz returns %d without valid credentials", r.status)
 	case r.status != 0:
@@ -94,7 +94,8 @@ func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort
 	if r.err != nil {
 		return r
 	}
-	// The handshake sets r.authenticated only if the server's certificate belongs to the cluster. Other servers never get the token.
+	// tlsConfig also works on nil credentials. During the handshake, it sets r.authenticated through the pointer, but only if the
+	// server's certificate belongs to the cluster. Other servers never get the token.
 	secure := tls.Client(conn, creds.tlsConfig(&r.authenticated))
 	r.err = secure.HandshakeContext(ctx)
 	if r.err != nil {

@@ -14,7 +14,11 @@ import (
 //
 // There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The stored
 // certificates are those that headgate has obtained through ACME. A host that requests ACME prefers the stored certificates, and any
-// other host prefers the configured ones. certs.Stage.Choose makes the final choice.
+// other host prefers the configured ones. The preference only breaks ties between candidates of the same Rank. From worst to best, the
+// ranks are: absent, expired, from a staging CA, unknown, about to expire (Expiring), and then valid. For example, a host that requests
+// ACME falls back to its Secret when the ACME certificate has expired.
+//
+// ib builds one virtual host. ib.entries lists the host's Ingresses, oldest first, and Served is the version of each that is in use.
 func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// configuredCertificate appends to both lists. Their lengths from before show later which entries it has added.
 	problemsBefore := len(ib.Problems)
@@ -25,7 +29,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	}
 	// The host has no certificate source if it references no Secret and the default certificate does not cover it.
 	unconfigured := len(ib.SeenSecrets) == secretsBefore && !ib.stage.defaultCovers(ib.key)
-	acmeRequester := ib.findACMERequester(unconfigured)
+	acmeRequester := ib.findACMERequester(unconfigured) // the Ingress that requests an ACME certificate, or nil
 	// Stored certificates are candidates unless the host's oldest Ingress has opted out of ACME.
 	var stored []snapshot.Key
 	if acmeRequester != nil || ib.entries[0].Served.Listener.ACME != claim.ACMERefused {
@@ -37,7 +41,8 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	if acmeRequester != nil {
 		ib.orderCertificate(acmeRequester)
 		choice = ib.choose(stored, configuredKeys)
-		if choice.AnyStored { // An issued certificate turns on TLS, as an entry in spec.tls would.
+		// Once ACME has issued a certificate, the requesting Ingress counts as if it listed the host in spec.tls.
+		if choice.AnyStored {
 			ib.tls.add(acmeRequester)
 			hasTLS = true
 		}
@@ -51,7 +56,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	}
 
 	// Remove the warnings that ACME makes obsolete. A missing Secret is fine once a certificate is ordered or a stored one is chosen. An
-	// unusable Secret is fine only in the second case.
+	// unusable Secret is fine only if a stored certificate is chosen.
 	superseded := func(p problem.Problem) bool {
 		if p.Reason == problem.SecretNotFound {
 			return ib.acmeOrder != nil || choice.Stored()

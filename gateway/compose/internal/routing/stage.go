@@ -13,14 +13,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage tracks the dependencies of all routes between builds, and the shared values that they need in the model. It tracks them by
-// unit: one Ingress host, one Gateway API route or one EdgePolicy.
+// Stage holds the routing state that lasts from one build to the next. A build converts Kubernetes objects into the model, which is the
+// proxy's configuration, and redoes only the units that a change affects. A unit is one Ingress host, one Gateway API route or one
+// EdgePolicy. For example, when the Service shop/web changes, only the units that unitsOfService lists for it are rebuilt.
 type Stage struct {
 	*core.State
 	certs     *certs.Stage
 	upstreams *upstream.Stage
 
-	// PolicyValues returns the keys, pages and IP lists that the proxy needs for a policy. The attach stage sets it.
+	// PolicyValues returns the keys, pages and IP lists that the proxy needs for a policy.
+	// Package attach, which applies policies to routes, sets this function.
 	PolicyValues func(snapshot.Key) (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList)
 
 	// These indexes map an object to the units that must be rebuilt when it changes.
@@ -30,6 +32,7 @@ type Stage struct {
 	// unlistedSecrets are referenced by hosts, but are missing or not of type kubernetes.io/tls. They must be fetched by name.
 	unlistedSecrets map[snapshot.Key]struct{}
 
+	// A Catalog is a reference-counted set of values that several routes share.
 	allIdentities collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
 	allFastCGI    collection.Catalog[model.FastCGIID, model.FastCGI]
 	allClients    collection.Catalog[model.IPAllowListID, model.IPAllowList] // IP allow-lists
@@ -37,8 +40,8 @@ type Stage struct {
 	memo          filter.Memo // data that filters have parsed from Secrets
 
 	// A profile is a combination of proxy settings with its own location in nginx.conf.
-	profiles profileCounts
-	requests profileRequests
+	profiles profileCounts   // the profiles in use
+	requests profileRequests // the profiles that each namespace asks for, and which of them exceed its quota
 	// Rejected has nginx's error for each profile or TLS server that it did not accept, by name.
 	Rejected map[string]string
 }
@@ -87,7 +90,8 @@ func (st *Stage) ConfigMaps() []snapshot.Key {
 }
 
 // RejectProfileOfChanges records that nginx has rejected a profile. It marks nothing for rebuilding, so only the hosts that are
-// rebuilt for another reason are affected.
+// rebuilt for another reason are affected. The call is ignored for the default profile, whose name is "", and if the options have no
+// function that gives profiles their names.
 func (st *Stage) RejectProfileOfChanges(profileName, why string) {
 	if profileName != "" && st.Options.ProfileName != nil {
 		st.Rejected[profileName] = why
@@ -95,7 +99,7 @@ func (st *Stage) RejectProfileOfChanges(profileName, why string) {
 }
 
 // CertificateSecrets returns the certificate Secrets that must be fetched by name, sorted. It omits the Secrets that are already
-// fetched for backend TLS or authentication.
+// fetched for backend TLS or authentication. Secrets of type kubernetes.io/tls need no fetching, because headgate always watches them.
 func (st *Stage) CertificateSecrets() []snapshot.Key {
 	// Forget the Secrets that no unit references any more, and then add the default certificates.
 	maps.DeleteFunc(st.unlistedSecrets, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
