@@ -26,6 +26,7 @@ func main() {
 	if stage.Quick() {
 		opts = options{pairs: 3, downloads: 2}
 	}
+	// Package stage is the harness that all benchmarks share. A Binary defines a flag for the path of a file, here -plugin.
 	plugin := stage.Binary{Flag: "plugin", Default: "examples/plugins/crowdsec.lua", Usage: "the `file` of the bouncer", Path: &opts.plugin}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-bouncer", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate), plugin},
@@ -56,6 +57,6 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 		table.Row(row.title, fmt.Sprint(s.Min), fmt.Sprint(s.Median), fmt.Sprint(s.Max))
 		result[row.key] = s
 	}
-	table.Row()
+	table.Row() // an empty line before the JSON result
 	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
 }

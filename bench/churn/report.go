@@ -12,7 +12,8 @@ import (
 )
 
 // result is printed as JSON on the last line of the report. Each ratio divides a latency percentile during endpoint changes ("churn")
-// by the same percentile of the same proxy without changes ("quiet").
+// by the same percentile of the same proxy without changes ("quiet"). headgate also has a third phase, "busy", in which the API server gets
+// writes that change no endpoint. A load.Segment holds the requests of one phase.
 type result struct {
 	Errors    int         `json:"errors"`
 	Stale     int         `json:"stale_after_ack"` // requests that reached an endpoint after its removal
@@ -75,11 +76,9 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	}{{"headgate", &results.headgate}, {"nginx reloaded", &results.nginx}} {
 		table.Row(append(latencyRow(proxy.name, "quiet", &proxy.quiet), "–", "–")...)
 		if proxy.busy.Requests > 0 {
-			table.Row(append(latencyRow(proxy.name, "busy API server", &proxy.busy), fmt.Sprintf("%.2f",
-				latencyRatio(&proxy.quiet, &proxy.busy, 0.99)), fmt.Sprintf("%.2f", latencyRatio(&proxy.quiet, &proxy.busy, 0.999)))...)
+			table.Row(append(latencyRow(proxy.name, "busy API server", &proxy.busy), ratioCells(&proxy.quiet, &proxy.busy)...)...)
 		}
-		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.99)),
-			fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.999)))...)
+		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), ratioCells(&proxy.quiet, &proxy.churn)...)...)
 	}
 	if err := table.Write(out); err != nil {
 		return err
@@ -100,14 +99,24 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		Errors: results.headgate.churn.Failed + results.headgate.quiet.Failed + results.headgate.busy.Failed, Stale: results.stale,
 		P99Ratio: churnRatio(&results.headgate, 0.99), P999Ratio: churnRatio(&results.headgate, 0.999),
 		Busy: ratios{
-			latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99),
-			latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.999),
+			P99:  latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99),
+			P999: latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.999),
 		},
 		DaemonCPU: perChange,
 		Nginx: nginxResult{
-			results.nginx.churn.Failed + results.nginx.quiet.Failed, churnRatio(&results.nginx, 0.99), churnRatio(&results.nginx, 0.999),
+			Errors:    results.nginx.churn.Failed + results.nginx.quiet.Failed,
+			P99Ratio:  churnRatio(&results.nginx, 0.99),
+			P999Ratio: churnRatio(&results.nginx, 0.999),
 		},
 	})
+}
+
+// ratioCells returns the table cells "p99 ratio" and "p99.9 ratio" of a phase.
+func ratioCells(baseline, measured *load.Segment) []string {
+	return []string{
+		fmt.Sprintf("%.2f", latencyRatio(baseline, measured, 0.99)),
+		fmt.Sprintf("%.2f", latencyRatio(baseline, measured, 0.999)),
+	}
 }
 
 func latencyRow(name, phase string, s *load.Segment) []string {

@@ -61,7 +61,8 @@ type Block struct {
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
-	// A filter.Block collects the problems of one part of the policy. Its method Refuse reports an error.
+	// A filter.Block, unlike this package's Block, collects the problems of one part of the policy. Its method Refuse reports an error for
+	// a field such as ".except", or for the whole part (""). Its flag Unknown says that the mistake may hide an intended check.
 	frame := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
@@ -74,7 +75,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			accessFields[f.Name] = spec[f.Name]
 		}
 	}
-	frame.Decode("", accessFields, &p.Frame)
+	frame.Decode("", accessFields, &p.Frame) // At this point, accessFields has only the fields of Frame.
 	p.checkFrame(frame)
 	rejectEmptyExceptionFields(frame, spec["except"])
 	// Parse the feature blocks.
@@ -138,6 +139,7 @@ func refuseTargets(block *filter.Block, spec map[string]any) {
 	}
 }
 
+// readBlock lets a kind of filter parse its block of the spec, such as spec.cache, and adds the result to the policy.
 func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 	block := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
 	isCheck := kind.Access != filter.Open
@@ -146,7 +148,7 @@ func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 	}
 	kind.Policy.Read(block, rawValue)
 	p.Strength = max(p.Strength, strengthOf(kind, block))
-	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, isCheck, block.Filters})
+	p.Blocks = append(p.Blocks, Block{Name: kind.Policy.Name, Check: isCheck, Filters: block.Filters})
 	p.recordOutcome(block.Outcome)
 }
 

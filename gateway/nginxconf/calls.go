@@ -6,7 +6,7 @@ import "slices"
 const callsSocket = "calls.sock"
 
 // writeCallsServer writes the internal server for callsSocket. It has one location for each profile (set of proxy settings) that
-// is marked with Calls. Lua supplies all headers of these requests.
+// such requests use (Calls), for example the requests to a gRPC authentication server. Lua supplies all their headers.
 func (c conf) writeCallsServer(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Calls }) {
 		return
@@ -34,6 +34,8 @@ func (c conf) writeCallsServer(w *writer) {
 
 // writeLargerHeaderBuffers raises the header limits of an internal server, because the gateway may have made the request longer.
 func (c conf) writeLargerHeaderBuffers(w *writer) {
-	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)),
-		formatSize(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
+	const minCount, minBytes = 4, 64 << 10
+	count := max(minCount, c.http.LargeHeaderBuffers)
+	size := max(minBytes, 2*c.http.LargeHeaderBufferBytes)
+	w.directive("large_client_header_buffers", number(count), formatSize(size))
 }

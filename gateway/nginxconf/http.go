@@ -43,13 +43,15 @@ func (c *conf) checkHTTP(s *model.HTTPSettings, brotliModule string) error {
 	return nil
 }
 
-// formatSize writes a size in the largest unit that divides it.
+// formatSize writes a size in the largest unit that divides it, such as "8k" for 8192.
+// A value is one argument of a directive, and join concatenates several parts into one argument.
 func formatSize(n int64) value {
+	const kib, mib = 1024, 1024 * 1024
 	switch {
-	case n > 0 && n%(1<<20) == 0:
-		return join{number(n >> 20), literal("m")}
-	case n > 0 && n%(1<<10) == 0:
-		return join{number(n >> 10), literal("k")}
+	case n > 0 && n%mib == 0:
+		return join{number(n / mib), literal("m")}
+	case n > 0 && n%kib == 0:
+		return join{number(n / kib), literal("k")}
 	}
 	return number(n)
 }
@@ -62,7 +64,8 @@ func formatDuration(d time.Duration) value {
 	case d > time.Minute && d%time.Minute == 0:
 		return join{number(d / time.Minute), literal("m")}
 	}
-	return join{seconds(d + time.Second - 1), literal("s")}
+	const almostOneSecond = time.Second - time.Nanosecond
+	return join{seconds(d + almostOneSecond), literal("s")}
 }
 
 // asNames converts texts that checkHTTP has validated into values that are written without quotes.
@@ -88,7 +91,7 @@ func (c conf) writeClientSettings(w *writer) {
 		w.lines("http2_chunk_size 16k;") // the largest frame that every client accepts; nginx's default is 8k
 	}
 	if c.hasHTTP3() && !c.includesSetStreamBuffer {
-		w.directive("http3_stream_buffer_size", formatSize(uploadWindowKiB<<10)) // the window of a stream, in both directions
+		w.directive("http3_stream_buffer_size", formatSize(uploadWindowKiB*1024)) // the window of a stream, in both directions
 	}
 	if h.Underscores {
 		w.lines("underscores_in_headers on;")
@@ -133,8 +136,9 @@ const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20
 // hasCipherList reports whether anybody has chosen ciphers. The list of a single host counts, too, because the order for TLS 1.3 is
 // set once for all hosts.
 func (c conf) hasCipherList() bool {
-	return c.http.TLS.Ciphers != model.DefaultHTTP().TLS.Ciphers ||
-		slices.ContainsFunc(c.hostTLS.servers, func(s tlsServer) bool { return s.List != "" })
+	hasGlobalCiphers := c.http.TLS.Ciphers != model.DefaultHTTP().TLS.Ciphers
+	hasOwnCiphers := func(s tlsServer) bool { return s.List != "" }
+	return hasGlobalCiphers || slices.ContainsFunc(c.hostTLS.servers, hasOwnCiphers)
 }
 
 func (c conf) writeTLSSettings(w *writer) {

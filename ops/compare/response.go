@@ -26,8 +26,8 @@ type responseSummary struct {
 
 // aspect is one part of a response that is compared separately, such as the body or the header X-Frame-Options.
 type aspect struct {
-	cause   Cause
-	subject string
+	cause   Cause  // the kind of part, such as Body or Header
+	subject string // which header, cookie or redirect parameter is meant; "" if there is only one such part
 }
 
 // fact is a response's value for one aspect; the zero value means that it is absent. value is used for comparing, and may hold
@@ -86,12 +86,14 @@ func summarizeResponse(r request, sent secrets, response *http.Response, gateway
 	return summary
 }
 
+// set records one fact. It redacts the known secrets in the shown text, and shortens that text. In the report, "…" stands for anything
+// that was left out.
 func (in *factCollector) set(cause Cause, subject, value, shown string) {
 	shown = in.secrets.hide(shown)
 	if letters := []rune(shown); len(letters) > maxShownChars {
 		shown = string(letters[:maxShownChars]) + hidden
 	}
-	in.facts[aspect{cause, subject}] = fact{"=" + value, shown} // The "=" distinguishes an empty value from an absent one.
+	in.facts[aspect{cause, subject}] = fact{value: "=" + value, shown: shown} // The "=" distinguishes an empty value from an absent one.
 }
 
 // addCookies records the name and attributes of each cookie. It leaves out the value and the time in Expires, which always differ.
@@ -164,7 +166,7 @@ func (in *factCollector) addRedirect(location string) {
 		}
 		// The label is "state=…", for example, or only "…" if the parameter has no name.
 		label := strings.TrimPrefix(p.name+"="+hidden, "=")
-		values["parameter "+label] += decoded + "&"
+		values["parameter "+label] += decoded + "&" // a repeated parameter collects all its values
 	}
 	if fragment != "" {
 		values["fragment"] = fragment
@@ -197,7 +199,7 @@ func (in *factCollector) addBody(response *http.Response) {
 	case response.Uncompressed:
 		response.Header.Set("Content-Encoding", "gzip") // the transport has removed it
 	}
-	in.facts[aspect{Body, ""}] = fact{digest, text}
+	in.facts[aspect{cause: Body}] = fact{value: digest, shown: text}
 }
 
 // addHeaders records each header. For headers that are lists, order and case are ignored.
@@ -231,7 +233,7 @@ func certificateFact(chain []*x509.Certificate, host string) fact {
 	leaf := chain[0] // crypto/tls guarantees at least one certificate.
 	covers := leaf.VerifyHostname(host) == nil
 	if !covers && bytes.Equal(leaf.RawIssuer, leaf.RawSubject) {
-		return fact{"placeholder", "self-signed, and not for this host"}
+		return fact{value: "placeholder", shown: "self-signed, and not for this host"}
 	}
 	digest := sha256.Sum256(leaf.Raw)
 	text := fmt.Sprintf("for %s, issued by %q, until %s, SHA-256 %x, chain of %d",
@@ -240,5 +242,5 @@ func certificateFact(chain []*x509.Certificate, host string) fact {
 	if !covers {
 		text += "; not for this host"
 	}
-	return fact{fmt.Sprintf("%x %d", digest, len(chain)), text}
+	return fact{value: fmt.Sprintf("%x %d", digest, len(chain)), shown: text}
 }

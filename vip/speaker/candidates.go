@@ -8,6 +8,10 @@ import (
 	"headgate/vip/served"
 )
 
+// Each host of the group elects the owner of a virtual IP by itself, from the messages that the other hosts (m.members) publish.
+// A message has one entry per virtual IP, with the sender's priority and its claim: claimActive means that the sender is the owner.
+// This file turns those entries and this host's own state into the candidates of the election.
+
 // obstacle returns why this host cannot own the virtual IP (VIP), or "" if it can. The health of the proxy is checked elsewhere.
 func (m *machine) obstacle(vip *vipState, now time.Time) string {
 	for _, name := range vip.interfaces {
@@ -61,7 +65,9 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 // setLevels sets the Level of each candidate to the number of ready hosts that are healthier or have a newer configuration, so 0 is
 // the best level. hosts[i] describes candidates[i].
 func setLevels(candidates []election.Candidate, hosts []served.Host) {
-	if !slices.ContainsFunc(hosts, func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }) {
+	// A served.Host has a Level too. It rates only the host's health, and is 0 for a healthy host. State describes its configuration.
+	isUnhealthyOrDiffers := func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }
+	if !slices.ContainsFunc(hosts, isUnhealthyOrDiffers) {
 		return // usually all hosts are healthy and serve the same configuration, so all levels stay 0
 	}
 	for i := range hosts {

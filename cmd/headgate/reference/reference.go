@@ -204,6 +204,7 @@ An *endpoint* is an address that a request is sent to: usually a pod.
 	return b.String()
 }
 
+// writeTypedAnnotations lists headgate's own ("typed") annotations, each of which replaces a common nginx snippet.
 func writeTypedAnnotations(b *strings.Builder) {
 	b.WriteString(`
 ## Instead of snippets

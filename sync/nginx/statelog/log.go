@@ -40,7 +40,11 @@ var ErrLocked = errors.New("another process holds the state log")
 // errDetached means that appending is suspended after a write error, until Run has rewritten the file.
 var errDetached = errors.New("the state log is not being written")
 
+// notWritten takes the place of the file offset for a push that could not be written.
+const notWritten = -1
+
 // Log is an open state log. All methods are safe for concurrent use.
+// The file grows with each push, so Run compacts it from time to time: it writes a new file that has only the current state.
 type Log struct {
 	cfg  Config
 	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
@@ -167,7 +171,7 @@ func (l *Log) truncateCorruptTail(c contents) error {
 	if c.fileSize > c.end {
 		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.fileSize-c.end, "revision", c.revision)
 	}
-	if c.end == 0 { // even the file header is incomplete
+	if c.end == 0 { // even the file header (magic) is incomplete
 		if err := l.file.Truncate(0); err != nil {
 			return fmt.Errorf("cut the state log: %w", err)
 		}
@@ -218,17 +222,17 @@ func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	return err
 }
 
-// write appends b to the file and returns its offset, or -1 after an error.
+// write appends b to the file and returns its offset, or notWritten after an error.
 func (l *Log) write(b []byte) (int64, error) {
 	if l.detached {
-		return -1, fmt.Errorf("%w: %w", errDetached, l.err)
+		return notWritten, fmt.Errorf("%w: %w", errDetached, l.err)
 	}
 	offset := l.size
 	if _, err := l.file.WriteAt(b, offset); err != nil {
 		// Remove a partly written push, because a reader would stop there and miss all later pushes.
 		err = errors.Join(fmt.Errorf("append to the state log: %w", err), l.file.Truncate(offset))
 		l.detach(err)
-		return -1, err
+		return notWritten, err
 	}
 	l.size += int64(len(b))
 	l.needsSync = true
@@ -246,7 +250,7 @@ func (l *Log) detach(err error) {
 	l.wakeRun()
 }
 
-// applyInMemory updates the pointers and bodies. offset is the position of the push in the file, or -1 if it was not written.
+// applyInMemory updates the pointers and bodies. offset is the position of the push in the file, or notWritten.
 func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data encodedPush, offset int64) {
 	for _, r := range records {
 		switch r.Op {
@@ -255,7 +259,7 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 				continue
 			}
 			location := bodyLocation{offset: offset + data.bodyOffsets[r.Key], size: len(r.Value)}
-			if offset < 0 {
+			if offset == notWritten {
 				location.memory = append([]byte{}, r.Value...)
 			}
 			l.bodies[r.Key] = location

@@ -45,7 +45,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	if service == nil || len(service.Annotations) == 0 {
 		delete(st.ServiceAnnotations, key)
 		delete(st.lastGoodAnnotations, key)
-		st.AllProblems.Set("service", key.String(), nil)
+		st.AllProblems.Set("service", key.String(), nil) // Clear the Service's earlier problems.
 		return
 	}
 	values, valid, faults := st.parseAnnotations(service.Annotations)
@@ -63,6 +63,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	if lastGood != nil {
 		st.ServiceAnnotations[key] = lastGood.values
 	}
+	// Report each fault. UntilThen records its effect, and appends to the message what happens until it is fixed.
 	var problems []problem.Problem
 	for _, f := range faults {
 		p := problem.New(problem.ObjectOf("Service", &service.Meta), annotations.Field(f.Name), f.Kind.Reason(), f.Message)
@@ -88,7 +89,7 @@ func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
 // LastGoodServices returns the last good annotations that are in force in place of broken ones, sorted by Service.
 func (st *Stage) LastGoodServices() (kept []*LastGoodService) {
 	for key, lastGood := range st.lastGoodAnnotations {
-		if lastGood.source != st.Inputs.Services[key] {
+		if lastGood.source != st.Inputs.Services[key] { // They do not come from the Service's current version.
 			kept = append(kept, lastGood.stored)
 		}
 	}

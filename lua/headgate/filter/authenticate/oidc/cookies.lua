@@ -18,6 +18,8 @@ local RESERVED_BYTES = 2048
 local ATTEMPT_SLOTS = 32
 -- Clients are hashed onto this many counters, which hand out the attempt IDs.
 local ATTEMPT_COUNTERS = 1024
+-- The Max-Age with which a cookie is deleted.
+local EXPIRE_NOW = 0
 
 --- @tparam number max_header_bytes the longest header line that nginx accepts
 -- @treturn number the length of the longest value that a login may store
@@ -98,8 +100,8 @@ function _M.set(spec, r, value, max_age)
         local part_name = name .. "-" .. number
         if parts[number] then
             add_set_cookie(spec, r, part_name, parts[number], max_age)
-        elseif parser.values(cookie_header(r), part_name)[1] then
-            add_set_cookie(spec, r, part_name, "", 0)
+        elseif parser.values(cookie_header(r), part_name)[1] then -- the browser still has this part
+            add_set_cookie(spec, r, part_name, "", EXPIRE_NOW)
         end
     end
 end
