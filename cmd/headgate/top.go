@@ -25,8 +25,8 @@ import (
 // top holds the flags and the state of `headgate top`, the live overview in a terminal.
 type top struct {
 	runtimeDir        string
-	host              string // --host; "" shows the whole group
-	view              text.TopView
+	host              string       // --host; "" shows the whole group
+	view              text.TopView // its method Top renders the page, and Fit truncates a text to the terminal's size
 	interval          time.Duration
 	maxRoutes         int
 	servicesFetchedAt time.Time

@@ -115,7 +115,7 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 func runProgram(ctx context.Context, argv []string) (outputTail, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
+	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // a negative PID means the whole process group
 	cmd.WaitDelay = time.Second
 	var output outputTail
 	cmd.Stdout = &output
@@ -135,8 +135,11 @@ func runProgram(ctx context.Context, argv []string) (outputTail, error) {
 }
 
 func startWithNormalPriority(cmd *exec.Cmd) error {
-	schedulingMu.Lock() // keeps this process's CPU governor from making the thread real-time again
-	err := unix.SchedSetAttr(0, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0)
+	// This process has a "governor" that switches its threads between real-time and normal priority. The lock keeps the governor from
+	// making this thread real-time again.
+	const thisThread = 0
+	schedulingMu.Lock()
+	err := unix.SchedSetAttr(thisThread, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0)
 	schedulingMu.Unlock()
 	if err != nil {
 		return fmt.Errorf("leave the real-time scheduler: %w", err)

@@ -9,6 +9,7 @@ import (
 
 // A large access check is normally sent to nginx once, and routes only reference it (filter.StoreIfLarge). Workers of release 0.3 return
 // 503 for such a route. While they finish their requests after an upgrade, the encoder therefore copies the checks into the routes.
+// An access check is a filter that can reject a request. A "stored" check is one that routes only reference.
 
 // checkCopies tracks the memory budget, in bytes, of the virtual hosts that have such copies.
 type checkCopies struct {
@@ -69,7 +70,7 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 func largestRule(routes []*model.Route, sizes []int64) int64 {
 	maxVariants := 1
 	for i := range routes {
-		maxVariants = max(maxVariants, variantCount(routes[i:]))
+		maxVariants = max(maxVariants, variantCount(routes[i:])) // counts the leading routes that belong to one rule
 	}
 	return int64(maxVariants) * slices.Max(sizes)
 }

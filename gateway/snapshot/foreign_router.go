@@ -15,7 +15,7 @@ type ForeignRouter struct {
 	// Match is Traefik's rule, such as "Host(`shop.example.com`) && PathPrefix(`/admin`)".
 	Match string `json:"Match"`
 	// Exposure identifies where the route is served: its class, its entry points, its parents, and whether it needs TLS. The text
-	// serves as a fingerprint of these values, so its exact format has no meaning.
+	// is never parsed. It is hashed into the route's fingerprint, so a change of its format would change all such fingerprints.
 	Exposure string `json:"Exposure"`
 	// Middlewares and TLSOption are as they are written, so the namespace may be missing.
 	Middlewares []Key `json:"Middlewares,omitempty"`

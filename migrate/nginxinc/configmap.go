@@ -16,6 +16,8 @@ func isAnnotationDefault(key string) bool {
 
 // convertConfigMap converts the entries of the NGINX Ingress Controller's ConfigMap into settings of headgate.yaml, and reports the
 // entries that have no equivalent. Raw nginx configuration might restrict access, so it makes the affected routes fail closed.
+//
+// c.Set writes a setting. Note and Differs add a remark or a warning to the migration report, and Close also makes routes fail closed.
 func (c *converter) convertConfigMap(entries framework.Field) {
 	// Both tables map a key of the ConfigMap to a key of headgate.yaml.
 	plainSettings := map[string]string{
@@ -66,7 +68,7 @@ func globalSnippetKeys() []string {
 // globalSnippets returns the ConfigMap entries whose raw nginx configuration applies to all routes of an object.
 func (c *converter) globalSnippets(object *framework.Object) (fields []framework.Field) {
 	keys := globalSnippetKeys()
-	if object.Kind == kindTransport {
+	if object.Kind == kindTransport { // a TransportServer, the controller's kind for TCP and UDP
 		keys = []string{"main-template", "stream-snippets", "transportserver-template"}
 	}
 	for _, key := range keys {
@@ -79,8 +81,9 @@ func (c *converter) globalSnippets(object *framework.Object) (fields []framework
 
 // isTuningOnly reports whether a ConfigMap key has no effect on responses, as is true of log formats and buffer sizes.
 func isTuningOnly(key string) bool {
-	return slices.ContainsFunc([]string{
+	keyFragments := []string{
 		"log", "worker-", "hash-", "buffer", "temp-file", "zone", "resolver-", "otel-", "keepalive", "http2", "real-ip-", "ssl-dhparam",
 		"ssl-prefer-", "usage-report",
-	}, func(part string) bool { return strings.Contains(key, part) })
+	}
+	return slices.ContainsFunc(keyFragments, func(part string) bool { return strings.Contains(key, part) })
 }

@@ -59,6 +59,7 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refuse
 		c, refused = l.Load(config.SourceRequired)
 		if refused == nil {
 			file, _ := l.Path() // Load has already ruled out an error.
+			// The file is valid in itself. Also look for mistakes that depend on this host, such as a misspelled path to the kubeconfig.
 			refused = checkReplacement(file, accepted, c)
 		}
 		if refused != nil {

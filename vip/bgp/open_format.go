@@ -19,7 +19,11 @@ const (
 
 // isExtended reports whether the body of an OPEN has the extended format.
 func isExtended(body []byte) bool {
-	return len(body) > fixedFieldsSize+1 && body[fixedFieldsSize] != 0 && body[fixedFieldsSize+1] == extendedFormat
+	if len(body) <= fixedFieldsSize+1 {
+		return false
+	}
+	parametersLength, firstParameterType := body[fixedFieldsSize], body[fixedFieldsSize+1]
+	return parametersLength != 0 && firstParameterType == extendedFormat
 }
 
 // extendedOpen wraps an OPEN message that has exactly one optional parameter, and serializes it in the extended format.
@@ -37,7 +41,7 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 	parameterType := standard[fixedFieldsSize+1]
 	value := standard[fixedFieldsSize+3:]
 	body := append(slices.Clone(standard[:fixedFieldsSize]), 255, extendedFormat)
-	body = binary.BigEndian.AppendUint16(body, uint16(3+len(value)))
+	body = binary.BigEndian.AppendUint16(body, uint16(3+len(value))) // the total includes the parameter's type and length
 	body = append(body, parameterType)
 	body = binary.BigEndian.AppendUint16(body, uint16(len(value)))
 	return append(body, value...), nil
@@ -112,7 +116,9 @@ func decodeUsedCapabilities(data []byte) (list []packet.ParameterCapabilityInter
 }
 
 func malformedOpen() error {
-	return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil, "a parameter of the OPEN is longer than the message")
+	const unspecificSubcode = 0
+	return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, unspecificSubcode, nil,
+		"a parameter of the OPEN is longer than the message")
 }
 
 // cutLengthPrefixed splits a length-prefixed value off the start of data. The length is a big-endian number of lengthBytes bytes. ok

@@ -4,7 +4,7 @@ import "time"
 
 // This file sends heartbeats to the other hosts of the group (the members) over three channels: TCP sessions, UDP, and Ethernet
 // broadcasts on links. Sends never block, so one stuck socket cannot delay the others. If a socket does not accept a message, the
-// message is dropped like any lost packet.
+// message is dropped like any lost packet. The Detector is the failure detector that exchanges these messages.
 
 // outgoing is a message to send. seal adds the sender's identity and its newest published state.
 type outgoing struct {
@@ -24,7 +24,7 @@ func (d *Detector) seal(message outgoing, over channel) []byte {
 }
 
 // keepaliveIntervals is the number of intervals between two heartbeats on a TCP session that need not carry every heartbeat. It must
-// stay well below idleMisses, after which the other side closes the session.
+// stay well below idleMisses, the number of silent intervals after which the other side closes the session.
 const keepaliveIntervals = 5
 
 // sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. The caller holds d.mu.

@@ -1,5 +1,8 @@
 --- Distributed tracing. This module decides which requests are sampled, sets their traceparent header, and queues a record of each
 -- sampled request. The daemon turns the records into spans and exports them (see docs/design/traces-and-traffic.md).
+--
+-- The `reason` for exporting a request is "share" (random sampling), "parent" (the client's trace is sampled), "error" or "slow".
+-- The fields of `deps` are described at _M.new.
 local ffi = require "ffi"
 
 local outbox = require "headgate.telemetry.outbox"
@@ -54,14 +57,14 @@ local function new_rate_limiter(deps)
         if n <= deps.settings.per_second then
             return true
         end
-        outbox.drop(deps.dict)
+        outbox.drop(deps.dict) -- counts the record as lost
         return false
     end
 end
 
---- Make function(record, route, status), to queue a record for sync/telemetry/tracing/record.go. CR
--- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
--- header with credentials leaves the worker.
+--- Return function(trace, route, status), which queues the record of a request. sync/telemetry/tracing/record.go parses it.
+-- A CR separates the fields and a NUL ends the record, because nginx accepts neither byte in a request. The record contains neither
+-- the query nor any header with credentials. `out` is the queue's buffer, and item_written must be called after each record.
 local function new_recorder(deps, out, item_written)
     local get, append, handover = deps.get, deps.append, deps.handover
 
@@ -96,6 +99,8 @@ local function new_recorder(deps, out, item_written)
         local start = deps.started()
         local target = get("request_uri") or ""
         local query_start = find(target, "?", 1, true) or #target + 1
+        -- The text fields are our traceparent, the client's traceparent, the reason, the matched route's label, the label under which
+        -- the request was counted, the span name, the upstream, the connection pool and the path.
         out:put(sub(trace.context, 1, CONTEXT_BYTES), "\r", sub(trace.parent or "", 1, CONTEXT_BYTES), "\r",
             trace.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
             "\r", handover.upstream() or "", "\r", route.pool or "", "\r",
@@ -173,6 +178,7 @@ function _M.new(deps)
         end
     end
 
+    --- Decide whether the current request is sampled, and set its traceparent header if necessary.
     function self.begin(route)
         route = route or NO_ROUTE
         local request_key = get_request_key()
@@ -205,6 +211,7 @@ function _M.new(deps)
         end
     end
 
+    --- Wrap the balancer, so that the start and the end of each call are added to the request's trace record.
     function self.timed(balance)
         return function()
             local trace = open_requests[get_request_key()]
@@ -224,7 +231,8 @@ function _M.new(deps)
     local function late_record()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil
-        return { n = 0, context = deps.ids.make(parent, true), parent = parent }
+        local sampled = true
+        return { n = 0, context = deps.ids.make(parent, sampled), parent = parent }
     end
 
     function self.finish(status)

@@ -40,7 +40,8 @@ func (o Options) gatewayRules() (rules []Rule) {
 		}
 	}
 	for _, kind := range snapshot.Kinds() {
-		// A kind whose feature is in o.Features already has a rule in the regular roles.
+		// Allow watching each kind that Gateway API support needs. o.Features selects optional kinds for the default roles, so those
+		// kinds already have a rule there.
 		if kind.ForGateways() && !slices.Contains(o.Features, kind.Feature) {
 			add(kind, gatewayRole, o.watchRule(kind))
 		}

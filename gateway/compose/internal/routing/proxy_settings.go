@@ -62,7 +62,8 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	if st.isDefaultBodyLimit(limit) || limit == 0 { // 0 means no limit.
 		return model.ExactBody(limit)
 	}
-	// nginx must enforce the exact limit if it streams the body to the backend, or if Lua supervises retries and would retry a rejection.
+	// nginx must enforce the exact limit in two cases. A streamed body would reach the backend before Lua could check it. And in a
+	// Supervised profile, where Lua handles the retries, a rejection would be retried like a failed try.
 	if r.Profile.Streams() || r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
@@ -148,6 +149,7 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
+		// BufferKiB returns the effective size. It raises a request for 8 or 16 KiB to headgate's larger default.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}
@@ -185,6 +187,7 @@ func CookiePath(path string) string {
 			return c > ' ' && c <= '~' // visible ASCII
 		}
 	}
+	// Most paths need no encoding, and are returned without an allocation.
 	i := 0
 	for i < len(path) && isSafe(path[i]) {
 		i++
