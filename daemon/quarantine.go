@@ -16,7 +16,8 @@ import (
 )
 
 // quarantineAccess returns the callbacks for the quarantine component, which stops traffic to endpoints that may be outdated, because
-// their cluster can no longer be watched. manager is nil in the temporary gateway of a command.
+// their cluster can no longer be watched. Their IP addresses may belong to other pods by now.
+// manager watches the additional clusters. It is nil in a temporary gateway that a CLI command has started.
 func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clusters.Manager) quarantine.Daemon {
 	return quarantine.Daemon{
 		Clusters: func() (all map[string]quarantine.Cluster, home string) {
@@ -41,7 +42,8 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 	}
 }
 
-// storedCorrections returns the reconcile loop's hook for the time when it serves the state from disk. The hook returns the stored
+// storedCorrections returns a hook for the reconcile loop. The loop calls it while the daemon cannot build a new state, and nginx still
+// serves the state that was stored on disk, for example after a restart during an outage of the cluster. The hook returns the stored
 // upstreams without quarantined endpoints. It also removes those endpoints from the stored TCP and UDP services.
 func (dp *dataPlane) storedCorrections(guard *quarantine.Guard) func(context.Context) map[string]*luastate.Object {
 	// The file is read only once, because the VIP process overwrites it with each correction.
@@ -50,7 +52,7 @@ func (dp *dataPlane) storedCorrections(guard *quarantine.Guard) func(context.Con
 	})
 	return func(ctx context.Context) map[string]*luastate.Object {
 		upstreams, excluded := guard.CorrectStored()
-		if upstreams == nil {
+		if upstreams == nil { // Nothing was ever quarantined.
 			return nil
 		}
 		// The stream process (relay) serves some of the services, and the kernel forwards the others.

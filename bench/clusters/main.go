@@ -14,11 +14,13 @@ import (
 )
 
 func main() {
-	// The outage lasts longer than a failover is allowed to take, so that requests that fail late are noticed too.
+	// Faults adds mishaps that clients must not notice, such as a wrong kubeconfig. Failovers is how often all nodes of a cluster die.
+	// They stay down for Outage, which is longer than a failover may take, so that requests that fail late are noticed too.
 	config := replacement.Config{Faults: true, Failovers: 3, Outage: 15 * time.Second}
 	if stage.Quick() {
 		config = replacement.Config{Failovers: 1}
 	}
+	// Program is the common frame of all benchmarks. It stores the binary's path in config.Headgate, and calls measure and then report.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-clusters", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&config.Headgate)},
 		Run: stage.MeasureAndReport(&config, measure, report),

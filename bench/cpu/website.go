@@ -23,18 +23,25 @@ const (
 func webSite(id *tlsIdentity) site {
 	return site{
 		hosts: 1, upstreams: 3, endpoints: 4, tls: id, accessLog: true, requests: pageRequests(),
-		routes: []route{{"/api", prefix, 1}, {"/assets", prefix, 2}, {"/media", prefix, 2}},
+		routes: []route{
+			{path: "/api", kind: prefix, upstream: 1},
+			{path: "/assets", kind: prefix, upstream: 2},
+			{path: "/media", kind: prefix, upstream: 2},
+		},
 	}
 }
 
 // pageRequests returns the requests that a browser sends to load one page, as {path, headers, response size}.
 // The sizes are transfer sizes, after compression. The placeholder serial is replaced by a number that is unique to the visit.
+// The special size notModified makes the backend respond with 304.
 func pageRequests() []request {
 	const kib = 1 << 10
 	document := browserHeaders("document", "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8")
-	style, script, font := browserHeaders("style", "text/css,*/*;q=0.1"), browserHeaders("script", "*/*"), browserHeaders("font", "*/*")
-	image, data := browserHeaders("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8"),
-		browserHeaders("empty", "application/json")
+	style := browserHeaders("style", "text/css,*/*;q=0.1")
+	script := browserHeaders("script", "*/*")
+	font := browserHeaders("font", "*/*")
+	image := browserHeaders("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8")
+	data := browserHeaders("empty", "application/json")
 	cached := func(headers []string) []string {
 		return slices.Concat(headers, []string{`If-None-Match: "65f1c2a7-3e1b"`})
 	}
@@ -90,6 +97,7 @@ func browserHeaders(destination, accept string) []string {
 
 // visitorLoad returns the load pattern for the web site. Its smallest unit is a whole round, so that both proxies get the same mix.
 func visitorLoad() loadPattern {
+	// connect returns a function that runs one round, and a cleanup function. That one is empty, because each visit closes its connections.
 	connect := func(target side) (func(context.Context) error, func()) {
 		var sessions [visitors][lanes]tls.ClientSessionCache
 		for visitor := 0; visitor < visitors; visitor += resumesEvery {
@@ -108,7 +116,7 @@ func visitorLoad() loadPattern {
 					case lane == 0:
 						clients[lane] = newClient(target, http2, sessions[visitor][lane])
 					default:
-						clients[lane] = clients[0]
+						clients[lane] = clients[0] // all lanes share the HTTP/2 connection
 					}
 				}
 				g.Go(func() error { return visit(ctx, clients, target.sent.Add(1)) })
@@ -118,7 +126,7 @@ func visitorLoad() loadPattern {
 	}
 	return loadPattern{
 		connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2,
-	}.inParallel(1, 1)
+	}.inParallel(1, 1) // one round at a time
 }
 
 // visitorLoadWithLongWarmUp is for routes with features such as a login. LuaJIT only compiles their code after thousands of requests.
@@ -142,6 +150,7 @@ func visit(ctx context.Context, clients [lanes]client, visitID int64) error {
 		var g errgroup.Group
 		for lane, c := range clients {
 			g.Go(func() (err error) {
+				// Request 0 is the document. Lane 0 then sends the requests 1, 7, 13 and so on, and lane 1 sends 2, 8, 14.
 				for i := 1 + lane; i < len(requests) && err == nil; i += lanes {
 					err = c.get(ctx, requests[i], visitID)
 				}

@@ -13,6 +13,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// The daemon sends its model to nginx as JSON objects, the "encoded state". This file reads such a state back. The type fields is one
+// JSON object. read decodes one of its fields, and elementAt indexes a list; both return the zero value for missing data.
+
 // Outline decodes enough of an encoded state to list its contents: hosts with their paths, filters and backends, upstreams with their
 // endpoints, and certificates without their keys. pointers maps keys such as "host/shop.example" to hashes, and loadBody returns the
 // JSON for a hash. Unreadable data is skipped.

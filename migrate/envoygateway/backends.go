@@ -41,6 +41,7 @@ func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule
 // envoyVariable matches the variables that Envoy expands in header values, such as %REQ(Host)%.
 var envoyVariable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
+// reportHeaderVariables warns if a rule's filters use such a variable. It searches their JSON, which report.Compact returns.
 func reportHeaderVariables(r *framework.Route, rule *framework.Rule) {
 	if found := envoyVariable.FindString(report.Compact(rule.Filters)); found != "" {
 		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
@@ -122,7 +123,8 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 		})
 	}
 	c.addBackendTLSPolicy(o, service, portNumber, endpoint.Get("fqdn.hostname").Text())
-	return c.Backend(namespace, service.Name, portNumber).BackendObjectReference, true
+	serviceRef := c.Backend(namespace, service.Name, portNumber) // a Gateway API backendRef to the new Service
+	return serviceRef.BackendObjectReference, true
 }
 
 // appProtocol returns the appProtocol for the Service that replaces a Backend. "https" means TLS without verification. Verified TLS

@@ -14,8 +14,9 @@ type Installation struct {
 	// Product is the name of the product, such as "Traefik". Name is that of the installation's workload, release or Gateway.
 	Product, Name string
 	// From is the workload, the Helm values or the Gateway that describes it. It is the zero Field if the input lacks the installation.
-	From     Field
-	Scope    Scope
+	From  Field
+	Scope Scope
+	// Exposure says who can reach the installation. The routes of a private installation must not become public by accident.
 	Exposure Exposure
 	// Checks lists its gateway-wide access control.
 	Checks []*Check
@@ -107,6 +108,7 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 
 // SeparateGateway returns the label of the generated Gateway that should serve an object. label is the converter's choice for the
 // class. If several installations share that class, each one after the first gets its own Gateway, because it may be private.
+// A label is a text that tells the generated Gateways apart. With the label "", a second installation ops/internal gets "ops-internal".
 func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	installation := c.InstallationOf(o, class)
 	if installation == nil {
@@ -164,7 +166,7 @@ func (c *Conversion) completeInstallations() {
 	for _, installation := range c.installations {
 		// Forget the Gateways that were dropped from the output.
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
-		for proxy, exposure := range c.exposures {
+		for proxy, exposure := range c.exposures { // keyed by the input object that describes a proxy
 			// Kong and Contour run proxies and controllers as separate workloads, and the input does not show which belong together. So a proxy
 			// that is not an installation itself counts for all of them.
 			isInstallation := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })

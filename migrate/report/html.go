@@ -71,6 +71,7 @@ func (p *Page) HTML() ([]byte, error) {
 // htmlBody renders the summary and the sections. p.From names the old gateway. A route is "alike" if headgate serves it as the old
 // gateway did, and "closed" if headgate rejects its requests because its access control could not be converted.
 func (p *Page) htmlBody() *html.Node {
+	// count renders one number of the summary. The level is the CSS class that colors it, and "" leaves it uncolored.
 	count := func(level Level, n int, caption string) *html.Node {
 		return element("div", element("b", cssClass(string(level)), n), caption)
 	}
@@ -138,7 +139,8 @@ func commandBlock(lines []string) []*html.Node {
 	return []*html.Node{element("pre", strings.Join(lines, "\n"))}
 }
 
-func (f Finding) htmlNode() *html.Node { return f.htmlRow(f.acceptHint()) } // the hint names the --accept flag for the finding
+// htmlNode renders a finding, with a hint that names the --accept flag by which the user can dismiss it.
+func (f Finding) htmlNode() *html.Node { return f.htmlRow(f.acceptHint()) }
 
 func (c Cause) htmlNodeWithRoutes() *html.Node {
 	var names []string

@@ -35,7 +35,7 @@ func (p *Plan) Apply(now time.Time) (saved string, err error) {
 	for _, step := range append(others, filter(p.Steps, isConfig)...) {
 		path := step.Entry.Path
 		if temporary, isStaged := staged[path]; isStaged {
-			err = p.tree.commit(path, temporary)
+			err = p.tree.commit(path, temporary) // renames the temporary file to path
 		} else if step.Action == Remove {
 			err = p.tree.remove(path)
 		}
@@ -51,7 +51,7 @@ func (p *Plan) Apply(now time.Time) (saved string, err error) {
 func (p *Plan) stageAll(staged map[string]string) error {
 	for _, step := range p.Steps {
 		switch {
-		case step.Action == Remove:
+		case step.Action == Remove: // There is nothing to write.
 		case step.Entry.isFolder():
 			if err := p.tree.makeFolder(step.Entry); err != nil {
 				return err

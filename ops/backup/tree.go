@@ -54,6 +54,7 @@ func (t tree) open(path string) (*os.File, error) {
 }
 
 // openUpToLink opens a path that has no symbolic link. At the first trusted link it stops, and returns the path with that link replaced.
+// For example, if /var/run links to /run, the redirect for /var/run/headgate is /run/headgate.
 func (t tree) openUpToLink(path string) (file *os.File, redirect string, err error) {
 	folder, err := unix.Open(string(t), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -75,14 +76,15 @@ func (t tree) openUpToLink(path string) (file *os.File, redirect string, err err
 		}
 		// O_NOFOLLOW makes the call fail if somebody has swapped in a link since the check above.
 		flags := unix.O_PATH | unix.O_DIRECTORY
-		if i == len(names)-1 {
+		isLast := i == len(names)-1
+		if isLast {
 			flags = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
 		}
 		next, err := unix.Openat(folder, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return nil, "", err
 		}
-		if i == len(names)-1 {
+		if isLast {
 			file = os.NewFile(uintptr(next), path)
 			break
 		}
@@ -113,7 +115,7 @@ func trustedLinkTarget(folder int, name, path string) (string, error) {
 		return "", &foreignLinkError{path: path, uid: int(stat.Uid), gid: int(stat.Gid)}
 	}
 	buffer := make([]byte, unix.PathMax)
-	n, err := unix.Readlinkat(fd, "", buffer)
+	n, err := unix.Readlinkat(fd, "", buffer) // the empty name reads the link that fd itself refers to
 	if err != nil {
 		return "", err
 	}
@@ -145,7 +147,7 @@ func describe(file *os.File, path string) (Entry, error) {
 	return e, nil
 }
 
-// readContent reads a file that must not be larger than limit.
+// readContent reads a file that must not be larger than limit, which is what is left of MaxBytes, the limit for all files together.
 func readContent(file *os.File, limit int) ([]byte, error) {
 	content, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
 	if err == nil && len(content) > limit {

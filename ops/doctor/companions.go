@@ -25,7 +25,7 @@ func (r *checker) checkCompanionPolicy(ctx context.Context, client kubernetes.In
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "headgate-check-"},
 		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
-	if err == nil {
+	if err == nil { // No admission policy has rejected the Service. warn takes the suggested fix, and then the finding.
 		r.warn("headgate bootstrap --companions installs the admission policy; it needs Kubernetes 1.30",
 			"the credentials may create any Service, not only companions")
 	}

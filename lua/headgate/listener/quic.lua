@@ -17,6 +17,7 @@ local SOCK_DGRAM, AF_INET, AF_INET6 = 2, 2, 10
 -- The highest file descriptor to check. Listeners have low numbers, because the master opens them and has few other files.
 local MAX_LISTENER_FD = 8192
 
+-- Return the value of a 4-byte integer option, or nil if fd is not an open socket.
 local function socket_option(fd, name)
     local value, length = ffi.new("int[1]"), ffi.new("unsigned int[1]", 4)
     if ffi.C.getsockopt(fd, SOL_SOCKET, name, value, length) == 0 then
@@ -30,6 +31,7 @@ local function is_udp_listener(fd)
         return false
     end
     local domain = socket_option(fd, SO_DOMAIN)
+    -- getpeername fails for an unconnected socket. 128 bytes is the size of struct sockaddr_storage, which fits any address.
     local address, length = ffi.new("char[128]"), ffi.new("unsigned int[1]", 128)
     return (domain == AF_INET or domain == AF_INET6)
         and ffi.C.getpeername(fd, address, length) ~= 0

@@ -71,8 +71,8 @@ func (s *session) runList(ctx context.Context, l requiredInformer) {
 	l.run(ctx)
 }
 
-// confirmRefusal gives up a list if an access review confirms the 403. The result can be trusted: Secrets are awaited last, and the
-// other kinds' successful lists show that the API server has loaded its RBAC roles.
+// confirmRefusal gives up a list if an access review confirms the 403. An API server that is starting denies everything until it has
+// loaded its RBAC roles. That cannot mislead this check, because it runs only after the other kinds have been listed successfully.
 func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
 	if allowed, err := s.mayReadSecrets(ctx, l.scope); err == nil && !allowed {
 		close(l.givenUp)
@@ -92,6 +92,10 @@ func (s *session) secretListsChanged(ctx context.Context) bool {
 			return false
 		}
 		allowed, err := s.mayReadSecrets(ctx, l.secrets.scope)
-		return err == nil && allowed == l.secrets.isGivenUp()
+		if err != nil {
+			return false
+		}
+		wasAllowed := !l.secrets.isGivenUp()
+		return allowed != wasAllowed
 	})
 }
