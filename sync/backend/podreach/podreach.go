@@ -148,7 +148,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 
 // ProbeServices sets the Services to probe, and returns those that are currently failing. It probes nothing if there are no Nodes, or
 // while this host cannot reach most of them, because every Service would then look blocked. paths lists the Services with the
-// way in which each is reached, and snat says which source address their traffic has.
+// way in which traffic enters each, such as an Ingress. snat says how the kernel chooses the source address of forwarded connections.
 func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
 	m.mu.Lock()
 	defer m.mu.Unlock()
