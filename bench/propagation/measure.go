@@ -22,6 +22,7 @@ import (
 )
 
 const (
+	// address is where the probes and the background requests reach the gateway.
 	address = "127.0.0.1:8000"
 	// The pause between two timed changes lets the gateway become idle, so that it does not batch them.
 	// Its length is random, so that the changes do not fall into step with any periodic task.
@@ -60,6 +61,8 @@ type testbed struct {
 	addedIngresses  int
 }
 
+// measure times how long a change in Kubernetes takes until all nginx workers serve it. For each cluster size in opts.sizes, it times
+// two kinds of change: a replaced endpoint and a new Ingress.
 func measure(ctx context.Context, s *stage.Stage, opts options) ([]measurements, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -95,6 +98,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 }
 
 // startTestbed starts headgate, waits until it serves the given number of routes, and connects to each nginx worker.
+// ingressAddress is the HTTP listener for Ingresses. The probes always connect to the constant address, which a Gateway may serve instead.
 func startTestbed(
 	ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int,
 ) (*testbed, error) {
@@ -198,7 +202,7 @@ func (t *testbed) timeChanges(
 			return timings, ctx.Err()
 		case timing.writeErr != nil:
 			return timings, timing.writeErr
-		case err != nil:
+		case err != nil: // The gateway has not served the change correctly. Count that, and go on.
 			timings.errors++
 			if results.firstErr == nil {
 				results.firstErr = err
@@ -239,8 +243,8 @@ func (t *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
 	}
 	t.currentEndpoint = to
 	write := func(ctx context.Context) error { return t.cluster.SetEndpoints(ctx, probedService, to) }
-	isOld := func(r response) bool { return r == response{http.StatusOK, from} }
-	isNew := func(r response) bool { return r == response{http.StatusOK, to} }
+	isOld := func(r response) bool { return r == response{status: http.StatusOK, body: from} }
+	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: to} }
 	return t.timeChange(ctx, "h0.test", write, isOld, isNew)
 }
 
@@ -252,7 +256,7 @@ func (t *testbed) addIngress(ctx context.Context) (changeTiming, error) {
 		return t.cluster.CreateIngress(ctx, cluster.Ingress(name, probedService, "/"))
 	}
 	isOld := func(r response) bool { return r.status == http.StatusNotFound }
-	isNew := func(r response) bool { return r == response{http.StatusOK, t.currentEndpoint} }
+	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: t.currentEndpoint} }
 	return t.timeChange(ctx, name+".test", write, isOld, isNew)
 }
 

@@ -10,6 +10,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The "home" is the cluster that defines the routes, while the other clusters only add endpoints. The "record" holds the home and each
+// cluster's share of the traffic, as commands have set them. The gateway hosts of a group replicate it. m.lastSync holds the objects and
+// the configuration that the proxy has last accepted.
+
 // Overview describes the Kubernetes clusters behind the gateway, for `headgate clusters`. It also asks the other gateway hosts of the
 // group whether they give each cluster the same share of the traffic.
 func (m *Manager) Overview(ctx context.Context) Overview {
@@ -24,7 +28,7 @@ func (m *Manager) Overview(ctx context.Context) Overview {
 
 // partners describes the other hosts, including those that are down.
 func (m *Manager) partners(ctx context.Context) []Partner {
-	partners := m.exchange(ctx)
+	partners := m.exchange(ctx) // syncs the record with the other hosts, and returns their responses
 	for _, name := range slices.Sorted(maps.Keys(m.silentHosts(ctx))) {
 		if !slices.ContainsFunc(partners, func(p Partner) bool { return p.Name == name }) {
 			partners = append(partners, Partner{Name: name, Error: "it is down or cut off; it follows when it returns, if it lists the clusters"})
@@ -40,6 +44,7 @@ func (m *Manager) Details() []Details {
 	if run == nil { // the proxy does not run a configuration with clusters yet
 		return all
 	}
+	// For each cluster, fill in how well it covers the Services that the routes use.
 	covered := newCoverage(run)
 	for _, cluster := range run.Objects.Clusters {
 		if at := slices.IndexFunc(all, func(d Details) bool { return d.Name == cluster.Name }); at >= 0 {
@@ -90,7 +95,7 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		out.Problems = append(out.Problems, out.Source.Error)
 	}
 	if known := watcher.endpoints.Load(); !known.live { // the endpoints come from a stored copy
-		out.StoredAt = known.Read
+		out.StoredAt = known.Read // when that copy was read from the cluster
 	}
 	if c.Home { // the home is the daemon's main cluster, whose problems appear elsewhere in the status
 		return out
@@ -106,8 +111,8 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	return out
 }
 
-// problemsOfRecord lists the reasons why this host may divide the traffic differently from its group. The record is the replicated
-// state that holds the shares. Its problems are shown on each cluster that is in use.
+// problemsOfRecord lists the reasons why this host may divide the traffic differently from its group. They are shown on
+// each cluster that is in use.
 func (s *state) problemsOfRecord(saveError error) []string {
 	var problems []string
 	if saveError != nil {

@@ -9,6 +9,7 @@ import (
 
 // loginHosts are the hosts to which browsers may send the session cookie of a login. The proxy removes that cookie on all routes of their
 // names, including the routes of other namespaces (lua/headgate/route/protection/login_hosts.lua).
+// Otherwise, if shop.example/admin has a login, another team's backend at shop.example/blog would receive the users' sessions.
 type loginHosts map[model.HostKey]struct{}
 
 // maxLoginHosts keeps the list well below the size limit of a pushed object. With more names, the cookie is removed on all hosts.

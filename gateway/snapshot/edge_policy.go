@@ -40,13 +40,14 @@ func (p *EdgePolicy) AllTargets() []PolicyTarget {
 }
 
 // fromEdgePolicy accepts any fields. The CRD preserves unknown fields, so that a wrongly indented access rule is reported instead of
-// silently dropped.
+// silently dropped. in is the whole object as untyped JSON.
 func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 	spec, err := json.Marshal((*in)["spec"])
 	if err != nil {
 		return nil, fmt.Errorf("spec: %w", err)
 	}
-	out := &EdgePolicy{Meta: specMeta(new(decodeLeniently[metav1.ObjectMeta]((*in)["metadata"]))), Spec: spec}
+	metadata := decodeLeniently[metav1.ObjectMeta]((*in)["metadata"])
+	out := &EdgePolicy{Meta: specMeta(&metadata), Spec: spec}
 	for _, field := range slices.Sorted(maps.Keys(*in)) {
 		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "spec", "status"}, field) {
 			out.Misplaced = append(out.Misplaced, field)

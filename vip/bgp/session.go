@@ -31,10 +31,10 @@ const (
 // session is one BGP connection to a router, from the OPEN message until the connection closes. It only sends routes, and discards the
 // routes that it receives.
 type session struct {
-	peer     *peer
+	peer     *peer // the router's settings and state, which outlive a session
 	conn     *net.TCPConn
 	reader   *bufio.Reader
-	peerPath peerPath
+	peerPath peerPath // the local address, interface and next hop by which this host reaches the router
 
 	// These fields are negotiated during the handshake.
 	asn           uint32 // the router's ASN
@@ -58,7 +58,10 @@ func (s *session) run(ctx context.Context) error {
 	defer reading.Wait()
 	defer s.conn.Close()
 	// Close the connection closeTimeout after ctx is canceled, so that an unresponsive router cannot block the shutdown.
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, func() { _ = s.conn.Close() }) })()
+	stopWatchingContext := context.AfterFunc(ctx, func() {
+		time.AfterFunc(closeTimeout, func() { _ = s.conn.Close() })
+	})
+	defer stopWatchingContext()
 	if err := s.handshake(); err != nil {
 		return err
 	}
@@ -90,7 +93,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 		case <-s.peer.routesChanged:
 			err = s.syncRoutes()
 		case <-refresh:
-			err = s.write(s.announcements(s.sent, nil)...)
+			err = s.write(s.announcements(s.sent, nil)...) // With nil, no route counts as already sent.
 		case <-endOfRIBDue:
 			err = s.sendEndOfRIB()
 		case <-keepalive.C:
@@ -101,7 +104,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 			s.peer.repeatAdvertisement()
 			advertise = s.peer.link.timer()
 		case <-s.peer.pathDown:
-			const bfdDown = 10 // RFC 9384
+			const bfdDown = 10 // the subcode "BFD Down" of RFC 9384
 			s.sendNotification(packet.BGP_ERROR_CEASE, bfdDown, nil)
 			return newFault(bgpconfig.Lost, "BFD has failed: the link or the router is down, or one side was too busy to keep the interval")
 		case <-ctx.Done():
@@ -120,7 +123,8 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 
 // shutdown closes the session cleanly. For a graceful restart it omits the NOTIFICATION, so that the router keeps the routes.
 func (s *session) shutdown(readErr <-chan error) {
-	if s.peer.GracefulRestart == 0 || !s.peer.speaker.keepRoutes.Load() {
+	isGracefulRestart := s.peer.GracefulRestart != 0 && s.peer.speaker.keepRoutes.Load()
+	if !isGracefulRestart {
 		s.sendNotification(packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, nil)
 	}
 	if s.conn.CloseWrite() == nil {

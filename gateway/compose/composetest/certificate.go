@@ -22,7 +22,7 @@ type CertificateSpec struct {
 	metav1.ObjectMeta `json:"metadata"`
 	DNSNames          []string `json:"dnsNames"`
 	CommonName        string   `json:"commonName"`
-	// NotBefore and NotAfter are RFC 3339 times. By default, the certificate is valid at Now().
+	// NotBefore and NotAfter are RFC 3339 times. By default, the certificate is valid at Now(), the fixed time of the tests.
 	NotBefore string `json:"notBefore"`
 	NotAfter  string `json:"notAfter"`
 	// Edition distinguishes a renewed certificate from the one before.
@@ -105,7 +105,7 @@ func keyFromSeed(seed string) ed25519.PrivateKey {
 }
 
 func signCertificate(template, parent *x509.Certificate, public, signer any) []byte {
-	der, err := x509.CreateCertificate(nil, template, parent, public, signer)
+	der, err := x509.CreateCertificate(nil, template, parent, public, signer) // Ed25519 needs no source of randomness.
 	if err != nil {
 		panic(fmt.Sprintf("making a test certificate: %v", err))
 	}

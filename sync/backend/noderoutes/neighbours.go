@@ -76,7 +76,8 @@ func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[net
 
 // update advances the state of each watched node. It skips nodes that are not on a directly connected link with ARP or NDP.
 func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error {
-	list, err := n.netlink.NeighList(0, netlink.FAMILY_ALL)
+	const allLinks = 0
+	list, err := n.netlink.NeighList(allLinks, netlink.FAMILY_ALL)
 	if err != nil {
 		return err
 	}
@@ -137,17 +138,17 @@ func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh
 		return nodeLiveness{}, nil
 	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < freshCentiseconds: // Confirmed is the age of the last confirmation
 		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
-	case entry.State == unix.NUD_REACHABLE:
+	case entry.State == unix.NUD_REACHABLE: // alive, but not confirmed recently
 		return nodeLiveness{verdict: reach.NeighbourAlive, unanswered: 1}, probe
 	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY:
 		return nodeLiveness{verdict: n.verdict, unanswered: 1}, probe
 	case entry.State == unix.NUD_PROBE: // the kernel is still probing
-		return nodeLiveness{n.verdict, n.unanswered + 1}, nil
+		return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, nil
 	}
 	// The entry is missing, FAILED or INCOMPLETE. Any traffic turns FAILED into INCOMPLETE, so they are treated alike. NTF_USE makes the
 	// kernel resolve the address again.
 	if n.unanswered >= deadAfterChecks {
 		n.verdict = reach.NeighbourDead
 	}
-	return nodeLiveness{n.verdict, n.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
+	return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
 }

@@ -27,7 +27,7 @@ type job struct {
 	do   func(context.Context) error
 	// forbiddenAdvice is logged if the API server responds with 403. It names the missing RBAC rule.
 	forbiddenAdvice string
-	// anyHost is set if a host may make this write without being the leader.
+	// anyHost is set if a host may make this write without being the leader, the one gateway host that is elected to write statuses.
 	anyHost bool
 }
 

@@ -15,9 +15,17 @@ import (
 
 // This file finds protection gaps. In a gap, a served route gets the requests of a "hidden" rule, but lacks that rule's access checks.
 // For example, an older public Ingress hides a younger one that requires a password for /admin. A gap is closed by rejecting those
-// requests. A route is "withdrawn" if it exists only in the last good version of an invalid object. A "vague" rule stands in for a
-// match that cannot be run. A rule with several backends has one route, called a variant, for each.
+// requests. The code uses these terms:
 //
+//   - A Rule is a route that is prepared for comparisons. Its Checks identify its access checks, and are "" if it has none. Its
+//     literalPrefix is the text with which all of its paths start.
+//   - Two rules "overlap" if they may match the same request. A rule "covers" another if it matches all of the other's requests.
+//   - A route is "withdrawn" if it exists only in the last good version of an invalid object.
+//   - A "vague" or stand-in rule takes the place of a match that cannot be run.
+//   - A rule with several backends has one route, called a variant, for each. The variants are adjacent in a list of rules.
+//   - The baseline is the access control that the gateway's configuration gives to every route.
+//   - A closing is a match whose requests a served route must reject.
+
 // These constants limit the work for one host. A route that exceeds them rejects all its requests. That affects only the namespace at
 // fault, because the route is either withdrawn, or has won against a protected rule of its own namespace.
 const (
@@ -53,6 +61,7 @@ func InvalidRegex(route *model.Route) Hidden {
 }
 
 // StringPrefix describes the requests that a protected prefix would get in a gateway that compares prefixes as strings.
+// For example, /admin would also get /admin.php there.
 func StringPrefix(route *model.Route) Hidden {
 	prefix := strings.TrimRight(route.Match.Path.Value, "/")
 	rule := Rule{Route: route, literalPrefix: model.Lower(prefix), literal: true}
@@ -123,7 +132,8 @@ func (c *comparison) compare(hidden *Hidden) {
 	for i := range hidden.Rules {
 		protected := &hidden.Rules[i]
 		// Skip a rule that protects nothing or is withdrawn itself. Of a rule with several variants, compare only the first.
-		if protected.Checks == "" || protected.Withdrawn || protected.Variant.Follows() {
+		hasNoChecks := protected.Checks == ""
+		if hasNoChecks || protected.Withdrawn || protected.Variant.Follows() {
 			continue
 		}
 		c.comparisons += len(served)
@@ -131,6 +141,7 @@ func (c *comparison) compare(hidden *Hidden) {
 			c.recordSkipped(protected, hidden.Why)
 			continue
 		}
+		// r is a served rule that may get requests of the protected rule.
 		for r := range c.reachedRoutes(served, protected, hidden, i) {
 			isGap, mustReject := c.classifyGap(r, protected, hidden)
 			if mustReject {
@@ -222,8 +233,8 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (isGap
 	return true, mustReject
 }
 
-// uncheckedPorts returns the ports on which the winner of a conflict requires no client certificate, within hidden.Port. 0 means all
-// ports.
+// uncheckedPorts returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means
+// all ports. But if r has won a conflict and verifies client certificates, it is only the ports on which r needs no certificate.
 func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 	port := hidden.Port
 	check, verifiesClients := model.FilterOf[clientcertificate.Filter](r.Filters)
@@ -297,6 +308,7 @@ func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
 	if why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks {
 		return
 	}
+	// Replace the namespace's rule, unless the new rule has weaker checks.
 	if known := c.skipped[protected.Source.Namespace]; known == nil || !c.baseline.Weaker(protected.Route, known.Route) {
 		c.skipped[protected.Source.Namespace] = protected
 	}
@@ -331,7 +343,9 @@ func closingsBytes(closings []model.Closing) (size int) {
 
 // Duplicates returns the indexes of the protected routes whose match is identical to that of an earlier route.
 func Duplicates(routes []*model.Route, baselineChecks string) (indexes []int) {
-	seen := map[model.PathMatch]map[string]bool{} // for the paths of protected routes: the conditions so far
+	// The first loop adds an entry for each path that a protected route has. The second loop records in that entry the other match
+	// conditions, such as headers, of the routes that it has passed.
+	seen := map[model.PathMatch]map[string]bool{}
 	for _, r := range routes {
 		if r.Checks != baselineChecks {
 			seen[r.Match.Path] = map[string]bool{}
