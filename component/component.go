@@ -1,5 +1,6 @@
 // Package component is the interface between the daemon and its host features, such as ACME and the admission webhook. Each feature is a
 // folder below this one, with a function that takes the Host and returns a Component. daemon/components.go lists these functions.
+// The Host offers the daemon's services, such as its configuration and its log. A Set runs the tasks of all components.
 //
 // The daemon keeps serving traffic when a component fails: the Set reports the failure in `headgate status` and retries. See "Add a host
 // feature" in CONTRIBUTING.md for an example, and docs/design/host-components.md for the reasons.
@@ -59,7 +60,7 @@ type Component struct {
 	Operations []api.Operation
 	// Routes are served on the admin socket only. The keys are patterns of http.ServeMux.
 	Routes map[string]http.Handler
-	// Topics handle the requests that this component sends from other hosts through Host.Channel.
+	// Topics handle the requests that the same component on another gateway host sends to this host, through Host.Channel.
 	Topics map[gossip.Topic]http.Handler
 }
 

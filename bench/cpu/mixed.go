@@ -14,7 +14,8 @@ func mixedRow(id *tlsIdentity) row {
 	mixed := webSite(id)
 	for i, r := range mixed.requests {
 		mixed.requests[i].path = sectionPath(i%len(kinds)) + r.path
-		// Add the headers Origin and Authorization, which CORS and authentication need.
+		// Add the headers Origin and Authorization, which CORS and authentication need. siteWith(nil) is the workload for single
+		// features, whose requests have them.
 		mixed.requests[i].headers = slices.Concat(r.headers, siteWith(nil).requests[0].headers)
 	}
 	return row{
@@ -28,7 +29,8 @@ func mixedRow(id *tlsIdentity) row {
 		ignoredHeaders: []string{
 			"authorization", "set-cookie", "vary", "x-frame-options", "referrer-policy", "access-control-allow-origin",
 			"access-control-allow-credentials", "access-control-allow-methods", "access-control-allow-headers", "access-control-max-age",
-			"upstream 0", "upstream 1", // the canary chooses at random
+			// These two are not headers, but record which upstream has responded. The canary chooses that at random.
+			"upstream 0", "upstream 1",
 		},
 	}
 }
@@ -48,14 +50,16 @@ func sectionPath(section int) string { return fmt.Sprint("/section", section) }
 
 // sectionIngresses returns an Ingress for each section, and a second one if its feature is a canary.
 func (s site) sectionIngresses() (all []object) {
+	const firstHost = 0 // All sections are on the same hostname.
 	for i, f := range s.sections {
 		name := fmt.Sprint("section", i)
-		routes := []route{{sectionPath(i), prefix, 0}}
+		routes := []route{{path: sectionPath(i), kind: prefix, upstream: 0}}
 		if f.canary {
-			all = append(all, s.ingress(name+"-main", 0, routes, nil))
+			// A canary needs a main Ingress for the same path, without annotations. The canary itself leads to another upstream.
+			all = append(all, s.ingress(name+"-main", firstHost, routes, nil))
 			routes[0].upstream = 1
 		}
-		all = append(all, s.ingress(name, 0, routes, f.annotations))
+		all = append(all, s.ingress(name, firstHost, routes, f.annotations))
 	}
 	return all
 }

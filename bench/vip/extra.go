@@ -17,6 +17,11 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// This file has three measurements besides the ordinary failovers: starting several hosts at once, taking over 1,000 addresses, and
+// running under CPU stress. Each runs in a lab, a test network whose hosts run nginx (the proxy) and headgate's VIP process.
+// viplab.Web(settings) defines the lab's usual VIP, whose addresses are Web4 and Web6. lab.Watch records when the hosts' kernels add
+// and remove addresses.
+
 // measureClusterStarts repeatedly starts three hosts at once. It records how soon a host has the virtual IP (VIP), and how often the
 // VIP changes hands afterwards.
 func (b *bench) measureClusterStarts(t testing.TB) {
@@ -35,16 +40,16 @@ func (b *bench) measureClusterStart(t testing.TB) {
 	}
 	began := time.Now()
 	for _, h := range lab.Hosts {
-		h.SpawnVIP(t)
+		h.SpawnVIP(t) // does not wait, so that all hosts start at the same time
 	}
 	for _, h := range lab.Hosts {
 		h.AwaitVIP(t)
 	}
 	lab.AwaitSettled(t)
 	pause(t, time.Second)
-	owned := kernel.Events(t, viplab.Web4(), began)[0].At
+	owned := kernel.Events(t, viplab.Web4(), began)[0].At // when the first host added the VIP
 	b.results.starts = append(b.results.starts, figure.Milliseconds(owned.Sub(began)))
-	b.results.flaps += kernel.Ownership(t, viplab.Web4(), began).Changes - 1
+	b.results.flaps += kernel.Ownership(t, viplab.Web4(), began).Changes - 1 // The first change, to the first owner, is expected.
 }
 
 // The takeover benchmark uses 1,000 addresses, in groups that each move as a unit.
@@ -71,7 +76,7 @@ func (b *bench) measureTakeovers(t testing.TB) {
 	t.Helper()
 	vips, count := thousandVIPs()
 	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
-	lab.Hosts[0].Settings = []string{"priority: 150"}
+	lab.Hosts[0].Settings = []string{"priority: 150"} // The higher priority makes host "a" the owner whenever it runs.
 	lab.Start(t)
 	// This client connects to the second host's own address, to show whether a takeover disturbs that host's other traffic.
 	bystander := viplab.NewClient(t, lab.Client, viplab.Address4(lab.Hosts[1].Number), time.Millisecond)
@@ -81,16 +86,19 @@ func (b *bench) measureTakeovers(t testing.TB) {
 	}
 }
 
+// measureTakeover moves count addresses to the second host and back. It records the bystander's connection attempts in three phases:
+// before the takeover (quiet), during it (taken), and while the addresses return (back). Cut returns the attempts since its last call.
 func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab.Client, count int) {
 	t.Helper()
 	first, second := lab.Hosts[0], lab.Hosts[1]
 	pause(t, time.Second) // Let the first host finish its announcements.
 	b.results.bystander.quiet.add(bystander.Cut(t))
+	// Use a nested testing.TB, so that the recording of announcements is cleaned up right after this takeover.
 	if err := stage.RunWithTB(t.Context(), func(t testing.TB) {
 		announcements := viplab.RecordAnnouncements(t, lab.Client)
 		mac := second.Namespace.HardwareAddr(t, viplab.Interface)
 		began := time.Now()
-		first.KillBoth(t)
+		first.KillBoth(t) // the VIP process and nginx
 		waitUntil(t, "all addresses are announced", func() bool { return len(announcements.By(mac)) == count })
 		var last time.Time
 		for _, at := range announcements.By(mac) {
@@ -171,6 +179,7 @@ func (b *bench) measureUnderStress(t testing.TB) {
 		if b.results.falseFailovers > 0 {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())
 		}
+		// Both hosts were alive all the time, so each report that the other host was silent or had crashed is false.
 		for _, p := range h.Status(t).Detectors {
 			b.results.falseDetections += p.Silences + p.Crashes
 		}
@@ -183,7 +192,7 @@ func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 	t.Helper()
 	const period = 100000 // microseconds
 	root, file, text := "/sys/fs/cgroup", "cpu.max", fmt.Sprintf("%d %d", period*percent/100, period)
-	if !exists(filepath.Join(root, "cgroup.controllers")) {
+	if !exists(filepath.Join(root, "cgroup.controllers")) { // This file exists only with cgroup v2.
 		root, file, text = filepath.Join(root, "cpu"), "cpu.cfs_quota_us", fmt.Sprint(period*percent/100)
 	}
 	dir, err := os.MkdirTemp(root, "headgate-bench-") //nolint:usetesting // a control group, not a folder of files

@@ -15,6 +15,7 @@ func clusters() Annotation {
 		Example: "home",
 		Risk:    Low,
 		Scope:   Service,
-		Parse:   Word(scopes, func(v *Values, word string) { v.balancing().Clusters = claim.ClusterScope(word) }),
+		// Word accepts only one of the scopes. The callback stores it in the Service's load-balancing settings.
+		Parse: Word(scopes, func(v *Values, word string) { v.balancing().Clusters = claim.ClusterScope(word) }),
 	}
 }

@@ -6,6 +6,9 @@ import (
 )
 
 // renderFile returns the whole nginx.conf. generation is the version hash that the workers report back to the daemon.
+//
+// conf holds all inputs of the file. w.block(body, "http") writes "http { ... }", and calls body for the lines between the braces. The
+// types name, number, literal and path mark values that are safe to write, and join concatenates such values.
 func (c conf) renderFile(generation name) []byte {
 	w := &writer{}
 	w.lines("# Written by headgate. A change here is lost with the next reload.")
@@ -33,11 +36,11 @@ func (c conf) renderFile(generation name) []byte {
 			c.writeTLSServers(w)
 		}
 		// The remaining servers are internal, and listen on unix sockets.
-		c.writeControlServer(w)
-		c.writeUnavailableServers(w)
-		c.writeExplainServers(w)
-		c.writeRetryTestServer(w)
-		c.writeCallsServer(w)
+		c.writeControlServer(w)      // serves the daemon
+		c.writeUnavailableServers(w) // respond with 503 for Services without endpoints
+		c.writeExplainServers(w)     // serve `headgate explain`
+		c.writeRetryTestServer(w)    // tests whether nginx retries on a dropped keepalive connection
+		c.writeCallsServer(w)        // proxies the requests that Lua filters send themselves
 	}, "http")
 	return w.bytes()
 }
@@ -116,7 +119,7 @@ func (c conf) writeHTTPDefaults(w *writer) {
 	w.lines(
 		onOff("server_tokens", c.http.ServerTokens),
 		"sendfile on;",
-		"request_pool_size 16k;",                 // a proxied request takes several pools of the default size
+		"request_pool_size 16k;",                 // With the default size, a proxied request needs several allocations.
 		"limit_rate_after $headgate_rate_after;", // evaluated only for responses with a bandwidth limit
 		"tcp_nopush on;",
 		"tcp_nodelay on;",

@@ -42,7 +42,8 @@ type Options struct {
 	Accepted report.Accepted
 	// InPlace, if not nil, serves the existing objects without copying them, wherever that preserves their behaviour.
 	InPlace *framework.InPlace
-	// Restore replaces the placeholders in the output by the template variables that the input had there. It may be nil.
+	// Restore may be nil. It is needed if the input had template variables, which the caller has replaced by placeholders in order to
+	// parse it. Restore puts the variables back into the output.
 	Restore *strings.Replacer
 	// Now is the time at which certificates must be valid.
 	Now time.Time
@@ -123,6 +124,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
 		InPlace: o.InPlace,
 		// A converter may set a key of headgate.yaml, unless the user has set that key with --set.
+		// The result says whether the key is taken care of.
 		Set: func(key, origin string, values ...string) bool {
 			setByUser := slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") })
 			if setByUser {
@@ -188,7 +190,8 @@ func (m *migration) reviewInput() {
 // findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
 func (m *migration) findSharedHosts() {
-	if m.WhyPool != "" { // each Gateway gets its own address from a pool, so there is no conflict
+	// WhyPool is the reason why each Gateway needs its own address from a pool. With separate addresses, there is no conflict.
+	if m.WhyPool != "" {
 		return
 	}
 	convertedHosts := map[string]bool{}
@@ -309,7 +312,7 @@ func (m *migration) rbacManifest() []byte {
 		return o.Kind == "Gateway" && spec["infrastructure"] != nil
 	}
 	if slices.ContainsFunc(m.Manifests, isGatewayWithInfrastructure) {
-		options.GatewayServices = true
+		options.GatewayServices = true // headgate creates a Service for such a Gateway.
 		command += " --gateway-services"
 	}
 	return rbac.YAML(options, command)

@@ -13,8 +13,9 @@ import (
 
 // This file reads the settings of Kong installations from their workloads and Helm values. Field.Differs adds a warning to the
 // migration report. CloseAll makes all routes fail closed, and is used for a global access restriction that cannot be converted.
-// Reading a field normally marks it as converted, but peek and Peek read it without doing so.
-//
+// Reading a field normally marks it as converted, but peekText and Peek read it without doing so.
+// An installation has two parts: the ingress controller, which selects the objects to serve, and the Kong proxy.
+
 // restrictingDirective matches the settings that inject an nginx directive which may reject clients.
 var restrictingDirective = regexp.MustCompile(
 	`^nginx_(http|proxy|location|stream|sproxy)_(include|allow|deny|return|auth_|ssl_verify_client|.*_by_lua)`)
@@ -32,6 +33,7 @@ var harmlessOption = regexp.MustCompile(`^(kong-admin|admission-webhook|election
 // readControllers finds the class and the namespaces of each controller. An option is a flag, or a variable such as
 // CONTROLLER_WATCH_NAMESPACE.
 func (c *converter) readControllers() {
+	// flagOf turns WATCH_NAMESPACE into watch-namespace.
 	flagOf := func(variable string) string { return strings.ReplaceAll(strings.ToLower(variable), "_", "-") }
 	for _, o := range c.Workloads() {
 		for _, container := range o.Get("spec.template.spec.containers").Items() {
@@ -75,6 +77,7 @@ func (c *converter) readControllers() {
 }
 
 // addController records which class and namespaces one controller serves, and reports its unknown options.
+// Take removes an option as it reads it, so ListUnknown sees only the remaining ones.
 func (c *converter) addController(from framework.Field, options framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, defaultClass)},
@@ -100,7 +103,9 @@ func (c *converter) readInstallations() {
 		usesDefaultListener := !listens && settings["database"].Exists()
 		if listenerIsOn || usesDefaultListener { // The workload is a Kong proxy.
 			c.readSettings(pod, settings)
-			for _, s := range c.ReadExposure(o) { // the proxy's Services; a private proxy makes all routes fail closed
+			// ReadExposure returns the proxy's Services. If the proxy is not public, it makes all routes fail closed, so that the migration
+			// does not expose them.
+			for _, s := range c.ReadExposure(o) {
 				c.readSourceRanges(s.Field)
 			}
 		}
@@ -115,7 +120,7 @@ func (c *converter) readInstallations() {
 		}
 		c.readSettings(values.Key("env"), settings)
 		if values.Get("deployment.kong.enabled").Peek() != false { // a release may have only the controller
-			for _, s := range c.ChartExposure(values, values.Key("proxy")) {
+			for _, s := range c.ChartExposure(values, values.Key("proxy")) { // like ReadExposure, but from the Helm values
 				c.readSourceRanges(s.Field)
 			}
 		}
@@ -149,7 +154,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
-		// This makes the plugin ip-restriction fail closed.
+		// Without the real client IP, Kong's plugin ip-restriction cannot be converted. This flag makes its routes fail closed.
 		c.seesOnlyProxy = true
 		return
 	}

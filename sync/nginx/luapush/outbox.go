@@ -50,7 +50,8 @@ type queueBatch struct {
 }
 
 func (c *Client) takeBatch(ctx context.Context, path string) (queueBatch, error) {
-	resp, err := c.call(ctx, controlRequest{method: http.MethodPost, path: path, limit: 4 << 20})
+	const maxBatchBytes = 4 << 20
+	resp, err := c.call(ctx, controlRequest{method: http.MethodPost, path: path, limit: maxBatchBytes})
 	if err != nil {
 		return queueBatch{}, err
 	}

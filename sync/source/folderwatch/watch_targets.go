@@ -15,7 +15,7 @@ const maxLinks = 40
 type watchTargets struct {
 	folders        map[string]bool // all folders that need an inotify watch
 	wholeFolders   map[string]bool // the folders in which every entry matters
-	contentFolders map[string]bool // the followed folders, and the folders of followed files
+	contentFolders map[string]bool // the folders that hold the files themselves; these also need open and close events
 	names          map[string]bool // single entries that matter, so that other events in a busy folder such as /tmp are ignored
 }
 
@@ -30,7 +30,7 @@ func newWatchTargets(paths []string) *watchTargets {
 	return t
 }
 
-// isRelevant reports whether an event on the entry with this full path may affect a followed path.
+// isRelevant reports whether an event on the entry with this full path may affect one of the paths.
 func (t *watchTargets) isRelevant(name string) bool {
 	return t.names[name] || t.wholeFolders[filepath.Dir(name)]
 }
@@ -62,6 +62,7 @@ func (t *watchTargets) addPath(path string) {
 		}
 		rest = append(splitPath(target), rest...)
 	}
+	// The path is fully resolved. For a folder, all its entries matter; for a file, only that one entry of its folder does.
 	if info, err := os.Lstat(resolved); err == nil && info.IsDir() {
 		t.wholeFolders[resolved], t.contentFolders[resolved] = true, true
 		t.addEntry(resolved, resolved)

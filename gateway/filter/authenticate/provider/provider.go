@@ -21,7 +21,8 @@ const prefix = "provider-"
 // and is not shown, because an HMAC secret could be guessed from it.
 func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Zero: Provider{}} }
 
-// Provider is pushed to the proxy once for all routes that accept its tokens.
+// Provider is pushed to the proxy once for all routes that accept its tokens. The tag "show" says how a field is redacted for
+// display: "plain" shows it, and "url" hides the secret parts of a URL.
 type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
 	// Keys is empty until the first fetch has succeeded. nginx workers can also fetch newer keys themselves, and cache them under
@@ -79,7 +80,7 @@ type Server struct {
 	RefusalReason string
 }
 
-// Pending reports whether the first fetch of one of these providers had not ended when they were resolved.
+// Pending reports whether any of the providers was still waiting for its first fetch when the configuration was built.
 func Pending(providers []*model.Shared) bool {
 	return slices.ContainsFunc(providers, func(s *model.Shared) bool { return s.Value.(Provider).Pending })
 }
@@ -94,14 +95,15 @@ func (p Provider) share(env *filter.Env) string {
 	return name
 }
 
-// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default. Secret adds a
+// hash that is compared but never shown, and Derived adds a computed value that is shown only when it changes.
 func (p Provider) Describe() filter.Settings {
 	var keys []string
 	for _, k := range p.Keys {
 		nonEmptyParts := strings.Fields(k.ID + " " + k.Type + " " + k.Curve + " " + k.Algorithm)
 		keys = append(keys, strings.Join(nonEmptyParts, " "))
 	}
-	keysHash := filter.Hash(filter.Append([]byte(p.KeysID), p.Keys))
+	keysHash := filter.Hash(filter.Append([]byte(p.KeysID), p.Keys)) // Append adds the JSON of the keys.
 	s := filter.Settings{}.
 		Add("issuer", p.Issuer, "").
 		Add("keys", cmp.Or(strings.Join(keys, ", "), "none yet"), "").

@@ -11,6 +11,7 @@ local EMPTY = {}
 local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
 
 -- Maps a session's claims table to the headers for the backend. The claims are the key because a request keeps only them, not the session.
+-- The keys are weak, so an entry disappears when its claims are garbage collected.
 local headers_by_claims = setmetatable({}, { __mode = "k" })
 
 --- Return the lifetime of an ID token in seconds, or nil. Both times come from the token, so clock skew does not matter.
@@ -21,7 +22,7 @@ local function lifetime_of_id_token(text)
     end
 end
 
--- Move the session's refresh forward, so that it happens before a token with the given lifetime expires.
+-- Make the session's refresh earlier if necessary, so that it happens before a token with the given lifetime expires.
 local function refresh_within(session, seconds)
     if seconds and seconds >= 1 then
         session.due = math.min(session.due or math.huge, ngx.now() + seconds * DUE_FRACTION)
@@ -84,7 +85,7 @@ function _M.declare(conf, route)
     end
     for _, name in pairs(conf.forwardTokens) do
         if name:lower() ~= "authorization" then
-            credentials.declare_identity(route, name:lower(), "policy")
+            credentials.declare_identity(route, name:lower(), "policy") -- a policy sets it, not an authentication server
         end
     end
     credentials.declare_handover(route, function(r)
