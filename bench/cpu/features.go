@@ -19,7 +19,7 @@ type feature struct {
 	config []string
 	// makesSubrequest is set if each request causes a second backend request, as with mirroring or external authentication.
 	makesSubrequest bool
-	nginx           directives
+	nginx           directives // the equivalent nginx configuration, by the block that it goes into
 	// budget is the highest acceptable ratio of CPU time to the baseline. 0 means no target.
 	budget float64
 
@@ -77,6 +77,8 @@ const authLocation = `location = /ask {
         %s
     }`
 
+// features returns the features that annotations or headgate.yaml enable. They refer to objects that the benchmark creates: the
+// Services s0 (the usual backend) and s1, the ConfigMap "headers", and the Secrets "users" and "tls".
 func features() []feature {
 	list := []feature{
 		{key: "none", title: "control: no annotation"},
@@ -156,7 +158,7 @@ func features() []feature {
 
 // siteWith returns a workload with the feature, which may be nil. The request headers are the same for all features.
 func siteWith(f *feature) site {
-	return siteWithHeaders(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=")
+	return siteWithHeaders(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=") // bench:password
 }
 
 // directiveRows returns the table rows that compare each headgate feature with the equivalent nginx directives.
@@ -182,7 +184,8 @@ func featureRows(id *tlsIdentity) (rows []row) {
 			return startHeadgate(ctx, target)
 		}
 		if f.tls {
-			r.site.tls, r.load = id, http2Load() // wrk has no client certificates
+			r.site.tls = id
+			r.load = http2Load() // wrk, the load generator for HTTP/1.1, cannot present a client certificate
 		}
 		if f.key == "tracing" {
 			r.budget = 1.02
@@ -195,7 +198,7 @@ func featureRows(id *tlsIdentity) (rows []row) {
 // startWithUnusedFeatures starts headgate with an extra hostname for each feature that has nginx directives.
 // Those hostnames get no requests, so the result shows whether features slow down unrelated routes.
 func startWithUnusedFeatures(ctx context.Context, target side) (worker, error) {
-	target.site.upstreams = 2
+	target.site.upstreams = 2 // some features need the second Service, s1
 	target.site.unusedFeatures = slices.DeleteFunc(features(), func(f feature) bool { return !f.hasDirectives() })
 	return startHeadgate(ctx, target)
 }

@@ -22,8 +22,14 @@ import (
 // This file implements one reconciliation "pass": build the routing model from a snapshot of the Kubernetes objects, reload nginx (the
 // proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
-// l.applied is the loop's record of nginx's state. Its BootID is empty if nginx does not respond, and Known is true if the contents of the
-// shared memory (Pointers and Bodies) have been read.
+//
+// l.applied is the loop's record of nginx's state, which resync reads from nginx:
+//   - BootID is empty if nginx does not respond.
+//   - Pointers maps the name of each object in the shared memory, such as "host/shop.test", to the hash of its content. Bodies maps each
+//     such hash to the size of the content.
+//   - Known is true if Pointers and Bodies have been read.
+//
+// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines.
 
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
@@ -48,7 +54,7 @@ func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 		running = err == nil
 	}
 	if !running {
-		// The last good configuration is better than none.
+		// Resume starts nginx with its old configuration, which is better than none.
 		if _, err := l.cfg.Proxy.Resume(ctx); err != nil {
 			l.log.Error("proxy not resumed", "err", err)
 		}
@@ -83,7 +89,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if result == nil { // the build has failed, or has to wait
 			return err
 		}
-		// Update the kernel's TCP and UDP forwarding, then the stream process, and then nginx.
+		// Update the kernel's TCP and UDP forwarding, then the stream process (the TCP and UDP proxy), and then nginx.
 		if l.cfg.Forward != nil {
 			l.cfg.Forward(ctx, result)
 		}
@@ -131,7 +137,7 @@ func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (res
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("%w: %v", errPanic, cause)
-			if !errors.Is(l.nextStatus.Err, errPanic) {
+			if !errors.Is(l.nextStatus.Err, errPanic) { // log only the first of consecutive panics
 				l.log.Error("the build has panicked", "err", cause, "stack", string(debug.Stack()))
 			}
 		}
@@ -317,7 +323,7 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		desired.State = l.restoreKeptObjects(state)
 		diff = plan.Diff(l.applied, desired)
 	}
-	l.nextStatus.TooLarge = diff.Delta.TooLarge
+	l.nextStatus.TooLarge = diff.Delta.TooLarge // the objects that are too large to be pushed
 	if !diff.Push {
 		l.syncStateLog(desired.State)
 		l.applied.State = desired.State
@@ -356,7 +362,7 @@ func (l *Loop) verifyAfterReload(ctx context.Context, p plan.Plan) error {
 	switch {
 	case l.applied.BootID == "":
 		return luapush.ErrUnreachable
-	case !l.applied.Known:
+	case !l.applied.Known: // nginx responds, but its Lua code uses another format (schema) for the state
 		return fmt.Errorf("%w: schema %d, wanted %d", luapush.ErrSchema, l.applied.Schema, luastate.Schema)
 	case slices.Contains(p.Reload, plan.LuaVersion) && l.applied.LuaBuild != l.cfg.Layout.LuaBuild:
 		return fmt.Errorf("the proxy runs Lua build %s, wanted %s", l.applied.LuaBuild, l.cfg.Layout.LuaBuild)
@@ -372,7 +378,7 @@ func (l *Loop) stateBytes(m *model.Model) int64 {
 // computeDesired returns the nginx.conf and the pushed state that nginx should have for m.
 func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
 	size := l.stateBytes(m)
-	config, err := l.renderCache.Render(withStateBytes(m, size), l.layout(nil))
+	config, err := l.renderCache.Render(withStateBytes(m, size), l.layout(nil)) // with only the profiles that m needs
 	if err != nil {
 		return plan.Desired{}, err
 	}

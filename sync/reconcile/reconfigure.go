@@ -65,6 +65,7 @@ func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 
 // setConfig makes c the configuration of the next pass.
 func (l *Loop) setConfig(c Config) {
+	// Window and MaxDelay control how long the loop collects changes before it runs a pass. Zero selects the default.
 	defaultTo(&c.Window, defaultWindow)
 	defaultTo(&c.MaxDelay, defaultMaxDelay)
 	l.cfg = c

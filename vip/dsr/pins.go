@@ -10,6 +10,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// With direct server return, a gateway host picks a Kubernetes node by the hash of a flow, and records its choice in its own kernel. For
+// example, a connection goes to node A. After a node is added, the same hash selects node B, so another gateway host that takes over the
+// address would break the connection. To prevent that, the first host creates a "pin" from the hash to node A, which all hosts apply.
+
 const (
 	// ClientBit is set in the hash of a session affinity entry, which stands for a client instead of a flow. The remaining bits of a hash
 	// are the upper 31 bits of the kernel's hash.
@@ -31,7 +35,8 @@ type Flow struct {
 // BriefTimeout is how long the kernel remembers a TCP connection that is being opened or closed.
 const BriefTimeout = 30 * time.Second
 
-// Established reports whether an entry of a TCP port is an open connection.
+// Established reports whether an entry of a TCP port is an open connection. It is not if it stands for a client, or if it only has the
+// short timeout of a connection that is being opened or closed.
 func (f Flow) Established() bool { return f.Hash&ClientBit == 0 && f.ExpiresIn > BriefTimeout }
 
 // Pins override the choice of node for some flows of one port. Normally a flow's hash selects a slot in a table of nodes. When that
@@ -127,7 +132,7 @@ func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	}
 	// The lowest bit of the kernel's hash was not stored, so try both values. The hash is scaled to a slot as hash * len(slots) / 2^32.
 	for lowestBit := range uint32(2) {
-		kernelHash := uint64(f.Hash<<1 | lowestBit)
+		kernelHash := uint64(f.Hash<<1 | lowestBit) // the shift also discards ClientBit
 		slot := (kernelHash * uint64(len(slots))) >> 32
 		if slots[slot].Addr() != f.Node {
 			return true

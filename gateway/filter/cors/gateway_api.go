@@ -15,12 +15,17 @@ import (
 // ruleMaxAge is the default maxAge in the Gateway API CRDs, in seconds.
 const ruleMaxAge = 5
 
+// ruleOrigin matches "*", or a scheme with a host and an optional port. The host may be "*", or start with "*.".
 var ruleOrigin = regexp.MustCompile(`^(\*|https?://(\*|(\*\.)?[a-z0-9.-]{1,253})(:[0-9]{1,5})?)$`)
 
-// fromRule validates the CORS filter of an HTTPRoute rule, and adds it to the rule.
+// fromRule validates the CORS filter of an HTTPRoute rule, and adds it to the rule. r.Refuse reports an invalid field, whose path is
+// relative to the filter, and makes the rule respond with 500. filter.Tokens validates a list of method or header names in the same way.
 func fromRule(r *filter.Rule, config *gatewayv1.HTTPCORSFilter) {
 	join := func(names []string) string {
-		return filter.Either(slices.Contains(names, "*"), "*", strings.Join(names, ", "))
+		if slices.Contains(names, "*") {
+			return "*"
+		}
+		return strings.Join(names, ", ")
 	}
 	f := Filter{
 		// Strict selects the CORS behaviour of Gateway API instead of that of ingress-nginx.
@@ -39,7 +44,10 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPCORSFilter) {
 			r.Refuse(fmt.Sprintf(".allowOrigins[%d]", i), `%.80q is not an origin; write "*", or one like https://*.example.com:8443`, configured)
 		}
 		// Browsers omit the default port in the Origin header.
-		defaultPort := filter.Either(strings.HasPrefix(origin, "https:"), ":443", ":80")
+		defaultPort := ":80"
+		if strings.HasPrefix(origin, "https:") {
+			defaultPort = ":443"
+		}
 		f.Origins = append(f.Origins, strings.TrimSuffix(origin, defaultPort))
 	}
 	r.Add(f)

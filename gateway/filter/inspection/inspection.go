@@ -15,7 +15,10 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true,
+		Zero:        Filter{},
+		Access:      filter.MayRestrict,
+		Module:      "inspection.handler", // the Lua module that runs the filter
+		Skippable:   true,                 // it may be skipped in the gateway's own calls to an authentication server
 		Annotations: declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
@@ -39,9 +42,10 @@ func (Filter) Describe() filter.Settings {
 
 // Resolve enables the requested parts of ModSecurity that are installed on this host. A missing part causes a warning,
 // or an error if the route blocks attacks or the administrator requires ModSecurity.
+// An error makes the route respond with 503, whereas (nil, nil) serves the route without this filter.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	requested := f.Firewall
-	options := env.Firewall
+	options := env.Firewall         // what is installed, and the administrator's settings
 	if env.Route.RespondsItself() { // the route has no backend
 		return nil, nil
 	}
@@ -50,7 +54,10 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		reason := "the gateway's nginx lacks " + missingParts
 		message := reason + "; have the administrator install that and restart headgate; until then the paths "
 		if requested.Block || options.Required {
-			cause := filter.Either(options.Required, "modsecurity.required", "SecRuleEngine On")
+			cause := "SecRuleEngine On"
+			if options.Required {
+				cause = "modsecurity.required"
+			}
 			env.Report(env.Claim.Problem(setting.Field, problem.PackageMissing, message+"answer 503 ("+cause+")"))
 			return nil, errors.New(reason)
 		}
@@ -84,7 +91,7 @@ func describeMissing(requested model.Firewall, options filter.FirewallOptions) s
 
 func fromIngress(in *filter.Ingress) {
 	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
-		firewall.Block = firewall.Block || in.FirewallBlocks
+		firewall.Block = firewall.Block || in.FirewallBlocks // the Ingress's class can turn blocking on, too
 		in.Add(Filter{firewall})
 		// Add the firewall to the fingerprint of the access rules, so that after an invalid edit, an older version of the Ingress
 		// without the firewall is not served instead.
@@ -95,7 +102,8 @@ func fromIngress(in *filter.Ingress) {
 func declareAnnotations() []annotations.Annotation {
 	withoutModSecurity := annotations.NoEffectIf(`there is no enable-modsecurity: "true"; write it, or remove this one`,
 		func(v *model.Firewall) bool {
-			return !v.Enabled && *v != model.Firewall{}
+			hasAnySetting := *v != model.Firewall{}
+			return !v.Enabled && hasAnySetting
 		})
 	return annotations.Family(model.Firewall{}, []annotations.Of[model.Firewall]{{
 		Name: "enable-modsecurity",

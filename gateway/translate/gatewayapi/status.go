@@ -71,7 +71,7 @@ type statusList[T any] struct {
 
 // set replaces an entry; nil removes it.
 func (l *statusList[T]) set(key snapshot.Key, status *Status[T]) {
-	if reflect.DeepEqual(find(l.list, key), status) {
+	if reflect.DeepEqual(find(l.list, key), status) { // The committed entry is already right, so drop any pending change.
 		delete(l.changes, key)
 		return
 	}
@@ -119,7 +119,7 @@ type statusCache struct {
 	policies     statusList[gatewayv1.PolicyStatus]
 
 	staleGateways             map[snapshot.Key]struct{} // a stale Gateway makes all its ListenerSets stale too
-	staleParents, staleRoutes map[claim.Key]struct{}
+	staleParents, staleRoutes map[claim.Key]struct{}    // a parent is a single Gateway or ListenerSet
 
 	outcomes map[snapshot.Key]*gatewayOutcome // the addresses and listener errors of each Gateway
 	attached map[model.ListenerID]int32       // the number of routes on each listener
@@ -141,6 +141,9 @@ func newStatusCache(s Source) statusCache {
 }
 
 // Report updates the statuses with the results of the later stages, and returns them. It implements claim.Reporter.
+//
+// The reader translates the Gateway API objects at the start of a build. Only later does the build assign addresses, or find that a
+// route's regular expression is invalid. So it calls Report at its end, with those findings.
 func (r *reader) Report(found claim.Findings) claim.Report {
 	cache := &r.statuses
 	if len(r.routes) > 0 {

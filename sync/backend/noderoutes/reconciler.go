@@ -100,6 +100,7 @@ func (reconciler *Reconciler) Run(ctx context.Context) error {
 	g.Go(func() error { reconciler.saveLoop(ctx, stored); return nil })
 	g.Go(func() error { reconciler.monitor(ctx); return nil })
 	g.Go(func() error {
+		// Run calls the function after each change in the kernel or of the desired state, and again later if it returns false.
 		return reconciler.events.Run(ctx, func() bool {
 			err := reconciler.reconcile(stored)
 			if err != nil && !reconciler.failing {
@@ -191,6 +192,7 @@ func (reconciler *Reconciler) publish(
 		reconciler.version = rand.Text()
 	}
 	reconciler.appliedGeneration = generation
+	// Keep only the parts that the neighbour checks need.
 	reconciler.host = hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
 	reconciler.notifyWaiters()
 }

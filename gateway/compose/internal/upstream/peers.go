@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// addPeer adds an address that gets traffic to the upstream that is being built. The same address may be added more than once.
 func (u *upstreamBuild) addPeer(p model.Peer) { u.peers = append(u.peers, p) }
 
 func comparePeers(a, b model.Peer) int { return a.Address.Compare(b.Address) }
@@ -19,7 +20,7 @@ func (u *upstreamBuild) distinctPeers() []model.Peer {
 		switch last := len(peers) - 1; {
 		case last < 0 || peers[last].Address != p.Address:
 			peers = append(peers, p)
-		case peers[last].Draining:
+		case peers[last].Draining: // A duplicate replaces a draining entry, and is otherwise dropped.
 			peers[last] = p
 		}
 	}
@@ -34,7 +35,8 @@ const maxFallbackPeers = 1000
 func (u *upstreamBuild) sortedPeers() []model.Peer {
 	peers := u.distinctPeers()
 	if u.viaClusterIP && len(peers) > maxFallbackPeers {
-		// Fallback endpoints are marked as draining, so this order keeps the cluster IP itself.
+		// The list has the cluster IP, and the fallback endpoints, which are marked as draining. Sort the draining peers last, so that
+		// cutting the list never removes the cluster IP.
 		slices.SortFunc(peers, func(a, b model.Peer) int {
 			return cmp.Or(cmp.Compare(drainingLast(a), drainingLast(b)), comparePeers(a, b))
 		})
