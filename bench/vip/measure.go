@@ -16,10 +16,14 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// This benchmark measures how long clients lose service when the host that owns a virtual IP (VIP) fails. A lab simulates two hosts
+// and a client in network namespaces. A "contender" is the failover software on the hosts: headgate or keepalived. An "event" is a fault,
+// such as an unplugged link, followed by its repair. Meanwhile, clients keep connecting to the VIP, and record each attempt.
+
 // eventResult holds the effect of one kind of fault on clients, with one entry per repetition.
 type eventResult struct {
 	key        string
-	ipv4, ipv6 []viplab.Damage
+	ipv4, ipv6 []viplab.Damage // the failures that each client has seen
 	splitBrain []time.Duration // how long both hosts had the virtual IP (VIP) at once
 	unfinished int             // repetitions in which the outage outlasted the observation
 }
@@ -85,7 +89,7 @@ func (b *bench) runParts(t testing.TB) {
 		parts = append(parts, b.measureKeepalived)
 	}
 	if b.opts.router != "" {
-		parts = append(parts, b.bgpFailovers("all"), b.bgpFailovers("owner"))
+		parts = append(parts, b.bgpFailovers("all"), b.bgpFailovers("owner")) // All hosts announce the VIP, or only its owner.
 	}
 	for _, part := range []struct {
 		key string
@@ -177,6 +181,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 		c.Start(t, h)
 	}
 	c.Settled(t)
+	// Web4 and Web6 are the two addresses of the VIP. The last argument is the interval between requests.
 	r.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 2*time.Millisecond),
 	}
@@ -223,7 +228,8 @@ func (r *eventRunner) events() []event {
 	owner, standby := r.lab.Hosts[0], r.lab.Hosts[1]
 	c := r.contender
 	// These times are long enough for the failure detection to react. keepalived needs longer.
-	partitionTime, deadTime := 1500*time.Millisecond, 2500*time.Millisecond
+	partitionTime := 1500 * time.Millisecond
+	deadTime := 2500 * time.Millisecond
 	if c.Talk() == viplab.VRRP { // Talk returns the protocol between the hosts
 		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}
@@ -237,7 +243,7 @@ func (r *eventRunner) events() []event {
 			failbackKey: "preferred_returns",
 		},
 		{key: "kill_daemon", slow: true, minDuration: deadTime, fault: func(t testing.TB) { c.Kill(t, owner) }, repair: r.restart},
-		{
+		{ // kills the failover process and nginx
 			key: "kill_both", minDuration: minObservation, fault: func(t testing.TB) { c.KillBoth(t, owner) },
 			repair: func(t testing.TB) { startProxy(t); r.restart(t) },
 		},
@@ -246,7 +252,7 @@ func (r *eventRunner) events() []event {
 				r.lab.LAN.Plug(t, owner.Namespace, viplab.Interface)
 			},
 		},
-		{
+		{ // drops all packets, while the link stays up
 			key: "silent_cut", slow: true, minDuration: minObservation,
 			fault:  func(t testing.TB) { r.lab.LAN.Cut(t, owner.Namespace, viplab.Interface) },
 			repair: func(t testing.TB) { r.lab.LAN.Heal(t, owner.Namespace, viplab.Interface) }, failbackKey: "heal",
@@ -326,6 +332,8 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 		pause(t, rest)
 	}
 	var all [2][]viplab.Attempt // the attempts of the IPv4 and of the IPv6 client
+	// The clients have recovered once no attempt that began in the current window has failed. An attempt may take MaxAttemptTime to
+	// fail, so each later window reaches back that far.
 	windowStart := time.Now()
 	for {
 		pause(t, viplab.MaxAttemptTime)
@@ -353,7 +361,7 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 			max(r.addressWatcher.Ownership(t, viplab.Web4(), began).LongestOverlap,
 				r.addressWatcher.Ownership(t, viplab.Web6(), began).LongestOverlap))
 	}
-	if ipv4.Lasting || ipv6.Lasting {
+	if ipv4.Lasting || ipv6.Lasting { // The outage had not ended yet.
 		result.unfinished++
 	}
 }

@@ -32,6 +32,7 @@ type compareFlags struct {
 	output                 outputFormat
 }
 
+// compareHelp is the help text of `headgate compare`. With several Kubernetes clusters, the "home" is the one that defines the routes.
 const compareHelp = `compare sends the same requests to any two gateways, and shows how their responses differ, grouped by cause and object.
 It compares status, redirects, certificate, cookies' attributes, headers and bodies. It asks the old gateway twice, and ignores
 whatever varies between those responses. Built-in error pages, self-signed placeholder certificates and headers such as Date
@@ -123,6 +124,7 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}
+	// Print the report. If any responses differ, this returns an error with the exit code 1.
 	if err := printWithFaults(cmd, f.output, report, text.Comparison, report.Different); err != nil {
 		return err
 	}
@@ -183,6 +185,7 @@ func (f *compareFlags) parseOptions(files []string) (err error) {
 // planRequests collects the requests to send, from the access logs if there are any, and otherwise from the routes. A returned error
 // carries an exit code.
 func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files []string) error {
+	// The running daemon may have switched to another home cluster than the configuration file names. withActiveHome follows the daemon.
 	objects, err := f.readObjects(cmd, withActiveHome(cmd, c), files)
 	if err != nil {
 		return err

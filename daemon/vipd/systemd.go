@@ -14,6 +14,9 @@ import (
 	"headgate/vip/speaker"
 )
 
+// unsetSystemdEnvironment is false, because systemd's environment variables are needed again for every notification.
+const unsetSystemdEnvironment = false
+
 // notifySystemd reports the state of the speaker, the state machine that moves VIPs, to systemd. The unit is ready once every VIP has
 // left its initial state. The watchdog is fed only while the speaker keeps updating its status.
 func (p *Process) notifySystemd(ctx context.Context) error {
@@ -45,7 +48,7 @@ type unitState struct {
 func (p *Process) runNotifyLoop(ctx context.Context, readState func() unitState) error {
 	const startupInterval = 500 * time.Millisecond // short, because "systemctl start" waits for readiness
 	interval := time.Second
-	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
+	if watchdog, err := daemon.SdWatchdogEnabled(unsetSystemdEnvironment); err == nil && watchdog > 0 {
 		interval = min(interval, watchdog/3)
 	}
 	ready := false
@@ -81,7 +84,7 @@ func (p *Process) runNotifyLoop(ctx context.Context, readState func() unitState)
 
 // sendToSystemd sends a notification if NOTIFY_SOCKET is set. A failure is only logged, because it must not take a VIP down.
 func (p *Process) sendToSystemd(message string) {
-	if _, err := daemon.SdNotify(false, message); err != nil {
+	if _, err := daemon.SdNotify(unsetSystemdEnvironment, message); err != nil {
 		p.log.Warn("systemd does not listen", "err", err)
 	}
 }

@@ -8,7 +8,12 @@ import (
 )
 
 // Exposure says who can reach an installation of the old gateway. headgate runs on the network edge, so a migration must not publish
-// the routes of a private installation by accident.
+// the routes of a private installation by accident. For example, a Traefik with only a ClusterIP Service is Private, and its converted
+// routes fail closed.
+//
+// The input consists of Objects, and a Field is a position in one of them. Get follows a dotted path, and Key follows a single key.
+// peekText reads a value without marking it as converted. Differs adds a warning to the migration report, and Close also makes the
+// affected routes fail closed.
 type Exposure int
 
 // The exposures, from the widest to the narrowest.
@@ -31,7 +36,7 @@ func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
 	privateIndex := slices.IndexFunc(services, isPrivateService)
 	// The proxy is private if it has a private Service, and neither another Service nor a host port lets outside clients reach its routes.
-	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, "") {
+	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, unnamedField) {
 		return Private, services[privateIndex].Get("spec.type")
 	}
 	for _, s := range external {
@@ -79,7 +84,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	}
 	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
 	exposesHTTPAndHTTPS := ports["80"] && ports["443"]
-	if !exposesHTTPAndHTTPS && !listensOnNode(values, "") {
+	if !exposesHTTPAndHTTPS && !listensOnNode(values, unnamedField) {
 		c.closePrivate(values.object, service.Key("type"))
 	}
 	return services
@@ -114,6 +119,7 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 }
 
 // releaseName returns the name under which Helm installs a release. Flux prefixes the default name with the target namespace.
+// The fields below spec.source and spec.destination, here and in targetNamespace, belong to an Argo CD Application.
 func releaseName(release *Object) string {
 	name := release.Name
 	if target := release.Get("spec.targetNamespace").peekText(); target != "" && release.Kind == "HelmRelease" {
@@ -131,6 +137,7 @@ func targetNamespace(release *Object) string {
 func IsPrivate(service Field, defaultType string) bool {
 	clusterOnly := cmp.Or(service.Key("type").peekText(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0
 	onTailscale := service.Key("loadBalancerClass").peekText() == "tailscale"
+	// value has the type any, so these comparisons are true only for an explicit false, and not for a missing key.
 	disabledInChart := service.Key("enabled").value == false || service.Key("create").value == false
 	return clusterOnly || onTailscale || disabledInChart
 }
@@ -180,10 +187,15 @@ func (c *Conversion) ReleasesIn(namespace string) []*Object {
 }
 
 // HasHostPorts reports whether a pod spec, or the values of a chart, expose individual host ports rather than using hostNetwork.
-func HasHostPorts(f Field) bool { return listensOnNode(f, "") && f.Key("hostNetwork").value != true }
+func HasHostPorts(f Field) bool {
+	return listensOnNode(f, unnamedField) && f.Key("hostNetwork").value != true
+}
+
+// unnamedField is the key of a field that has no name: the top level of a search, or an item of a list.
+const unnamedField = ""
 
 // listensOnNode searches a pod spec or a chart's values recursively for hostPort or hostNetwork, ignoring admin ports.
-// key is the name of the field f, or "" at the top level and for the items of a list.
+// key is the name of the field f, or unnamedField.
 func listensOnNode(f Field, key string) bool {
 	isAdminName := func(name string) bool { return adminService.MatchString("-" + name) } // the pattern matches suffixes, as in "-metrics"
 	isAdminPort := f.Key("containerPort").Exists() && isAdminName(f.Key("name").peekText())
@@ -199,7 +211,7 @@ func listensOnNode(f Field, key string) bool {
 		})
 	}
 	return slices.ContainsFunc(f.Keys(), func(name string) bool { return listensOnNode(f.Key(name), name) }) ||
-		slices.ContainsFunc(f.Items(), func(item Field) bool { return listensOnNode(item, "") })
+		slices.ContainsFunc(f.Items(), func(item Field) bool { return listensOnNode(item, unnamedField) })
 }
 
 // closeForParameters closes a Gateway whose settings are in an object that the converter cannot read. That object may give the Gateway

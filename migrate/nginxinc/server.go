@@ -13,6 +13,10 @@ import (
 
 // server corresponds to an nginx server block: one hostname, with the routes of all objects that serve it. It adjusts the converted
 // rules so that headgate chooses the same rule for a request as nginx did.
+//
+// A location is one nginx location block. It embeds the Gateway API rule that it becomes, whose path is Matches[0].Path.
+// On a field of an input object, Differs adds a warning to the migration report. Close makes the routes and rules fail closed that list
+// the field in From.
 type server struct {
 	*converter
 	// root is the Ingress, master Ingress or VirtualServer that defines the host.
@@ -35,11 +39,11 @@ func (c *converter) ownerOf(object *framework.Object, host string) *framework.Ob
 // reportIfRejected reports whether the controller has marked a custom resource as invalid.
 // If so, it adds a finding to the migration report.
 func reportIfRejected(object *framework.Object) bool {
-	state := object.Get("status.state")
-	if state.Peek() == "Invalid" {
+	rejected := object.Get("status.state").Peek() == "Invalid"
+	if rejected {
 		object.Get("spec").Differs("the controller has rejected it, so it is not converted; correct what its status says, or delete it")
 	}
-	return state.Peek() == "Invalid"
+	return rejected
 }
 
 // serverRoute is one of a server's routes, with the locations that become its rules.
@@ -98,7 +102,7 @@ func (s *server) finish() {
 				mtlsLocation = l
 			}
 			all = append(all, l)
-			l.addProxyPolicy()
+			l.addProxyPolicy()   // an EdgePolicy for its body size, buffer and timeout settings
 			if l.pattern != "" { // a regex location
 				regexes = append(regexes, l)
 			}
@@ -173,7 +177,9 @@ func excludePriorityPrefixes(all []*location) {
 		}
 		excluded := regexp.QuoteMeta(l.priorityPrefix)
 		lowerPriority := all
-		for _, p := range all { // nginx honors ^~ only on the longest matching prefix, so make an exception for longer prefixes.
+		// nginx honors ^~ only on the longest matching prefix, so make an exception for longer prefixes. With a further location
+		// "/static/img", the lookahead becomes `(?!/static(?!/img))`.
+		for _, p := range all {
 			rest, hasPrefix := strings.CutPrefix(p.StringPrefix, l.priorityPrefix)
 			isLonger := hasPrefix && rest != ""
 			if isLonger && !l.wasRegex {
@@ -197,7 +203,7 @@ var literalStart = regexp.MustCompile(`^\^/[\w/-]*`)
 // literalPrefix returns a lowercase prefix that all paths matching the location's regular expression share. It may be "".
 func (l *location) literalPrefix() string {
 	text := strings.ToLower(literalStart.FindString(l.pattern))
-	if strings.Contains(withoutGroups(l.pattern), "|") {
+	if strings.Contains(withoutGroups(l.pattern), "|") { // A top-level alternative may begin with any text.
 		return ""
 	}
 	return strings.TrimPrefix(text[:max(0, len(text)-1)], "^") // drop the last character, which may be optional
@@ -207,6 +213,7 @@ func mayOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.Ha
 
 // preserveRegexOrder keeps the precedence of overlapping regular expressions. nginx uses the first one that matches, but headgate uses
 // the longest. So each pattern is padded with a regex comment until it is longer than the overlapping patterns after it.
+// For example, "/a.*" before "/a/b.*" becomes "/a.*(?#goes first)".
 func preserveRegexOrder(regexes []*location) {
 	for i, l := range slices.Backward(regexes) {
 		padded := *l.Matches[0].Path.Value

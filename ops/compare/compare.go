@@ -24,6 +24,7 @@ type Options struct {
 	Timeout time.Duration
 	// Header is added to each request.
 	Header http.Header
+	// Ignore lists the kinds of differences that the user accepts, such as those in one header.
 	Ignore Ignore
 	// Progress is called at the start and after each comparison, by one goroutine at a time.
 	Progress func(done, total int)
@@ -41,7 +42,7 @@ const (
 )
 
 // Run compares the gateways. If ctx ends early, the report covers the requests so far. Any error other than ErrNoCommonScheme means
-// that a gateway accepts no connections.
+// that a gateway accepts no connections. p holds the requests to send, and collects notes for the report.
 func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	schemes := p.commonSchemes(o.Old, o.New)
 	if len(schemes) == 0 {
@@ -98,7 +99,8 @@ type runner struct {
 	ticks                  <-chan time.Time // each request waits for a tick, which enforces the rate
 }
 
-// compareAll returns a verdict for each request. The verdict is nil if ctx ended before the request was done.
+// compareAll returns a verdict for each request, which lists the differences between the responses.
+// The verdict is nil if ctx ended before the request was done.
 func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict {
 	ticker := time.NewTicker(time.Duration(float64(time.Second) / r.Rate))
 	defer ticker.Stop()
@@ -115,7 +117,8 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 			for i := range next {
 				v := r.compareOne(ctx, requests[i])
 				// When two clusters are compared, a response proves nothing if the choice of the cluster had no effect on it.
-				if r.NewCluster != "" && v.status != 0 {
+				newGatewayResponded := v.status != 0
+				if r.NewCluster != "" && newGatewayResponded {
 					v.clusterHadNoEffect = !r.selectsCluster(ctx, requests[i], v.status)
 				}
 				if ctx.Err() != nil {

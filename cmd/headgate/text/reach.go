@@ -14,9 +14,10 @@ import (
 // reach the pods of each node, such as a kernel route or a NodePort, and tests it with probes. The output has three tables: the nodes,
 // the endpoints of each Service, and the probe results of each Service.
 func Reach(w io.Writer, report reach.Report) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(table, "mode: %s\n", report.Mode)
 	// If most nodes become unreachable at once, the fault is probably on this host. The endpoints are then frozen instead of removed.
+	// "Graded down" means that the host reports worse health, so that other hosts are preferred for the virtual IPs.
 	if report.Frozen != "" {
 		fmt.Fprintf(table, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", report.Frozen)
 	}

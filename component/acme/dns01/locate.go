@@ -18,7 +18,7 @@ const maxAliases = 8
 var plainName = regexp.MustCompile(`^([a-z0-9_][a-z0-9_-]*\.)+$`)
 
 // locate finds where the TXT record of a DNS-01 challenge can be written so that the CA sees it at name. It returns the possible
-// locations as records without a value, best first.
+// locations as records without a value, best first. name is fully qualified, such as "_acme-challenge.shop.example.com.".
 //
 // A CNAME at the name delegates the challenge, so the only location is its target. A CNAME that comes from a wildcard, such as
 // "*.example.com CNAME home.dyndns.test", gives two locations: the target, and the name itself, where a record overrides the wildcard.
@@ -47,8 +47,8 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	case err != nil:
 		return []Record{atName}, nil //nolint:nilerr // the wildcard's target is not needed
 	case atTarget[0].Zone == atName.Zone:
-		// Prefer the target. A record at _acme-challenge.shop.example.com would stop *.example.com from matching shop.example.com (RFC
-		// 4592), which would make the site unreachable during the order.
+		// Prefer the target. A record at _acme-challenge.shop.example.com makes the name shop.example.com exist, and a wildcard matches
+		// only names that do not exist (RFC 4592). The site would therefore be unreachable during the order.
 		return []Record{atTarget[0], atName}, nil
 	}
 	// Prefer the name itself, because the target's zone usually belongs to somebody else, such as a CDN or a dynamic DNS service.
@@ -80,7 +80,7 @@ func (l lookup) belowWildcard(ctx context.Context, name, target string) (Record,
 
 // zoneOf returns the zone that contains name, by removing labels from the left until a name has an SOA record.
 func (l lookup) zoneOf(ctx context.Context, name string) (string, error) {
-	for _, start := range dns.Split(name) {
+	for _, start := range dns.Split(name) { // the offset at which each label starts
 		response, err := l.query(ctx, name[start:], dns.TypeSOA)
 		if err != nil {
 			return "", err

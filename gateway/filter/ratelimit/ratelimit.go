@@ -10,10 +10,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Restricts, Module: "ratelimit.handler", Skippable: true,
+		Zero:      Filter{},            // identifies the filter's Go type
+		Access:    filter.Restricts,    // The filter counts as an access check.
+		Module:    "ratelimit.handler", // the Lua module that runs it
+		Skippable: true,                // The proxy's own calls to an authentication server behind this gateway may skip the limits.
 		// Ignored names the JSON fields that do not change who is admitted.
 		Ignored:     []string{"zone", "rateStatus", "inFlightStatus"},
 		Annotations: declareAnnotations(), Ingress: fromIngress,
@@ -35,13 +38,13 @@ type Filter struct {
 	PerMinute int    `json:"perMinute,omitzero"`
 	// BurstMultiplier sets the burst size. For example, with a rate of 10 and a multiplier of 5, a client may send 1 + 50 requests at once.
 	BurstMultiplier int `json:"burst,omitzero"`
-	InFlight        int `json:"inFlight,omitzero"`
+	InFlight        int `json:"inFlight,omitzero"` // the most concurrent requests of one client
 	// Group makes the rates apply to all edge hosts together, instead of to each host.
 	Group bool `json:"group,omitzero"`
 	// RateStatus and InFlightStatus are the HTTP statuses for requests that exceed a limit; 0 means 503.
 	RateStatus     int `json:"rateStatus,omitzero"`
 	InFlightStatus int `json:"inFlightStatus,omitzero"`
-	// BytesPerSecond slows each response down, once AfterBytes of it were sent. It needs Profile.Buffering.
+	// BytesPerSecond slows each response down, once AfterBytes of it were sent. It works only if the route buffers responses.
 	BytesPerSecond int64 `json:"bytesPerSecond,omitzero"`
 	AfterBytes     int64 `json:"afterBytes,omitzero"`
 	// Allowlist holds the clients that are not limited. Exempt is the name under which that list is pushed to the proxy.
@@ -55,6 +58,7 @@ func (Filter) Kind() string { return "limits" }
 func (Filter) Optional() bool { return true }
 
 // Resolve derives the Zone, pushes the allow-list, and drops a bandwidth limit that cannot work.
+// env.Route is the route that gets the filter, and env.Claim is the parsed Ingress that defines it.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	const zoneDigits = 16
 	f.Zone = filter.Hash([]byte(env.Claim.Key().String()))[:zoneDigits]
@@ -68,6 +72,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
+// Describe lists the settings for display. Add takes a setting's name, its value and its default. filter.Number formats a number, or
+// returns its second argument for 0.
 func (f Filter) Describe() filter.Settings {
 	kib := func(bytes int64) string { return strconv.FormatFloat(float64(bytes)/1024, 'f', -1, 64) }
 	scope := "host"
