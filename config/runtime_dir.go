@@ -34,6 +34,7 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 		fromFile := foldersIn(file)
 		dir = *field(&fromFile)
 	}
+	// Validate the value inside the default configuration, which also supplies the value if none was found.
 	c := Default()
 	if dir != "" {
 		*field(&c) = dir
@@ -56,7 +57,7 @@ func foldersIn(file string) Config {
 		RuntimeDir string `yaml:"runtimeDir"`
 		StateDir   string `yaml:"stateDir"`
 	}
-	text, _ = textfile.Decode(text) // after an error, use the part that could be decoded
+	text, _ = textfile.Decode(text) // converts to UTF-8; after an error, use the part that could be decoded
 	if yaml.Unmarshal(text, &c) != nil {
 		for line := range bytes.Lines(text) {
 			if bytes.HasPrefix(line, []byte("runtimeDir:")) || bytes.HasPrefix(line, []byte("stateDir:")) {

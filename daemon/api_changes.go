@@ -35,6 +35,8 @@ type levelInput struct {
 }
 
 // changeOperations returns the API operations that change the host's state, such as moving a virtual IP (VIP) or reloading.
+// The arguments of api.Read and api.Write are the operation's ID, its route, its summary for the documentation, and its handler.
+// withStatus gives an error an HTTP status, and returns nil for nil.
 func (srv *apiServer) changeOperations() []api.Operation {
 	return []api.Operation{
 		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.",
@@ -62,7 +64,7 @@ func (srv *apiServer) changeOperations() []api.Operation {
 		api.Read("previewReload", "GET /reload", "What a reload would change.",
 			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 				r, err := srv.reloader.Preview(ctx)
-				// Normalized replaces nil lists with empty lists, for the JSON response. withStatus returns nil if err is nil.
+				// Normalized replaces nil lists with empty lists, for the JSON response.
 				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
 		api.Write("reload", "POST /reload", "Read the configuration file again.",
@@ -114,7 +116,7 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 
 // accept implements `headgate accept`, with which an administrator confirms a suspicious change. It performs only the first action
 // that applies, so that one command never confirms two things:
-//   - Apply a mass deletion of objects that the loss guard is holding back.
+//   - Apply a mass deletion of objects that the loss guard is holding back. The guard delays such deletions, which may be accidental.
 //   - Release quarantined endpoints.
 //   - Dismiss the warning about a mass deletion that has already been applied.
 //   - Accept this host's view of the cluster for the whole group of hosts.

@@ -23,16 +23,24 @@ const (
 	tunedHAProxyName = "HAProxy, tuned"
 )
 
+// This file starts the proxy under test in b.lab, a simulated network. Each proxy serves three backends:
+//   - hung.test does not respond, so requests for it pile up.
+//   - healthy.test serves the well-behaved client.
+//   - queued.test is a slow pod that may get only podLimit concurrent requests, so the proxy must queue the others.
+
 // startHeadgate starts two headgate hosts that share a virtual IP (VIP), with the default failure detection.
 func (b *bench) startHeadgate(t testing.TB) {
-	// This script logs each state change of the VIP, so that failovers can be counted.
+	// This script logs each state change of the VIP, so that failovers can be counted. As with keepalived, its third argument is the new
+	// state, such as MASTER. The log is the file notify.log next to the script.
 	notify := b.lab.Path("notify")
 	product.Must(t, os.WriteFile(notify, []byte("#!/bin/sh\necho \"$3\" >>\"$0.log\"\n"), 0o700))
+	// These two strings are YAML for the sections vip and proxy of headgate.yaml.
 	b.lab.VIP = fmt.Sprintf("notify: [%q]", notify)
 	b.lab.Proxy = fmt.Sprintf("workerProcesses: %d, workerConnections: %d", b.workers, b.opts.connections/b.workers)
 	limits := fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "200", headgate.io/queue-timeout: 3s`, podLimit)
 	application := flood.Application{Name: queuedApp, Backend: b.pod.address, ServiceAnnotations: limits}
-	b.pair = b.lab.Start(2, "")
+	const hostCount, noExtraSettings = 2, ""
+	b.pair = b.lab.Start(hostCount, noExtraSettings)
 	for _, host := range b.pair {
 		host.Write("site.yaml", b.site.Manifests(), application.Manifests())
 		load.ScrapeDuring(t, &load.Scraper{Address: host.Metrics, Dial: host.Namespace.Dial})
@@ -94,7 +102,7 @@ backend queued.test
 
 // startHAProxy starts HAProxy on a single host, at the address that headgate would use as its VIP.
 func (b *bench) startHAProxy(t testing.TB) {
-	certificate := product.Issue(t, nil, "edge", "healthy.test")
+	certificate := product.Issue(t, nil, "edge", "healthy.test") // self-signed, because the issuer is nil
 	product.Replace(t, b.lab.Path("edge.pem"), string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))
 	product.Replace(t, b.lab.Path("haproxy.cfg"), b.haproxyConfig(b.lab.Path("edge.pem")))
 	network := netns.New(t)

@@ -15,15 +15,16 @@ import (
 
 // Program describes a benchmark command. A main function fills it in and calls Main.
 type Program struct {
-	Name       string // the make target, such as "bench-churn"
-	CorePolicy CorePolicy
+	Name       string     // the make target, such as "bench-churn"
+	CorePolicy CorePolicy // how the benchmark uses the CPU cores
 	// Flags registers the benchmark's own flags. It may be nil.
 	Flags func(*flag.FlagSet)
 	// Binaries lists the programs that the benchmark needs. Each gets a flag, and its path is made absolute before Run.
 	Binaries []Binary
 	// Prepare runs before the benchmark enters its network namespace, so it can download something. It may be nil.
 	Prepare func(ctx context.Context) error
-	// Run performs the benchmark inside its network namespace, and prints the report to out.
+	// Run performs the benchmark inside its network namespace, and prints the report to out. The Stage owns the benchmark's temporary
+	// folder and child processes.
 	Run func(ctx context.Context, s *Stage, out io.Writer) error
 }
 
@@ -74,7 +75,9 @@ func (p Program) Main() int {
 	if err := flags.Parse(os.Args[1:]); err != nil {
 		return 2
 	}
-	code, err := 0, error(nil)
+	// Main runs twice: in the original process, which starts a copy of itself, and in that isolated copy, which does the work.
+	var code int
+	var err error
 	if Isolated() {
 		err = p.run(ctx)
 	} else {

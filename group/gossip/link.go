@@ -29,7 +29,8 @@ type link struct {
 }
 
 // send sends a request to a member, and returns its identity (greeting) and its response.
-// The response is authenticated only if the error is nil and the greeting's Verdict is welcome.
+// The response is authenticated only if the error is nil and the greeting's Verdict is the constant welcome, which means that the member
+// has accepted this host.
 func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, peerResponse, error) {
 	g.mu.Lock()
 	l := g.links[host]

@@ -15,7 +15,7 @@ import (
 func (r *checker) checkOpenFileLimit(context.Context) {
 	wanted := uint64(assemble.WantedFiles(r.Config))
 	connections := r.Config.Proxy.WorkerConnections
-	process := "self"
+	process := "self" // The limit of this command stands in for that of the daemon.
 	limitOwner := "this user"
 	unit := "headgate.service"
 	column := hardLimit
@@ -64,7 +64,8 @@ func parseOpenFileLimit(text string, column int) (uint64, bool) {
 			return 0, false
 		}
 		if fields[column] == "unlimited" {
-			return 1 << 62, true
+			const higherThanAnyLimit = 1 << 62
+			return higherThanAnyLimit, true
 		}
 		n, err := strconv.ParseUint(fields[column], 10, 64)
 		return n, err == nil

@@ -16,6 +16,9 @@ import (
 // a running process instead of waiting 1.4 ms or more for that process's slice to end. nginx's share of the CPU does not change.
 const proxyTimeSlice = 100 * time.Microsecond
 
+// These are the pid and flags arguments of sched_getattr(2) and sched_setattr(2).
+const callingThread, noSchedFlags = 0, 0
+
 // startWithTimeSlice calls start on a thread with the given time slice, which child processes inherit. Kernels before 6.12 accept the
 // slice but ignore it (sched_setattr(2), sched-eevdf). If the kernel rejects the slice, onError gets the error and start runs anyway.
 func startWithTimeSlice(slice time.Duration, start func() error, onError func(error)) error {
@@ -31,12 +34,12 @@ func startWithTimeSlice(slice time.Duration, start func() error, onError func(er
 }
 
 func setTimeSlice(slice time.Duration) error {
-	attr, err := unix.SchedGetAttr(0, 0)
+	attr, err := unix.SchedGetAttr(callingThread, noSchedFlags)
 	if err != nil {
 		return fmt.Errorf("read the scheduler's settings: %w", err)
 	}
 	attr.Runtime = uint64(slice)
-	if err := unix.SchedSetAttr(0, attr, 0); err != nil {
+	if err := unix.SchedSetAttr(callingThread, attr, noSchedFlags); err != nil {
 		return fmt.Errorf("set the time slice: %w", err)
 	}
 	return nil
@@ -49,7 +52,7 @@ func setSessionNiceness(ctx context.Context, pid int) error {
 	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host, so retry on EAGAIN.
 	const maxWait = 2 * time.Second
 	const retryInterval = 50 * time.Millisecond
-	attr, err := unix.SchedGetAttr(0, 0)
+	attr, err := unix.SchedGetAttr(callingThread, noSchedFlags)
 	if err != nil {
 		return fmt.Errorf("read the niceness: %w", err)
 	}

@@ -1,7 +1,8 @@
 --- Stores the checksum of the configuration that nginx holds in its state dict. If the daemon computes the same checksum
 -- from its own copy, it can skip listing and comparing all keys.
 --
--- The checksum is a sum of CRC-32 values: one for each object name together with its content hash, and one for each stored hash.
+-- The dict maps each object's name, such as "host/shop.test", to a hash of its content, and stores the content under that hash.
+-- The checksum is a sum of CRC-32 values: one for each pair of name and hash, and one for the hash of each stored content.
 -- It is kept in the state dict as "<revision> <sum>". It is unknown if an older release created or updated the dict,
 -- or if a worker died during an update.
 --

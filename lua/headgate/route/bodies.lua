@@ -39,7 +39,8 @@ local STREAMABLE_SHARE = 1 / 2
 -- The share of all hosts of a namespace together. Without it, four hosts could take 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
 local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
--- Keys of the shared counters.
+-- Keys of the shared counters. "bodies" counts all uploads and responses, and "responses" only the responses. Uploads are also counted
+-- in "bodies/HOST" and "uploads/NAMESPACE", and responses in "responses/NAMESPACE".
 local ALL, RESPONSES = "bodies", "responses"
 local NAMESPACE_PREFIX = "uploads/"
 -- A response of unknown length gets this part of the available space. Most need far less.
@@ -73,8 +74,9 @@ end
 --   file_limit  returns the worker's limit of open files
 function _M.new(deps)
     return setmetatable({
-        most = deps.most, space = deps.space / KIB, counters = deps.counters, free = deps.free, request_key = deps.place,
-        ends = deps.ends, watch = deps.watch, meta = deps.meta,
+        space = deps.space / KIB, -- in KiB, like the counters
+        default_max_bytes = deps.most, counters = deps.counters, free = deps.free, request_key = deps.place,
+        can_release = deps.ends, watch = deps.watch, meta = deps.meta,
         -- By request key: the reserved KiB, the three counters that include them, and whether the body outgrew its space.
         -- `count` is the number of open reservations of all kinds.
         reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, count = 0, outgrown = {},
@@ -99,7 +101,8 @@ local function sum(self, counter)
     return counter and self.counters:sum(counter) or 0
 end
 
---- @treturn string|nil the key of the counter that was the largest when it last grew
+--- Return the host or namespace that uses the most space, for the status report. It is only updated when space is reserved.
+-- @treturn string|nil the key of its counter, such as "bodies/shop.test"
 -- @treturn number the current value of that counter, in KiB
 local function largest_user(self)
     local key = self.meta:get(LARGEST_USER)
@@ -131,7 +134,7 @@ local function grow(self, request_key, bytes, complete)
     end
     -- A body that has arrived completely is always accepted.
     local fits = complete or self.free() > 0
-    if previous_kib then
+    if previous_kib then -- the request has a reservation, which must grow with the body
         local total_counter = self.total_counters[request_key]
         local host_counter = self.host_counters[request_key]
         local namespace_counter = self.namespace_counters[request_key]
@@ -148,7 +151,7 @@ local function grow(self, request_key, bytes, complete)
             add(self, host_counter, -kib)
         end
         self.reserved_kib[request_key] = fits and kib or 0
-        self.outgrown[request_key] = not fits or nil
+        self.outgrown[request_key] = not fits or nil -- nil instead of false, so that the table has no entry
     end
     return fits
 end
@@ -169,7 +172,7 @@ end
 local function reserve_file(self, host)
     local request_key = self.request_key()
     -- Reserve nothing if it would never be released, or if the request already has a file.
-    if not self.ends or self.file_owners[request_key] then
+    if not self.can_release or self.file_owners[request_key] then
         return true
     end
     self.max_files = self.max_files or self.file_limit() * FILES_SHARE
@@ -205,7 +208,7 @@ local function reserve_space(self, host, length, share, route)
         return false
     end
     local kib = ceil(length / KIB)
-    if not self.ends then
+    if not self.can_release then
         -- The reservation would never be released, so only check that this one body fits.
         return kib <= self.space * share
     end
@@ -232,13 +235,13 @@ local function reserve_space(self, host, length, share, route)
     return true
 end
 
---- Return the route's limit for a body, or else the default limit (self.most) if the route has the default profile.
+--- Return the route's limit for a body, or else the default limit if the route has the default nginx settings (profile is nil).
 -- @treturn number|nil bytes; nil if no limit is known
 local function size_limit(self, max_bytes, profile)
     if max_bytes then
         return max_bytes
-    elseif not profile and self.most > 0 then
-        return self.most
+    elseif not profile and self.default_max_bytes > 0 then
+        return self.default_max_bytes
     end
     return nil
 end
@@ -247,7 +250,7 @@ end
 -- @tparam string host
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil max_bytes the route's limit for a body
--- @tparam string|nil profile names the route's set of nginx buffer settings; nil is the default set, whose limit is self.most
+-- @tparam string|nil profile names the route's set of nginx buffer settings; nil is the default set, which has the default limit
 -- @tparam table|nil route the body counts towards the namespace of its backend
 -- @treturn boolean false if there is no space
 function _M:enter(host, length, max_bytes, profile, route)
@@ -305,11 +308,12 @@ function _M:reserve_response(namespace, max_bytes, length)
     local own_counter = self.counters:find(key)
     -- Give no space if it could not be counted and released, or if the response already has a reservation.
     local has_counters = total_counter and responses and own_counter
-    if not self.ends or not has_counters or self.responses[request_key] then
+    if not self.can_release or not has_counters or self.responses[request_key] then
         return 0
     end
     local budget = min(self.space, self.free() / KIB) / 2
-    -- The namespace may grow to (budget - others) / 2. Its own usage is subtracted twice, because `responses` includes it too.
+    -- The namespace may grow to half of the budget that other namespaces leave free. So it may add (budget - others) / 2 - own, which
+    -- equals (budget - responses - own) / 2. For example, with a budget of 100, others at 20 and its own usage at 10, it may add 30.
     local free_for_namespace = budget - sum(self, responses) - sum(self, own_counter)
     local free_in_total = self.space - sum(self, total_counter)
     local available = min(free_for_namespace, free_in_total) / 2

@@ -2,6 +2,9 @@
 --
 -- A short subject is first matched with a step limit so low that even the most expensive steps finish quickly. If the match hits that
 -- limit, or if the subject is long, the match is "watched": PCRE callouts read the clock, and abort the match when the time is used up.
+--
+-- The "shape" of a pattern is the result of analyzing it: whether it is anchored, how many repeats such as * and + it has, and a copy
+-- of the pattern with callouts inserted.
 local cache = require "headgate.route.regex_cache"
 local pcre = require "headgate.ffi.pcre"
 local shape_of = require("headgate.route.regex_shape").of
@@ -20,7 +23,7 @@ local TOO_MANY_STEPS = "a regular expression took too many steps for one request
     .. "anchor it, or write [^/]* in place of .*"
 local ERRORS = {
     [STOPPED] = TOO_SLOW,
-    [pcre.MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.MATCH_LIMIT_2] = TOO_MANY_STEPS,
+    [pcre.MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.MATCH_LIMIT_2] = TOO_MANY_STEPS, -- the codes of PCRE and of PCRE2
 }
 
 -- The longest subject of an unwatched match.
@@ -54,7 +57,8 @@ function _M.new(deps)
     local request_key = deps.place
     local wall, cpu = deps.clocks.wall, deps.clocks.cpu
     -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
-    local current_request, elapsed, cpu_used = 0, 0, 0
+    local current_request = 0 -- the request's key, or 0 for none
+    local elapsed, cpu_used = 0, 0 -- its milliseconds in regexes, by the wall clock and by the CPU clock
     -- The last readings of the clocks.
     local wall_read, cpu_read = 0, 0
 
@@ -90,7 +94,7 @@ function _M.new(deps)
 
     -- A cache entry holds up to two compiled forms of a pattern: `limited` has the low step limit, and `watched` has callouts.
     -- A pattern that shape_of cannot analyze is always watched.
-    -- Compiling is not counted: it happens once, and must not fail a request after a change.
+    -- Compiling does not count towards the time budget: it happens once, and must not fail a request after a change.
     local get_compiled = cache.new(function(pattern, options)
         local shape = shape_of(pattern)
         local limit = shape and match_limit(pattern, options, shape) or 0

@@ -164,7 +164,7 @@ describe("the disk space for bodies", function()
     it("passes a body that exceeds its route's size limit, so that nginx rejects it", function()
         assert.is_false(start_upload("a", 101))
         assert.is_true(start_upload("a", 101, 50 * MIB))
-        space.most = MIB -- the default size limit
+        space.default_max_bytes = MIB
         assert.is_true(start_upload("a", 101))
         assert.is_false(space:enter("a", 101 * MIB, nil, "large")) -- the default limit does not apply to another profile
     end)
@@ -176,7 +176,7 @@ describe("the disk space for bodies", function()
     end)
 
     it("reserves nothing if there is no log phase that would release it", function()
-        space.ends = false
+        space.can_release = false
         assert.is_true(start_upload("a", 79))
         assert.is_true(start_upload("a", 79))
     end)

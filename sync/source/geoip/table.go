@@ -22,7 +22,7 @@ import (
 const (
 	magic       = "HGC1"
 	hashBytes   = 20
-	headerBytes = len(magic) + 2*4 + hashBytes
+	headerBytes = len(magic) + 2*4 + hashBytes // 2*4 is for the two 32-bit counts of ranges
 )
 
 type countryCode [2]byte
@@ -99,7 +99,7 @@ func buildTable(database []byte) ([]byte, error) {
 		table = binary.NativeEndian.AppendUint32(table, uint32(rangeCount))
 	}
 	table = slices.Concat(table, make([]byte, hashBytes), v4.starts, v6.starts, v4.codes, v6.codes)
-	copy(table[headerBytes-hashBytes:], hashOf(table))
+	copy(table[headerBytes-hashBytes:], hashOf(table)) // fills the zeroed space at the end of the header
 	return table, nil
 }
 
