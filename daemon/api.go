@@ -82,7 +82,8 @@ func (srv *apiServer) metaOperations() []api.Operation {
 		}),
 		api.Read("listAudit", "GET /audit", "Who changed what through this daemon since its start, newest first.",
 			func(_ context.Context, in api.Paging) (api.Page[audit.Entry], error) {
-				return api.Paginate(in, srv.trail.Latest(), func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }), nil
+				searchText := func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }
+				return api.Paginate(in, srv.trail.Latest(), searchText), nil
 			}),
 		api.Event[audit.Entry]("audit", "Somebody changed something, or tried to."),
 	}
@@ -104,7 +105,7 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		"GET /v1/peers": backends.Handler(srv.telemetry.endpointViews(), srv.syncer.upstreams),
 	}
 	maps.Copy(routes, srv.components.all.Routes())
-	// Also serve these API operations under /v1.
+	// Also serve these API operations under /v1, the paths that release 0.1 used.
 	for _, o := range srv.operations() {
 		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
 			routes[o.Method+" /v1"+o.Path] = srv.api.Alias(o)

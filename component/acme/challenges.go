@@ -31,7 +31,7 @@ import (
 // hosts.
 type challenges struct {
 	store     *replica.Store
-	setTokens func(context.Context, map[string]string) error
+	setTokens func(context.Context, map[string]string) error // sends the proxy its HTTP-01 responses, by "name/token"
 	now       func() time.Time
 
 	mu         sync.Mutex // guards the fields below, and serializes the calls of setTokens
@@ -73,7 +73,7 @@ func (c *challenges) syncTokens(ctx context.Context) error {
 // sharedSolver implements acmez.Solver for HTTP-01 and TLS-ALPN-01, by replicating the challenge to all hosts.
 type sharedSolver struct {
 	*Manager
-	name string
+	name string // the domain name that is being validated
 	// replicationErr names a host that did not get the challenge. The order continues, because the CA may not contact that host.
 	replicationErr error
 }
@@ -158,7 +158,7 @@ func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixList
 	for ctx.Err() == nil {
 		proxyConn, err := listener.AcceptUnix()
 		if err != nil {
-			retry.Sleep(ctx, minPeriod)
+			retry.Sleep(ctx, minPeriod) // a short pause, so that a lasting error cannot make the loop spin
 			continue
 		}
 		serving.Go(func() error {

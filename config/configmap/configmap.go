@@ -16,6 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// wholeConfigMap takes the place of a key for a problem that is not about a single key.
+const wholeConfigMap = ""
+
 // Result is the effective configuration, with the problems that were found in the ConfigMaps.
 type Result struct {
 	Config config.Config
@@ -26,7 +29,9 @@ type Result struct {
 	// AppliedToClass is like Applied, for each Ingress class that has its own ConfigMap.
 	AppliedToClass map[string][]string
 	// UnknownConfigMap names a ConfigMap that is missing or unreadable, and has never been read. Config may then lack access restrictions.
-	Unknown, UnknownConfigMap string
+	UnknownConfigMap string
+	// Unknown says why that ConfigMap cannot be used.
+	Unknown string
 
 	object problem.Object // the ConfigMap to which problems are attributed
 }
@@ -145,8 +150,8 @@ func (r *applier) read(name snapshot.Key, verify Verify) {
 		}
 	}
 	r.Config = r.overlay(r.Kept)
-	r.reportOverrides()
-	r.warnAboutSurprises()
+	r.reportOverrides()    // about the keys that headgate.yaml overrides
+	r.warnAboutSurprises() // about the keys that apply, but may not do what their author expects
 	r.checkSnippets()
 }
 
@@ -157,7 +162,7 @@ func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]st
 	if !has {
 		return found.Data
 	}
-	data := maps.Collect(maps.All(found.Data))
+	data := maps.Collect(maps.All(found.Data)) // a copy that, unlike the result of maps.Clone, is never nil
 	for name, value := range draft.Data {
 		mayRestrictAccess := r.keys[name].restriction != unrestricted || isGlobalSnippet(name)
 		if mayRestrictAccess && strings.TrimSpace(value) != "" {
@@ -182,13 +187,13 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 	wasReadBefore := r.lastGood.ConfigMap != ""
 	switch {
 	case unreadable != "" && wasReadBefore:
-		r.fail("", "it cannot be read: %s; until then its last values apply", unreadable)
+		r.fail(wholeConfigMap, "it cannot be read: %s; until then its last values apply", unreadable)
 	case unreadable != "":
 		r.Unknown = unreadable
 		r.UnknownConfigMap = name.String()
-		r.fail("", "it cannot be read: %s; until then none of its keys applies", unreadable)
+		r.fail(wholeConfigMap, "it cannot be read: %s; until then none of its keys applies", unreadable)
 	case wasReadBefore:
-		r.fail("", "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
+		r.fail(wholeConfigMap, "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
 	case r.lastGood.servedWithout: // this host has already served traffic without ever seeing it
 		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
 			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
@@ -196,7 +201,7 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 		advice := "create it, or move its settings into headgate.yaml and remove " + r.namedBy
 		r.Unknown = "it does not exist; " + advice
 		r.UnknownConfigMap = name.String()
-		r.fail("", "it does not exist, and a host that has never read it applies nothing; %s", advice)
+		r.fail(wholeConfigMap, "it does not exist, and a host that has never read it applies nothing; %s", advice)
 	}
 }
 
@@ -315,9 +320,10 @@ func (r *applier) overlay(k Kept) config.Config {
 	return c
 }
 
+// fail reports an error about one key of the ConfigMap, or about wholeConfigMap.
 func (r *Result) fail(key, format string, args ...any) {
 	p := problem.New(r.object, "", problem.InvalidConfigMap, fmt.Sprintf(format, args...)).WithEffect(problem.LeftOut)
-	if key != "" {
+	if key != wholeConfigMap {
 		p.Field = "data[" + key + "]"
 	}
 	r.Problems = append(r.Problems, p)

@@ -16,7 +16,7 @@ const probeWaitTimeout = 8 * time.Second
 
 func (l *Loop) reachabilityChanged() <-chan struct{} {
 	if l.cfg.Reachability == nil {
-		return nil
+		return nil // a nil channel never becomes ready in a select
 	}
 	return l.cfg.Reachability.Changed()
 }

@@ -27,6 +27,9 @@ import (
 // In the handshake, each side proves that it is alive by echoing a nonce from the other side (a challenge). The accepting side sends
 // its challenge first, as the greeting. The kernel of a dying process may still accept a connection, but cannot send a greeting. The
 // dialer then responds, and sends its own challenge.
+//
+// Heartbeats also travel over UDP and as Ethernet broadcasts. The constants Session and overSession tell the shared code that a packet
+// belongs to this TCP channel. seal encodes and signs a packet, and open verifies and decodes it.
 
 const (
 	dialTimeout      = 250 * time.Millisecond
@@ -181,7 +184,7 @@ func (d *Detector) clientHandshake(s *session) error {
 		return errors.New("another host answers at this address")
 	}
 
-	// Respond to the member's challenge, and send this host's challenge in the same write. seal encodes and signs a packet.
+	// Respond to the member's challenge, and send this host's challenge in the same write.
 	response := outgoing{kind: kindResponse, nonce: greeting.nonce, to: s.host}
 	ownChallenge := outgoing{kind: kindChallenge, to: s.host}
 	_, _ = rand.Read(ownChallenge.nonce[:]) // never fails (crypto/rand)
@@ -231,7 +234,7 @@ func (d *Detector) acceptSessions(ctx context.Context, running *sync.WaitGroup) 
 		select {
 		case slots <- struct{}{}:
 			running.Go(func() { d.serveSession(ctx, s, func() { <-slots }) })
-		default:
+		default: // too many handshakes are in progress, so greet with a dummy nonce and close
 			_ = d.greet(s, [nonceBytes]byte{}) // without a greeting, the dialer would suspect a crash
 			_ = conn.Close()                   // not logged, so that a flood cannot fill the log
 		}

@@ -51,7 +51,7 @@ func buildFrame(localMAC net.HardwareAddr, from, group netip.Addr, message ndp.M
 	}
 	to := group.As16()
 	f := make([]byte, 0, etherBytes+ipv6Bytes+len(payload))
-	f = append(f, 0x33, 0x33, to[12], to[13], to[14], to[15]) // the group's multicast MAC address
+	f = append(f, 0x33, 0x33, to[12], to[13], to[14], to[15]) // the multicast MAC address: 33:33 and the group's last four bytes
 	f = append(f, localMAC...)
 	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)
 	f = append(f, version6, 0, 0, 0) // traffic class and flow label are 0

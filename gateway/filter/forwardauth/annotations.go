@@ -50,9 +50,9 @@ func FromIngress(in *filter.Ingress) *Server {
 	if server == nil && in.GlobalAuth != nil && !optedOut {
 		server = ServerOf(in.GlobalAuth)
 		setting = claim.Setting{Title: "setting globalAuth.url"}
-		in.Guards += " global" // Guards is a fingerprint of the Ingress's access checks
+		in.Guards += " global" // extend the fingerprint of the Ingress's access checks
 		if server == nil {
-			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid") // a reason in Withheld makes the paths return 503
+			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid") // this reason makes the paths return 503
 		}
 	}
 	if server == nil {
@@ -78,7 +78,7 @@ func ServerOf(v *annotations.Values) *Server {
 	server := parsed.Server
 	server.TLS = server.URL.TLS
 	server.Target = server.URL.Target
-	server.SignIn = withReturnAddress(server.SignIn, parsed.RedirectParam)
+	server.SignIn = withReturnAddress(server.SignIn, parsed.RedirectParam) // adds the URL that the client asked for, as in "?rd=..."
 	if parsed.RequestRedirect != "" {
 		server.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, server.Headers...)
 	}

@@ -80,7 +80,7 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 	for i, want := range wanted {
 		c := &cluster{Cluster: want, asPeer: peer{Peer: Peer{Weight: max(want.Weight, 1)}, hash: hashOf([]byte(want.Name))}}
 		if same {
-			c.asPeer.credit = b.clusters[i].asPeer.credit
+			c.asPeer.credit = b.clusters[i].asPeer.credit // its current weight in the smooth weighted round robin
 		}
 		for _, p := range want.Peers {
 			c.peers = append(c.peers, b.byAddress[p.Address])
@@ -122,7 +122,8 @@ func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligib
 		}
 		best = append(best, &c.asPeer)
 	}
-	picked := b.pickAmong(best, client, func(*peer) bool { return true })
+	allEligible := func(*peer) bool { return true } // the loop above has already filtered the clusters
+	picked := b.pickAmong(best, client, allEligible)
 	for _, c := range b.clusters {
 		if picked == &c.asPeer {
 			return c.peers

@@ -72,7 +72,7 @@ type Conf struct {
 	LifetimeSeconds int64         `json:"lifetime"`
 	AfterLogout     string        `json:"afterLogout,omitzero" show:"url"`
 
-	Flow
+	Flow            // the settings that depend on the provider's product, such as the scopes to request
 	TrustEmail bool `json:"trustEmail,omitzero"`
 	// CookieDomain is "" if each host has its own session.
 	CookieDomain  string        `json:"cookieDomain,omitzero" show:"plain"`
@@ -88,7 +88,7 @@ type ResolveInputs struct {
 	secret   claim.Ref
 	setting  claim.Setting // identifies the field "secret", for error messages
 
-	overrides overrides
+	overrides overrides // the fields of Spec that replace the product's defaults in Flow
 	// Discovered is set by Resolve once the provider's discovery document is known.
 	Discovered bool
 }
@@ -137,6 +137,7 @@ func ReadsKey(key string) bool {
 
 // Resolve reads the client credentials from the Secret, derives the cookie key, and pushes the provider's data.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	// The last argument describes the expected content, for the error message.
 	secret, err := env.Secret(c.Inputs.secret, c.Inputs.setting, "the keys clientID and clientSecret")
 	if err != nil {
 		return nil, err
@@ -189,6 +190,7 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
+// Derived adds a value that no user has written. Secret adds a value that is compared, but never shown.
 func (c Conf) Describe() filter.Settings {
 	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").
