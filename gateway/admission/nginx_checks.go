@@ -10,6 +10,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// A Validator checks an object by building the proxy's configuration with it, and collects the result in a Verdict. Some mistakes can only
+// be found by nginx itself, such as the invalid regular expression "/(a" or an unknown cipher. This file asks nginx about those.
+
 // These messages go into Verdict.Unchecked when a check is skipped because nginx (the proxy) is unavailable.
 const (
 	regexesUnchecked  = "regular expressions were only checked for unbalanced brackets, because no proxy compiled them"
@@ -50,7 +53,7 @@ func (v *Validator) recheckUnverifiedRegexes(ctx context.Context) {
 }
 
 // GuessRegexes checks patterns without nginx, and maps each pattern to an error message or "".
-// Go's syntax differs from PCRE, which nginx uses, so it only reports unbalanced parentheses and brackets. Both reject those.
+// Go's syntax differs from PCRE, which nginx uses, so it only reports unbalanced parentheses and brackets. Both dialects reject those.
 func GuessRegexes(patterns []string) map[string]string {
 	errorByPattern := map[string]string{}
 	for _, pattern := range patterns {
@@ -68,6 +71,7 @@ func GuessRegexes(patterns []string) map[string]string {
 // testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks.
 // It returns the error message for each rejected item, keyed by profile name or server ID.
 func (v *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
+	// Profiles must be empty rather than nil, because nil means that the list has to be derived from the routes.
 	untested := &model.Model{
 		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{},
 		HostTLS: model.HostTLS{Hosts: m.HostTLS.Hosts},

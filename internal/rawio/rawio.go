@@ -46,7 +46,7 @@ func (c Conn) Read(b []byte) (int, error) {
 
 // ReadFrom waits for a UDP datagram. It returns IPv4-mapped senders as plain IPv4, and an IPv6 zone as an interface index.
 func (c Conn) ReadFrom(b []byte) (int, netip.AddrPort, error) {
-	var from sockaddr
+	var from sockaddr // a byte array that receives the kernel's struct sockaddr
 	n, err := c.readWhenReady("recvfrom", func(fd uintptr) (uintptr, syscall.Errno) {
 		size := uint32(len(from))
 		n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0,
@@ -95,7 +95,9 @@ func (c Conn) send(b, to []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case errno == unix.EAGAIN || errno == 0 && int(n) < len(b): // nothing, or only a part, was sent
+	case errno == unix.EAGAIN: // nothing was sent
+		return ErrFull
+	case errno == 0 && int(n) < len(b): // only a part was sent
 		return ErrFull
 	case errno != 0:
 		return os.NewSyscallError("sendto", errno)

@@ -14,6 +14,10 @@ import (
 
 // This file converts Envoy Gateway's SecurityPolicies. Field.Use marks an input field as converted. Note and Differs add a line to the
 // migration report, and Close also makes the affected routes fail closed.
+//
+// A SecurityPolicy can be attached to a rule, a route, a listener or a Gateway. Its attachment has a "distance" from the rule, which
+// grows in that order. In Envoy Gateway, the nearest policy wins. For example, a route's policy with jwt replaces its Gateway's policy
+// with basicAuth, unless it asks to be merged with it.
 
 // applySecurityPolicies converts the policies that cover a rule; `all` has the most specific first. Sometimes the winner depends on
 // the listener or on the policies' age, which manifest files do not show. To be safe, the checks of all candidates then apply.
@@ -22,7 +26,7 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 	for i, a := range slices.Backward(all) {
 		isEffective := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
 		// Skip a policy that is certainly overridden, such as a Gateway's policy if the route has its own.
-		// The distance grows from a rule over a route and a listener to a Gateway.
+		// The winner is certain if it is attached to the rule or the route, and is nearer than this policy.
 		winner := all[0]
 		winnerIsCertain := winner.distance < onListener && winner.distance < a.distance
 		winnerMerges := len(specs) > 1
@@ -201,7 +205,7 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
 		c.checkRecomputeRoute(extAuth, r, http.AllowedResponseHeaders)
-		// in Gateway API, an empty list would mean all headers
+		// In Gateway API, an empty list would mean all headers. OnlyHeaders makes sure that the list is not empty.
 		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
 	} else if field := extAuth.Key("recomputeRoute"); field.Bool() {
 		field.Close(
@@ -219,7 +223,7 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	} else if timeout.Exists() {
 		timeout.Note("headgate waits %s for the server", authTimeout)
 	}
-	acceptIfValue(extAuth.Key("includeRouteMetadata"), false)
+	acceptIfValue(extAuth.Key("includeRouteMetadata"), false) // only the value false counts as converted
 	if extAuth.Key("failOpen").Bool() {
 		extAuth.Key("failOpen").Differs("requests fail while the server does not answer")
 	}
@@ -233,7 +237,7 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	}
 	kind := cmp.Or(ref.Key("kind").Text(), "Service")
 	name := ref.Key("name").Text()
-	namespace, granted := c.checkGrant(ref, kind)
+	namespace, granted := c.checkGrant(ref, kind) // without a needed ReferenceGrant, this makes the routes fail closed
 	if !granted {
 		return
 	}

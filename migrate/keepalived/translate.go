@@ -9,6 +9,10 @@ import (
 
 // translator converts the parsed statements of keepalived.conf into instances, and then into headgate's configuration. It adds a
 // finding for everything that is left out or behaves differently.
+//
+// A statement is a list of words with an optional block. In "vrrp_script check { weight 10 }", keyword() is "vrrp_script", word(1) is
+// "check", and block has the statement "weight 10". Its place is its position in the file. A finding is of the kind LeftOut (a feature is
+// not converted), Differs (it behaves differently) or Note (no action is needed).
 type translator struct {
 	findings         *findings
 	scripts          map[string]*checkScript // by name
@@ -162,7 +166,7 @@ func (t *translator) readSyncGroup(s *statement) {
 		case "track_script", "track_process":
 			t.reportTrackedScripts(inner, owner)
 		case "track_interface":
-			t.reportTrackedInterfaces(inner, owner, nil)
+			t.reportTrackedInterfaces(inner, owner, nil) // A sync group has no VIP interfaces of its own.
 		case "notify", "notify_master", "notify_backup", "notify_fault", "notify_stop":
 			t.readNotify(inner, owner)
 		default:

@@ -164,7 +164,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 	if build.Direct.Serves(forward.KeyOf(stream)) {
 		service.Way = Direct
 		for _, n := range build.Direct.Nodes(forward.KeyOf(stream)) {
-			service.Nodes = append(service.Nodes, Node{n.Address.Addr().String(), n.Weight})
+			service.Nodes = append(service.Nodes, Node{Address: n.Address.Addr().String(), Pods: n.Weight})
 		}
 	}
 	service.NotDirect = build.Direct.Obstacles[forward.KeyOf(stream)]
@@ -185,7 +185,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		}
 		service.Upstream = cmp.Or(service.Upstream, string(backend.Upstream))
 		if stream.Listener != "" { // the stream belongs to a Gateway API route
-			service.Backends = append(service.Backends, Backend{string(backend.Upstream), backend.Weight, len(peers)})
+			service.Backends = append(service.Backends, Backend{Upstream: string(backend.Upstream), Weight: backend.Weight, Peers: len(peers)})
 		}
 	}
 	service.Clusters = luapush.ClusterSharesOf(build.Model.UpstreamNamed(model.UpstreamID(service.Upstream)))

@@ -16,13 +16,15 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		// Ignored names the JSON fields that do not change who is admitted.
-		Zero: Filter{}, Access: filter.Restricts, Module: "clientcertificate.handler", Ignored: []string{"errorPage", "pass"},
+		Zero:        Filter{},
+		Access:      filter.Restricts,
+		Module:      "clientcertificate.handler",   // the Lua module that runs the filter
+		Ignored:     []string{"errorPage", "pass"}, // the JSON fields that do not change who is admitted
 		Annotations: declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.OwnNamespace + " " + filter.EmptyCloses},
-			{Names: "*", Test: "TestClientCertificates"},
+			{Names: "*", Test: "TestClientCertificates"}, // all other annotations of this filter
 		},
 	}
 }
@@ -55,6 +57,7 @@ func (f *Filter) Tighten(requested *claim.ClientCertificates) {
 	}
 }
 
+// Describe lists the settings for users. Add takes a name, a value and its default.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("auth-tls-secret", "with name hash "+f.Authority, "").

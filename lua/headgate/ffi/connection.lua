@@ -3,7 +3,8 @@
 -- "Authorities" are a set of trusted CA certificates. We store the ID of that set as OpenSSL's session ID context. OpenSSL
 -- resumes a session only in the context that created it, and a request can read the ID to learn which CAs verified its client.
 --
--- The flags in `fits` say which of our C declarations match the running nginx.
+-- The flags in `fits` say which of our C declarations match the running nginx. handshake.current() returns OpenSSL's SSL object
+-- for the handshake in progress, if there is one.
 local bit = require "bit"
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
@@ -50,10 +51,10 @@ int headgate_poll(headgate_polled *sockets, unsigned long count, int ms) __asm__
 -- Constants of Linux. FAMILIES maps the address kinds of ngx.ssl to AF_INET and AF_INET6.
 local FAMILIES = { inet = 2, inet6 = 10 }
 local SHUT_RDWR, POLLRDHUP = 2, 0x2000
--- SSL_VERIFY_PEER and SSL_VERIFY_FAIL_IF_NO_PEER_CERT.
-local VERIFY_ALWAYS = 3
-local VERIFY_PEER = 1
-local X509_V_FLAG_PARTIAL_CHAIN = 0x80000
+-- Constants of OpenSSL.
+local VERIFY_ALWAYS = 3 -- SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT: the client must send a certificate
+local VERIFY_PEER = 1 -- SSL_VERIFY_PEER: ask for a certificate, but accept a client without one
+local X509_V_FLAG_PARTIAL_CHAIN = 0x80000 -- a chain may end at a trusted intermediate CA
 local ADDRESS_BYTES = 64
 -- The length of the ID of a set of authorities. It tells our contexts from nginx's own, which are hashes of 20 bytes.
 local CONTEXT_BYTES = 32
@@ -192,7 +193,8 @@ function _M.closed()
     end
     -- nginx has not noticed a close, so ask the kernel, without waiting.
     local socket = ffi.new("headgate_polled", current_connection().fd, POLLRDHUP)
-    return C.headgate_poll(socket, 1, 0) == 1 and bit.band(socket.revents, POLLRDHUP) ~= 0
+    local socket_count, timeout_ms = 1, 0
+    return C.headgate_poll(socket, socket_count, timeout_ms) == 1 and bit.band(socket.revents, POLLRDHUP) ~= 0
 end
 
 --- Close the client's connection without a response. With HTTP/2, status 444 would reset only the stream, and some clients

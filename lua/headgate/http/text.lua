@@ -16,12 +16,14 @@ function _M.encode(text, class)
     return (gsub(text, class, percent))
 end
 
+-- Maps the byte of each hexadecimal digit to its value.
 local HEX = {}
 for digit in ("0123456789abcdefABCDEF"):gmatch(".") do
     HEX[byte(digit)] = tonumber(digit, 16)
 end
 
---- Decode the byte at a position of a percent-encoded string or span (span.lua).
+--- Decode the byte at a position of a percent-encoded string or span (a pointer with a length; see span.lua).
+-- For example, decode_at("a%20b", 2) returns 32 and 5.
 -- @treturn number|nil the decoded byte; nil at the end of the text
 -- @treturn number the position of the next byte
 function _M.decode_at(text, at)
@@ -40,7 +42,7 @@ function _M.header_variable(name)
     return "http_" .. gsub(lower(name), "-", "_")
 end
 
---- Normalize a TLS server name as nginx normalizes $host.
+--- Normalize a TLS server name as nginx normalizes $host: in lower case, and without a trailing dot.
 function _M.server_name(name)
     return (gsub(lower(name or ""), "%.$", ""))
 end

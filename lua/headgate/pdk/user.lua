@@ -39,7 +39,7 @@ function _M.name(claims)
     end
     local verified_email = _M.email_verified(claims) and text_of(claims.email)
     local name = verified_email or text_of(claims.sub)
-    return name and (gsub(name, "[%c %%]", percent_encode))
+    return name and (gsub(name, "[%c %%]", percent_encode)) -- encodes control characters, spaces and "%"
 end
 
 --- The name by which users recognize their own account. It need not be verified, so show it to
@@ -49,12 +49,12 @@ function _M.display_name(claims)
 end
 
 --- Copy the claims that the functions above read, except sub, into the claims of a session.
-function _M.keep(claims, kept)
-    kept.email_verified = claims.email_verified
+function _M.keep(claims, session_claims)
+    session_claims.email_verified = claims.email_verified
     if text_of(claims.email) then
-        kept.email = claims.email
+        session_claims.email = claims.email
     elseif text_of(claims.preferred_username) then
-        kept.preferred_username = claims.preferred_username
+        session_claims.preferred_username = claims.preferred_username
     end
 end
 

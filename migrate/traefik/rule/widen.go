@@ -14,6 +14,7 @@ func Widen(text string) (all []Match) {
 	if matches, err := Parse(text); err == nil {
 		return matches
 	}
+	// Split the rule at its weakest operator, and widen each side separately.
 	if left, right, found := cutAtTopLevel(text, "||"); found {
 		return append(Widen(left), Widen(right)...)
 	}
@@ -27,6 +28,7 @@ func Widen(text string) (all []Match) {
 	if inner, found := strings.CutPrefix(text, "("); found {
 		return Widen(strings.TrimSuffix(inner, ")"))
 	}
+	// The text cannot be split any further, so take the hosts that it names.
 	isSeparator := func(r rune) bool { return strings.ContainsRune("`'\", ", r) }
 	for _, call := range hostCall.FindAllStringSubmatch(text, -1) {
 		arguments := call[1]
@@ -47,7 +49,7 @@ var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+
 // cutAtTopLevel splits text at the first occurrence of an operator outside quotes and parentheses.
 func cutAtTopLevel(text, operator string) (left, right string, found bool) {
 	depth := 0
-	quote := rune(0)
+	quote := rune(0) // the quote character of the string that is open, or 0
 	for i, r := range text {
 		switch {
 		case r == quote:

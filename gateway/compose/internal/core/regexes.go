@@ -10,8 +10,10 @@ import (
 	"headgate/gateway/redact"
 )
 
-// WhyUnmatchable explains why a path cannot be matched, or returns "". A regex is usable only after the proxy has compiled it;
-// RegexVerdicts holds the results.
+// Regular expressions are PCRE, which the daemon cannot validate itself. So a regex is usable only after the proxy (nginx) has compiled
+// it. State.RegexVerdicts maps each pattern that the proxy has checked to its compile error, or to "" if the pattern is valid.
+
+// WhyUnmatchable explains why a path cannot be matched, or returns "".
 func (st *State) WhyUnmatchable(p *claim.Path) string {
 	if p.Unreadable != "" { // The match was already found to be invalid, for this reason.
 		return p.Unreadable
@@ -39,7 +41,7 @@ func (st *State) RegexesAccepted(v *versions.Version) bool {
 }
 
 // RegexVerdict returns the reason why a pattern cannot be used, or "". known is false until the proxy has checked each form in which
-// the pattern is compiled. The method implements claim.RegexVerdict.
+// the pattern is compiled: as written, and anchored to match a whole value. The method implements claim.RegexVerdict.
 func (st *State) RegexVerdict(pattern string) (why string, known bool) {
 	for _, form := range urlmatch.RegexForms(pattern) {
 		switch compileError, checked := st.RegexVerdicts[form]; {
