@@ -11,6 +11,7 @@ import (
 
 // planReachability decides how this host reaches each backend of a build: through an IP route to the pod, or through a NodePort.
 // If that changes which endpoints are usable, it builds again. It also adds a problem for each Service whose pods are blocked.
+// b.reachability plans the routes and runs the probes, b.reach holds its settings, and b.Builder builds the routing model.
 func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot.Snapshot, now time.Time) *compose.Result {
 	if b.reachability == nil { // This gateway neither routes to pods nor probes them.
 		return result
@@ -28,7 +29,8 @@ func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot
 	snat.BGP = snat.BGP || result.Model.Peering.ReplacesARP()
 	vips := b.reach.VIPs // Copy the field, because the prober calls paths from another goroutine.
 	paths := func() []reach.ServicePath { return result.ServicePaths(vips) }
-	return result.WithServiceVerdicts(b.reachability.ProbeServices(paths, snat), objects)
+	verdicts := b.reachability.ProbeServices(paths, snat) // for example, that a NetworkPolicy blocks a Service
+	return result.WithServiceVerdicts(verdicts, objects)
 }
 
 // reachReport returns the output of `headgate reach`, which shows how each node and Service is reached.

@@ -30,6 +30,7 @@ func (k RouteKey) Labels() RouteLabels {
 }
 
 // Expand writes the counters of all routes and upstreams as Prometheus series. It does not write the other metrics, in r.Text.
+// w.Sample writes one line from a name, a value and pieces of labels. It joins the pieces as they are, so they include their commas.
 func (r Report) Expand(w *Writer) {
 	labels := make([]RouteLabels, len(r.Routes))
 	for i, route := range r.Routes {
@@ -69,7 +70,7 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 				w.Sample(name, u.inFlight, u.label)
 			}
 		}
-	case "upstream_panic":
+	case "upstream_panic": // 1 while so many endpoints are down or ejected that the proxy uses all of them
 		for _, u := range r.upstreams {
 			w.Sample(name, u.panicking, u.label)
 		}

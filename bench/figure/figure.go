@@ -50,7 +50,8 @@ func Percentile[T cmp.Ordered](values []T, q float64) T {
 		return zero
 	}
 	s := slices.Sorted(slices.Values(values))
-	return s[max(0, int(math.Ceil(q*float64(len(s))))-1)]
+	rank := int(math.Ceil(q * float64(len(s)))) // counted from 1
+	return s[max(0, rank-1)]
 }
 
 // Milliseconds converts a duration to milliseconds, rounded to two decimal places.

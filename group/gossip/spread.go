@@ -29,7 +29,8 @@ func (g *Gossip) spread(broadcast func(timeout time.Duration) error) error {
 				case <-sent:
 					return
 				case <-time.After(spreadInterval):
-					_, _ = g.list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Address)) // memberlist's own probes detect failed members
+					// Ignore a failed ping, because memberlist's own probes detect failed members.
+					_, _ = g.list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Address))
 				}
 			}
 		})

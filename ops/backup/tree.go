@@ -147,7 +147,7 @@ func describe(file *os.File, path string) (Entry, error) {
 	return e, nil
 }
 
-// readContent reads a file that must not be larger than limit, which is what is left of MaxBytes, the limit for all files together.
+// readContent reads a file that must not be larger than limit. The error names MaxBytes, the limit for all files together.
 func readContent(file *os.File, limit int) ([]byte, error) {
 	content, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
 	if err == nil && len(content) > limit {

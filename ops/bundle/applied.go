@@ -15,6 +15,7 @@ import (
 
 // collectState returns the routing state that the daemon has pushed to nginx, for the support bundle. The daemon already redacts it,
 // but it is redacted again: the daemon's hashes could confirm a guessed secret, and an older daemon may hide less.
+// g.scrubber.hash replaces a secret with a placeholder such as "[secret 0a1b2c3d4e5f]".
 func collectState(ctx context.Context, g *collector) ([]byte, error) {
 	text, err := admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
 	if err != nil {
@@ -24,7 +25,7 @@ func collectState(ctx context.Context, g *collector) ([]byte, error) {
 	var objects map[string]struct {
 		Hash string
 		Body json.RawMessage
-		Keep bool
+		Keep bool // nginx keeps its current value for this key
 	}
 	if err := json.Unmarshal(text, &objects); err != nil {
 		return nil, fmt.Errorf("read the daemon's state: %w", err)
@@ -46,12 +47,13 @@ func collectNginxConf(_ context.Context, g *collector) ([]byte, error) {
 // among them, because it has headers and snippets; config.txt shows its safe parts.
 var safeAppliedPath = regexp.MustCompile(
 	`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
-		`stateDir|lastGood|manifests|ingressNginx|problems|config/(Generation|Profiles|ProfileList|Refused|Listeners|Globals|FastCGI/(Index|` +
-		`Params/(Name|Variable))))(/|$)`)
+		`stateDir|lastGood|manifests|ingressNginx|problems|` +
+		`config/(Generation|Profiles|ProfileList|Refused|Listeners|Globals|FastCGI/(Index|Params/(Name|Variable)))` +
+		`)(/|$)`)
 
 // collectApplied returns the daemon's report of its applied configuration, redacted.
 func collectApplied(ctx context.Context, g *collector) ([]byte, error) {
-	text, err := admin.FetchApplied(ctx, g.Config.RuntimeDir, "")
+	text, err := admin.FetchApplied(ctx, g.Config.RuntimeDir, "") // "" asks for the summary instead of one object
 	if err != nil {
 		return nil, err
 	}

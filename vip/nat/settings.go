@@ -66,7 +66,8 @@ func (f family) forwardingSysctls() forwardingSysctls {
 	return forwardingSysctls{conf: "ipv6/conf/"}
 }
 
-// neededScope returns where forwarding is on only for this package, or still has to be turned on. The scope is empty if the
+// neededScope returns the scope in which this package is responsible for forwarding: where it has turned forwarding on before (old),
+// and where forwarding is still off. The scope is empty if the
 // administrator has enabled forwarding globally, because the host is then meant to be a router.
 func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interface) forwardingScope {
 	if sysctl(s.conf+"all/forwarding") != "0" {
@@ -129,6 +130,7 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 }
 
 // SettingsChanged reports whether another program has changed a sysctl or a routing rule that Apply depends on.
+// r.tables, r.forwards and r.network each have one element for IPv4 and one for IPv6. t.forwarding is the scope that was last applied.
 func (r *Rules) SettingsChanged() bool {
 	for i, t := range r.tables {
 		if !r.forwards[i] || r.network[i] == nil { // this family does not forward, or has not been applied

@@ -27,10 +27,10 @@ const (
 // layer applies the handover to every snapshot of the Kubernetes objects, and saves the handover on disk. After another cluster has
 // become the home, which defines the routes, the handover gives its objects the IP addresses and cookie keys of their predecessors.
 type layer struct {
-	*layers.Notifier
-	file    string
-	log     *slog.Logger
-	current *group.Replicated[handover]
+	*layers.Notifier // Notify tells the daemon that the layer has changed
+	file             string
+	log              *slog.Logger
+	current          *group.Replicated[handover] // the handover, which all gateway hosts of the group share
 	// base is the latest snapshot without the handover applied. It is nil while the handover is empty.
 	base atomic.Pointer[snapshot.Snapshot]
 
@@ -117,7 +117,8 @@ func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return withObjects(base, changes), true
 }
 
-// changesTo returns modified copies of the objects that inherit something.
+// changesTo returns modified copies of the objects that inherit something. Each entry of the handover names one object by its UID.
+// entry.find returns that object or nil, and entry.appliesTo reports whether its status is still as it was when the home changed.
 func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Object {
 	changes := map[claim.Key]snapshot.Object{}
 	// modifiable returns the object's copy in changes, and creates that copy on first use.
@@ -159,6 +160,7 @@ func copyOf(object snapshot.Object) snapshot.Object {
 	return copied
 }
 
+// withObjects returns a copy of base in which the given objects are added or replaced.
 func withObjects(base *snapshot.Snapshot, objects map[claim.Key]snapshot.Object) *snapshot.Snapshot {
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for key, object := range objects {

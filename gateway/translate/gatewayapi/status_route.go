@@ -2,6 +2,9 @@ package gatewayapi
 
 // This file computes the status of routes. A route has one binding, and one status entry, for each of its parents.
 // A fault holds the reason and the message for one condition, and nil means that all is well.
+//
+// A binding's faults are attachFault (no listener takes the route), invalid (errors in its rules) and unresolved (a missing reference).
+// "Later stages" are the steps of the build after this translation. route.fallback is set while an earlier, valid version is served.
 
 import (
 	"cmp"
@@ -29,8 +32,8 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 	rejectionReasons := []problem.Reason{
 		problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected,
 	}
-	rejected := map[claim.Key][]*fault{}
-	unresolved := map[claim.Key][]*fault{}
+	rejected := map[claim.Key][]*fault{}   // for the conditions Accepted and PartiallyInvalid
+	unresolved := map[claim.Key][]*fault{} // for the condition ResolvedRefs
 	for i := range problems {
 		p := &problems[i]
 		isRoute := c.routes[p.Object.Kind] != nil

@@ -31,12 +31,12 @@ function _M.destination()
     if socket.local_socklen ~= SOCKADDR_IN_BYTES and socket.local_socklen ~= SOCKADDR_IN6_BYTES then
         return nil -- neither IPv4 nor IPv6
     end
-    -- On a wildcard listener, this call makes nginx look up the actual local address.
+    -- On a wildcard listener, this call makes nginx look up the actual local address. nil and 0 mean that it need not format it as text.
     local status = C.ngx_connection_local_sockaddr(connection, nil, 0)
     if status ~= 0 then
         return nil
     end
-    local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen) -- the variable avoids a tail call
+    local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen) -- the variable avoids a tail call, for the sake of the JIT
     return bytes
 end
 

@@ -46,7 +46,7 @@ function _M.start(deps)
         return nil, err
     end
     boot_id = deps.new_id()
-    -- Forget the last sender and the update lock, which belonged to the old dict.
+    -- Forget the sender of the last update ("pusher") and the update lock ("push"), which belonged to the old dict.
     deps.meta:delete("pusher")
     deps.meta:delete("push")
     -- Write the boot ID last, so that the next reload repeats an initialization that has failed halfway.

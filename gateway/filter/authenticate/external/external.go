@@ -39,7 +39,9 @@ type Conf struct {
 	CASetting claim.Setting `json:"-"`
 }
 
-// Read validates the spec, reports its problems to b, and returns the unresolved settings.
+// Read validates the spec, reports its problems to b, and returns the settings, whose references Resolve looks up later.
+// b is the current position in the policy, so ".url" names a field below it. The package claims deals with the claims of an identity,
+// such as sub. The package claim is unrelated, and describes what a Kubernetes object asks for.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	url, err := annotations.ParseRemoteURL(spec.URL)
 	if err != nil {
@@ -58,7 +60,8 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		}
 	}
 	server.URLSetting = b.Setting(".url")
-	server.TimeoutMs = b.Duration(".timeout", spec.Timeout, time.Millisecond, time.Minute).Milliseconds()
+	const minTimeout, maxTimeout = time.Millisecond, time.Minute
+	server.TimeoutMs = b.Duration(".timeout", spec.Timeout, minTimeout, maxTimeout).Milliseconds()
 	if spec.CA != "" && !url.TLS {
 		b.Refuse(".ca", "the URL has no TLS; write https://, or remove the field")
 	}
@@ -69,7 +72,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		if name == "iss" {
 			b.Refuse(".claims.iss", "iss is always the host of the server; write another name")
 		}
-		b.CheckToken(".claims."+name, spec.Claims[name])
+		b.CheckToken(".claims."+name, spec.Claims[name]) // a header name must be an HTTP token
 		server.Copied = append(server.Copied, spec.Claims[name])
 	}
 	return c
@@ -92,6 +95,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 }
 
 // Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
+// Add takes a name, a value and a default value. Derived adds a value that headgate computes, which is reported only when it changes.
 func (c Conf) Describe() filter.Settings {
 	toFieldNames := strings.NewReplacer(
 		"time-out of auth-url", "timeout",

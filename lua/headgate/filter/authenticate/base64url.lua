@@ -9,6 +9,7 @@ local byte = string.byte
 local _M = {}
 
 local ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+local LOW_6_BITS, LOW_8_BITS = 0x3f, 0xff
 local VALUE_OF_CHAR = {}
 for i = 1, #ALPHABET do
     VALUE_OF_CHAR[byte(ALPHABET, i)] = i - 1
@@ -19,38 +20,48 @@ local out = buffer.new()
 
 function _M.encode(bytes)
     -- reserve returns a C pointer to free space in the buffer, so `dest` is indexed from 0.
-    local dest, length, pending, bits = out:reset():reserve(2 * #bytes + 1), 0, 0, 0
+    local dest = out:reset():reserve(2 * #bytes + 1)
+    local length, pending, bits = 0, 0, 0
     for i = 1, #bytes do
-        pending, bits = bor(lshift(pending, 8), byte(bytes, i)), bits + 8
+        pending = bor(lshift(pending, 8), byte(bytes, i))
+        bits = bits + 8
         -- Write one character for each complete group of 6 bits.
         while bits >= 6 do
             bits = bits - 6
-            dest[length], length = byte(ALPHABET, band(rshift(pending, bits), 63) + 1), length + 1
+            local value = band(rshift(pending, bits), LOW_6_BITS)
+            dest[length] = byte(ALPHABET, value + 1)
+            length = length + 1
         end
     end
     -- Pad the remaining bits with zeros to make the last character.
     if bits > 0 then
-        dest[length], length = byte(ALPHABET, band(lshift(pending, 6 - bits), 63) + 1), length + 1
+        local value = band(lshift(pending, 6 - bits), LOW_6_BITS)
+        dest[length] = byte(ALPHABET, value + 1)
+        length = length + 1
     end
     return (out:commit(length):get())
 end
 
 --- @treturn string|nil the decoded bytes; nil if the text is not canonical base64url
 function _M.decode(text)
-    local dest, length, pending, bits = out:reset():reserve(#text + 1), 0, 0, 0
+    local dest = out:reset():reserve(#text + 1)
+    local length, pending, bits = 0, 0, 0
     for i = 1, #text do
         local value = VALUE_OF_CHAR[byte(text, i)]
         if not value then
             return nil
         end
-        pending, bits = bor(lshift(pending, 6), value), bits + 6
+        pending = bor(lshift(pending, 6), value)
+        bits = bits + 6
         -- Write a byte as soon as 8 bits have been collected.
         if bits >= 8 then
             bits = bits - 8
-            dest[length], length = band(rshift(pending, bits), 255), length + 1
+            dest[length] = band(rshift(pending, bits), LOW_8_BITS)
+            length = length + 1
         end
     end
     -- Reject a leftover character that completes no byte, and unused bits that are not zero.
+    -- For example, "QQ" and "QR" would both decode to "A", but only "QQ" is canonical.
     if bits == 6 or band(pending, lshift(1, bits) - 1) ~= 0 then
         return nil
     end

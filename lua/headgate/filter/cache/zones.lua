@@ -13,7 +13,7 @@ _M.COUNT = 64
 -- For example, the first zone 5 and the step 3 give the order 5, 8, 11, and so on.
 local COUNT = _M.COUNT
 local ORDERS = COUNT * COUNT / 2
--- Zone names are padded with up to 31 underscores, exactly as in nginx.conf.
+-- Zone names are padded with up to 31 underscores, exactly as in nginx.conf. For example, zone 3 is named "cache03___".
 local NAME_LENGTHS = 32
 -- The dict key of the list, whose entries are "NAMESPACE=TIME". It cannot collide with the keys of URLs, which are longer.
 local LIST_KEY = "all"
@@ -22,6 +22,7 @@ local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400
 
 --- Return the i-th zone in the preference order that a hash selects.
 local function preferred_zone(hash, i)
+    -- The lowest 6 bits of the hash select the first zone, and the next 5 bits select one of the odd steps 1, 3, ..., 63.
     local step = 2 * floor(hash % ORDERS / COUNT) + 1
     return (hash + i * step) % COUNT
 end
@@ -117,7 +118,8 @@ local function choose_zone(self, namespace, order)
     return self.chosen[namespace][order]
 end
 
---- @tparam number hash the hash of the URL
+--- Return the zone in which a namespace caches a URL.
+-- @tparam number hash the hash of the URL
 -- @treturn string the name of the URL's zone. It changes only if the namespace loses that zone, or gains a zone that comes earlier in
 -- the URL's preference order.
 function _M:of(namespace, hash)

@@ -32,7 +32,7 @@ function _M.match(r, subject, pattern)
 end
 
 --- Return the value of the first IP range (model.AddressRule) that contains the client IP, or nil. Addresses are compared as strings:
--- "4" or "6", followed by hex digits.
+-- "4" or "6", followed by hex digits. For example, 192.0.2.1 is "4c0000201".
 function _M.by_address(r, list)
     local address = r.snippet.address
     if not address then
@@ -49,6 +49,7 @@ function _M.by_address(r, list)
     end
 end
 
+-- Return the port in the request's Host header, or else the default port of its scheme.
 local function port(r)
     local explicit = match(r:authority(), ":(%d+)$")
     if explicit then
@@ -97,6 +98,7 @@ local function auth_response_reader(name)
 end
 
 -- Evaluate a geo block (by client IP) or a map block (by exact key, then by regex).
+-- compile_map has already turned the block's key, default and values into functions of the request.
 local function evaluate_map(r, map)
     if map.networks then
         return _M.by_address(r, map.networks) or map.default(r)
