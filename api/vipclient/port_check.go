@@ -24,7 +24,7 @@ type PortCheck struct {
 	// Both are sorted by address.
 	Inbound  []Attempt `json:"inbound"`
 	Outbound []Attempt `json:"outbound"`
-	// Unasked maps each host that could not be asked to connect to the reason.
+	// Unasked has the hosts that could not be asked to connect, each with the reason.
 	Unasked map[string]string `json:"unasked"`
 	// Drops has the counters of dropped packets, including the packets of this check.
 	Drops []nat.Drops `json:"drops"`
@@ -54,7 +54,10 @@ func DaemonListeners(c config.Config) (list []Target) {
 	for _, l := range []struct {
 		listen string
 		use    Use
-	}{{c.Webhook.Listen, Webhook}, {c.Metrics.Remote.Address().String(), RemoteMetrics}} {
+	}{
+		{listen: c.Webhook.Listen, use: Webhook},
+		{listen: c.Metrics.Remote.Address().String(), use: RemoteMetrics},
+	} {
 		if at, err := netip.ParseAddrPort(l.listen); err == nil && !at.Addr().IsLoopback() { // a disabled listener has no valid address
 			list = append(list, Target{Address: at, Use: l.use})
 		}

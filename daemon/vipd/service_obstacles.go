@@ -33,15 +33,17 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 			addresses = state.openVIPs()
 		}
 		for _, a := range addresses {
-			// Skip services that a local process serves, addresses that are not shared, and the other IP family.
-			if s.Local || state.vipOf[a] == "" || a.Is4() != key.Address.Addr().Is4() {
+			// A service that a local process serves needs no forwarding. vipOf has the name of the VIP to which an address belongs.
+			isVIP := state.vipOf[a] != ""
+			sameFamily := a.Is4() == key.Address.Addr().Is4()
+			if s.Local || !isVIP || !sameFamily {
 				continue
 			}
 			obstacle, blocked := paths.Obstacle(s, a, state.interfaces[a])
 			if blocked || applyErr != nil {
 				vips[state.vipOf[a]] = true
 			}
-			if blocked && a == key.Address.Addr() {
+			if blocked && a == key.Address.Addr() { // never true for a wildcard address
 				found.services[key] = obstacle
 			}
 			if blocked && !slices.Contains(found.obstacles, obstacle) {
@@ -51,7 +53,7 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 	}
 	// With BGP, the hosts may be in different subnets. An ARP address outside this host's subnets should go to a host in its subnet.
 	for _, a := range state.offLink {
-		if state.plan.ReplacesARP() {
+		if state.plan.ReplacesARP() { // Some addresses are announced by BGP alone.
 			vips[state.vipOf[a]] = true
 		}
 	}
@@ -62,7 +64,7 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 
 // checkObstacles updates the blocked services, and tells the VIP state machine (the speaker) which VIPs this host cannot serve.
 func (s *services) checkObstacles(ctx context.Context, state *serviceState, applyErr error) {
-	var defaultInterfaces []string
+	var defaultInterfaces []string // the interfaces of the host's default routes for IPv4
 	for _, route := range s.localNetwork.Defaults {
 		if route.To.Addr().Is4() {
 			defaultInterfaces = append(defaultInterfaces, route.Interface)

@@ -58,6 +58,8 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 		return true
 	}
 	g = cmp.Or(g, &model.Gateways{})
+	// add appends a JSON object whose members the callback writes. For example, j.field("a").text("b") writes "a":"b", and
+	// array(n, write) calls write for each of n elements.
 	add := func(pointer string, fields func(*jsonWriter)) {
 		var j jsonWriter
 		j.object(func() { fields(&j) })
@@ -93,7 +95,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 		c := l.Certificates[i]
 		j.object(func() {
 			j.field(fieldCertificate).text(string(c.ID))
-			j.field(fieldAlgorithm).text(c.Key)
+			j.field(fieldAlgorithm).text(c.Key) // the type of the key, such as RSA, and not the key itself
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
 			// Only means that these names get no other certificate, and that other names never get this one.
 			if c.Only {
@@ -133,13 +135,14 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 }
 
 // describeGateways turns one of the objects above into human-readable settings. It returns nil for any other key.
+// f is the object's decoded JSON, from which read[T] takes one field.
 // Settings.Add takes a name, a value and a default value. Derived adds a value that headgate computes and users do not set.
 func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
 		certificates := strings.Count(read[string](f, fieldPEM), "-----BEGIN")
-		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "")
+		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "") // no unit, and no default
 	case strings.HasPrefix(pointer, ListenerPointer):
 		settings = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):

@@ -108,6 +108,7 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 
 // isPodUnlikelyToRespond predicts the result for a pod that has not been probed. podNode is nil if the pod's node is unknown.
 func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
+	// AllProbesFail means that no pod on any node has responded so far.
 	if podNode == nil {
 		return pod.Node != "" && t.AllProbesFail
 	}
@@ -125,11 +126,13 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 		return pod
 	}
 	n := t.Nodes[e.Node]
+	// wantsPods is true unless the user has asked for NodePorts. n.NodePorts below has the probe result of the node for each IP family.
 	if b.wantsPods() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
 	// Without the node's address there is no NodePort. If spare nodes can forward instead, mark the pod as down, so that Choose uses them.
+	// Spare nodes are other nodes whose NodePorts stand in when a pod's own node is unreachable.
 	if n == nil || !n.Addresses[ipFamily].IsValid() {
 		if len(t.Spares) > 0 && !b.Local {
 			pod.State = Down
@@ -193,6 +196,7 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 	for i, p := range peers[:first6] {
 		indexOf[pod{p.Node, p.Pod}] = i
 	}
+	// Start with all IPv4 peers. Each IPv6 peer is then appended, replaces the IPv4 peer of its pod, or is dropped.
 	out := peers[:first6]
 	for _, v6 := range peers[first6:] {
 		i, hasIPv4 := indexOf[pod{v6.Node, v6.Pod}]

@@ -79,6 +79,7 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	if err != nil {
 		return err
 	}
+	// headgate may read Secrets either in all namespaces, or only in those that grant it. Prepare a switch between these two modes.
 	if err := c.prepareSecretsMode(ctx, plan); err != nil {
 		return err
 	}
@@ -92,13 +93,14 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 			err = c.applyPolicy(ctx, o, plan.Roles.Account)
 		case "ClusterRoleBinding":
 			err = c.applyClusterBinding(ctx, o, plan)
-		default:
+		default: // RoleBinding
 			err = c.applyBinding(ctx, o)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	// Report or prune the roles that an earlier run has granted, and that the plan no longer contains.
 	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil {
 		return err
 	}
@@ -112,7 +114,7 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	if err := c.applyClasses(ctx, plan); err != nil {
 		return err
 	}
-	return c.reportSecrets(ctx, plan)
+	return c.reportSecrets(ctx, plan) // tells the user which Secrets headgate can now read
 }
 
 // Manifest returns the objects of a plan as YAML. command is the command line that prints it.
@@ -229,11 +231,11 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
 	switch {
-	case !apierrors.IsNotFound(err):
+	case !apierrors.IsNotFound(err): // NotFound means that the cluster does not know this kind.
 		return err
 	case policy.GetName() == account.CompanionPolicy():
 		return fmt.Errorf("%w; companions need Kubernetes 1.30 or newer: leave out --companions, and turn reach.companions off", err)
-	case policy.GetKind() == "ValidatingAdmissionPolicy":
+	case policy.GetKind() == "ValidatingAdmissionPolicy": // Warn for the policy, and not again for its binding.
 		c.reportf("WARNING", "%s needs Kubernetes 1.30; without it, a stolen token can change more than statuses, such as the allow-list "+
 			"of any Ingress; run this command again after you have upgraded the cluster", describe(policy))
 	}

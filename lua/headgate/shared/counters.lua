@@ -6,6 +6,9 @@
 -- cannot drift. When a worker dies, another worker clears its parts. find() assigns a counter to a string key. If no worker
 -- calls find() for that key for ten minutes, the counter may be reused for another key.
 --
+-- For example, a counter holds the requests in flight to one endpoint. If one worker calls set(counter, 3) and another calls
+-- set(counter, 2), then sum(counter) returns 5 in every worker.
+--
 -- There are two memory mappings. The "base page" holds the parts of the first 256 workers. Its layout must not change, because
 -- workers of older releases use it during an upgrade. The "extension page" holds the parts of any further workers, and
 -- one free-form record for each counter.
@@ -29,6 +32,7 @@ local BANK_SLOTS = 256
 local BANKS = 9
 local SLOTS = BANK_SLOTS * BANKS
 local COUNTERS = 32768
+-- A bank is an array of 32-bit parts: first the 256 parts of counter 0, then those of counter 1, and so on.
 local BANK_SIZE = COUNTERS * BANK_SLOTS
 local RECORD_BYTES = 128
 -- The dict keys for the pages' addresses. Each key describes the layout, because another release may use a different layout.
@@ -58,7 +62,7 @@ local TAKE_OVER_SECONDS = 10
 local function map_page(lossless_dict, key, bytes)
     local address = lossless_dict:get(key)
     if not address then
-        local page = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0)
+        local page = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0) -- no file, and offset 0
         address = tonumber(cast("intptr_t", page))
         if address == -1 then
             return nil, "mmap of " .. bytes .. " bytes: errno " .. ffi.errno()
@@ -73,25 +77,23 @@ end
 
 --- Map the counters' memory. Call this in nginx's master process. Physical memory is only used once it is written: 1 KiB per counter.
 -- @tparam table deps
---   dict    the shared dict for endpoint state, which maps keys to counters. It may lose entries when it is full.
---   home    a shared dict that never loses entries. It holds the pages' addresses and the owner of each slot.
---   now     function() returns monotonic seconds
---   random  math.random
--- @treturn[1] table
--- @treturn[2] nil
--- @treturn[2] string error
+--   dict           the shared dict for endpoint state, which maps keys to counters. It may lose entries when it is full.
+--   lossless_dict  a shared dict that never loses entries. It holds the pages' addresses, and each slot's owner as "slot/<n>" = PID.
+--   now            function() returns monotonic seconds
+--   random         math.random
+-- @return the counters, or nil and an error message
 function _M.open(deps)
-    local base, err = map_page(deps.home, BASE_PAGE, BASE_BYTES)
+    local base, err = map_page(deps.lossless_dict, BASE_PAGE, BASE_BYTES)
     if not base then
         return nil, err
     end
     local extension
-    extension, err = map_page(deps.home, EXTENSION_PAGE, EXTENSION_BYTES)
+    extension, err = map_page(deps.lossless_dict, EXTENSION_PAGE, EXTENSION_BYTES)
     if not extension then
         return nil, err
     end
     -- "cells" is the number of allocated counters. The keys "cells" and "cell/…" keep these names because older releases use them.
-    deps.home:safe_add("cells", 0)
+    deps.lossless_dict:safe_add("cells", 0)
     local head = cast("uint32_t *", base)
     local banks = { [0] = cast("int32_t *", head + HEAD_FIELDS + COUNTERS) }
     local further_banks = cast("int32_t *", extension + RECORD_BYTES * COUNTERS)
@@ -99,7 +101,7 @@ function _M.open(deps)
         banks[bank] = further_banks + (bank - 1) * BANK_SIZE
     end
     return setmetatable({
-        dict = deps.dict, home = deps.home, now = deps.now, random = deps.random,
+        dict = deps.dict, lossless_dict = deps.lossless_dict, now = deps.now, random = deps.random,
         head = head, banks = banks, records = extension,
         last_lookup = head + HEAD_FIELDS, -- for each counter, when any worker last called find() for its key
         slot = nil, -- this worker's slot, once it has claimed one
@@ -114,7 +116,7 @@ end
 
 -- Set a slot's part of every counter to 0. LOSSES tells the other workers that counts have vanished.
 local function clear_slot(self, slot)
-    local counters = math.min(self.home:get("cells") or 0, COUNTERS)
+    local counters = math.min(self.lossless_dict:get("cells") or 0, COUNTERS)
     local parts = parts_of(self, slot)
     for counter = 0, counters - 1 do
         if parts[counter * BANK_SLOTS] ~= 0 then
@@ -126,7 +128,7 @@ end
 
 --- Take the slot of a dead process. Only one of the workers that try succeeds.
 local function take_over(self, slot, owner, pid)
-    local won_lock = self.home:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS)
+    local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS)
     if not won_lock then
         return false
     end
@@ -146,7 +148,7 @@ end
 
 local function take_free_slot(self)
     for slot = 0, SLOTS - 1 do
-        if self.home:safe_add("slot/" .. slot, self.pid) then
+        if self.lossless_dict:safe_add("slot/" .. slot, self.pid) then
             self.slot = slot
             self.own_parts = parts_of(self, slot)
             for counter, count in pairs(self.unpublished) do
@@ -160,7 +162,7 @@ local function take_free_slot(self)
 end
 
 --- Raise the number of used slots, so that sums include a slot.
--- @treturn boolean the number was too low
+-- @treturn boolean true if the number had to be raised
 local function include_slot(self, slot)
     local in_base = math.min(slot + 1, BANK_SLOTS)
     local in_extension = slot + 1 - in_base
@@ -190,7 +192,7 @@ function _M:ensure_slot()
     -- moment. After each write, check whether higher slots have an owner, and include them too.
     local highest = self.slot
     while include_slot(self, highest) do
-        while self.home:get("slot/" .. (highest + 1)) do
+        while self.lossless_dict:get("slot/" .. (highest + 1)) do
             highest = highest + 1
         end
     end
@@ -205,7 +207,7 @@ end
 --- Clear and give back the slots of workers that died.
 function _M:reap(pid, alive)
     for slot = 0, math.max(self:slots(), BANK_SLOTS) - 1 do
-        local owner = self.home:get("slot/" .. slot)
+        local owner = self.lossless_dict:get("slot/" .. slot)
         -- A slot is abandoned if its owner is not running. It is also abandoned if it has this worker's PID but is not this worker's
         -- slot: the kernel has then reused the PID of a dead worker.
         local pid_was_reused = owner == pid and self.slot ~= slot
@@ -213,7 +215,7 @@ function _M:reap(pid, alive)
         if abandoned then
             local cleared = take_over(self, slot, owner, pid)
             if cleared then
-                self.home:delete("slot/" .. slot)
+                self.lossless_dict:delete("slot/" .. slot)
             end
         end
     end
@@ -269,14 +271,14 @@ end
 --- A memory barrier: makes this worker's writes visible before it reads those of other workers. Without it, two workers that
 -- increment at the same time may each miss the other's write. Taking the lock of a shared dict is the only barrier available in Lua.
 function _M:fence()
-    return self.home:get("cells")
+    return self.lossless_dict:get("cells")
 end
 
 --- Return an unassigned counter: a new one if any is left, or else one whose key has expired. Returns nil if none is found.
 local function allocate_counter(self, now)
-    local allocated = self.home:get("cells") or 0
+    local allocated = self.lossless_dict:get("cells") or 0
     if allocated < COUNTERS then
-        allocated = self.home:incr("cells", 1)
+        allocated = self.lossless_dict:incr("cells", 1)
         if allocated and allocated <= COUNTERS then -- another worker may have taken the last counter
             return allocated - 1
         end

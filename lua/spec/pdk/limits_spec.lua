@@ -44,7 +44,7 @@ describe("the limit of requests in flight", function()
     it("is shared by all workers, and releases only the requests of a dead worker", function()
         local store = stores.new():open("requests", "shop")
         local request_id = 0
-        local shared = { dict = fixture.dict(), home = fixture.dict(), now = os.time } -- two fake shared dicts for the counters
+        local shared = { dict = fixture.dict(), lossless_dict = fixture.dict(), now = os.time } -- fake shared dicts for the counters
         shared.dict.expire = function() end
         local function new_worker(pid)
             local counters = assert(shared_counters.open(shared))

@@ -22,7 +22,7 @@ describe("the disk space for bodies", function()
         free_disk_bytes = 1000 * MIB
         local clock = peers_fixture.clock()
         local shared = assert(shared_counters.open({
-            dict = peers_fixture.dict(clock), home = peers_fixture.dict(clock), now = clock.now,
+            dict = peers_fixture.dict(clock), lossless_dict = peers_fixture.dict(clock), now = clock.now,
             random = math.random,
         }))
         assert.is_true(shared:claim(1, function() return true end)) -- register worker 1; all workers are alive

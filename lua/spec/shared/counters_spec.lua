@@ -7,16 +7,16 @@ local function always_alive() return true end
 -- find(key) returns a counter's index, set() writes this worker's part, sum() adds all parts, and reap() clears the slots of dead workers.
 -- `dict` maps keys to counters, and `home` records which PID holds each slot.
 describe("shared counters", function()
-    local clock, dict, home
+    local clock, dict, lossless_dict
 
     before_each(function()
         clock = peers_fixture.clock()
-        dict, home = peers_fixture.dict(clock), peers_fixture.dict(clock)
+        dict, lossless_dict = peers_fixture.dict(clock), peers_fixture.dict(clock)
     end)
 
     local function open_counters()
         return assert(shared_counters.open({
-            dict = dict, home = home, now = clock.now, random = function() return 1 end,
+            dict = dict, lossless_dict = lossless_dict, now = clock.now, random = function() return 1 end,
         }))
     end
 
@@ -111,7 +111,7 @@ describe("shared counters", function()
         counters:find("first")
         local counter = counters:find("x")
         counters:set(counter, 3)
-        local page = ffi.cast("int32_t *", ffi.cast("intptr_t", home:get("page/2/256/32768")))
+        local page = ffi.cast("int32_t *", ffi.cast("intptr_t", lossless_dict:get("page/2/256/32768")))
         -- The memory holds a 16-word header, one word for each of the 32,768 counters, and then 256 parts per counter.
         local parts = page + 16 + 32768 + counter * 256
         assert.equal(3, parts[0])

@@ -60,7 +60,7 @@ end
 --- Create a fresh set of the counters that workers share.
 function _M.counters()
     return assert(shared_counters.open({
-        dict = _M.dict(), home = _M.dict(), now = os.time, random = math.random,
+        dict = _M.dict(), lossless_dict = _M.dict(), now = os.time, random = math.random,
     }))
 end
 

@@ -90,7 +90,7 @@ end
 function _M.proxy()
     local clock = _M.clock()
     return {
-        clock = clock, dict = _M.dict(clock), home = _M.dict(clock), logged = {}, workers = 0,
+        clock = clock, dict = _M.dict(clock), lossless_dict = _M.dict(clock), logged = {}, workers = 0,
     }
 end
 
@@ -122,7 +122,7 @@ function _M.worker(proxy, options)
     proxy.workers = proxy.workers + 1
     local pid = options.pid or 100 + proxy.workers
     local counters = assert(shared_counters.open({
-        dict = proxy.dict, home = proxy.home, now = proxy.clock.now,
+        dict = proxy.dict, lossless_dict = proxy.lossless_dict, now = proxy.clock.now,
         random = function() return 1 end,
     }))
     counters:claim(pid, options.alive or function() return true end)

@@ -23,6 +23,10 @@ type site struct {
 }
 
 // chooseSite decides whether a Gateway is served on the hosts' addresses. If not, it adds the Gateway's request to the allocator's input.
+// The allocator (package ipam) assigns addresses from pools, and records each assignment as a lease.
+//
+// In the Gateway's request, Wanted lists the addresses that it asks for, and Status has those that its status shows. Unreadable marks an
+// invalid request, with which the Gateway keeps its current addresses and gets no new ones.
 func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	chosen := &site{}
 	request := *gateway.Parsed.Addresses
@@ -44,6 +48,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 		if slices.Contains(leased, a) {
 			return false
 		}
+		// Reserved says, for each address that the allocator must not assign, what uses it.
 		return st.isConfiguredAddress(a) || input.Reserved[a] == edgeHost
 	}
 	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on to the allocator only the addresses that can
@@ -95,6 +100,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 		chosen.AddressError = fmt.Sprintf(
 			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", request.Wanted[at])
 	}
+	// Give the allocator a copy of the Gateway's claim (its translated form) that has the adjusted request.
 	c := *gateway.Parsed.Claim
 	c.Addresses = &request
 	input.Claims = append(input.Claims, &c)
@@ -115,7 +121,8 @@ func (st *Stage) isListenAddress(a netip.Addr) bool {
 	return !a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
 }
 
-// isConfiguredAddress also accepts the gateway's public addresses, which may belong to a router in front of it.
+// isConfiguredAddress reports whether an address is a listen address, or one of the configured public addresses.
+// A public address may belong to a router in front of the gateway.
 func (st *Stage) isConfiguredAddress(a netip.Addr) bool {
 	return st.isListenAddress(a) || slices.Contains(st.Options.PublicAddresses, a)
 }
@@ -181,8 +188,8 @@ func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 	isConfiguredPort := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
 	for _, l := range st.Options.Listeners { // They are sorted, so 0.0.0.0 and :: come before the addresses that they cover.
 		a := netip.AddrPortFrom(l.Address.Addr(), port)
-		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) { // The address is dedicated.
-			continue
+		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) {
+			continue // The address is reserved for an Ingress class or for certain Gateways.
 		}
 		// On a port that configured listeners use, take only the addresses of those listeners.
 		if isConfiguredPort && a != l.Address {

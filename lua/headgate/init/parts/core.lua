@@ -48,7 +48,7 @@ local worker_report = report.new({
 })
 -- The counters that all workers share. Their position in shared memory is recorded in `home`, a dict that must never lose entries.
 local counters = assert(shared_counters.open({
-    dict = ngx.shared.headgate_peers, home = meta, now = monotonic_now, random = math.random,
+    dict = ngx.shared.headgate_peers, lossless_dict = meta, now = monotonic_now, random = math.random,
 }))
 local pushed_state = state.new({
     dict = dict, meta = meta, counters = counters, decode = cjson.decode, report = worker_report,
