@@ -41,7 +41,7 @@ func (st *State) RegexesAccepted(v *versions.Version) bool {
 }
 
 // RegexVerdict returns the reason why a pattern cannot be used, or "". known is false until the proxy has checked each form in which
-// the pattern is compiled: as written, and anchored to match a whole value. The method implements claim.RegexVerdict.
+// the pattern is compiled: as written, and wrapped in a group. The method implements claim.RegexVerdict.
 func (st *State) RegexVerdict(pattern string) (why string, known bool) {
 	for _, form := range urlmatch.RegexForms(pattern) {
 		switch compileError, checked := st.RegexVerdicts[form]; {
