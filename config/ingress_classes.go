@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// IngressClass is an entry of ingressClasses. docs/reference/ingress-classes.md describes its fields.
+// IngressClass is an entry of ingressClasses in headgate.yaml. It lets one gateway replace several ingress controllers, for example
+// a public and an internal one, each with its own addresses. See docs/reference/ingress-classes.md.
 type IngressClass struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Aliases are other names by which Ingresses select the class.
@@ -19,12 +20,15 @@ type IngressClass struct {
 	// Addresses are IP addresses that serve only this class. A class without any is served on all addresses that no class has reserved.
 	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow,omitempty" json:"Addresses"`
 	// PublishAddresses go into the status of the class's Ingresses; see Published.
-	PublishAddresses   []string        `mapstructure:"publishAddresses" yaml:"publishAddresses,flow,omitempty" json:"PublishAddresses"`
-	DefaultCertificate string          `mapstructure:"defaultCertificate" yaml:"defaultCertificate,omitempty" json:"DefaultCertificate"`
-	ConfigMap          string          `mapstructure:"configMap" yaml:"configMap,omitempty" json:"ConfigMap"`
-	TCPServices        string          `mapstructure:"tcpServices" yaml:"tcpServices,omitempty" json:"TCPServices"`
-	UDPServices        string          `mapstructure:"udpServices" yaml:"udpServices,omitempty" json:"UDPServices"`
-	Policies           []DefaultPolicy `mapstructure:"policies" yaml:"policies,omitempty" json:"Policies"`
+	PublishAddresses []string `mapstructure:"publishAddresses" yaml:"publishAddresses,flow,omitempty" json:"PublishAddresses"`
+	// The next four fields name objects as namespace/name: the Secret with the class's default certificate, its ConfigMap with
+	// ingress-nginx settings, and its ConfigMaps that map TCP and UDP ports to Services.
+	DefaultCertificate string `mapstructure:"defaultCertificate" yaml:"defaultCertificate,omitempty" json:"DefaultCertificate"`
+	ConfigMap          string `mapstructure:"configMap" yaml:"configMap,omitempty" json:"ConfigMap"`
+	TCPServices        string `mapstructure:"tcpServices" yaml:"tcpServices,omitempty" json:"TCPServices"`
+	UDPServices        string `mapstructure:"udpServices" yaml:"udpServices,omitempty" json:"UDPServices"`
+	// Policies are the EdgePolicies that apply to the class's Ingresses.
+	Policies []DefaultPolicy `mapstructure:"policies" yaml:"policies,omitempty" json:"Policies"`
 	// Shadow serves the class while its previous controller still does. headgate then writes nothing about its Ingresses to the cluster.
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }

@@ -20,7 +20,8 @@ const (
 )
 
 const (
-	// minHeapGrowth raises the percentage for small heaps. Without it, a daemon with 1,000 routes and 20 changes per second would collect
+	// minHeapGrowth is how many bytes the heap may always grow by. It raises the percentage for small heaps: 16 MiB get 200 percent.
+	// Without it, a daemon with 1,000 routes and 20 changes per second would collect
 	// garbage every 0.4 s, which would take a fifth of its CPU time.
 	minHeapGrowth = 32 << 20
 	// smallestHeap is Go's own minimum (4 MiB at 100 percent), below which the percentage has no effect.
@@ -66,7 +67,8 @@ func (sy *syncer) tuneGC(ctx context.Context) error {
 // isWorthChanging reports whether two percentages differ by more than a tenth. Each change briefly pauses all goroutines.
 func isWorthChanging(wanted, current int) bool {
 	const thresholdPercent = 10
-	return 100*max(wanted-current, current-wanted) > thresholdPercent*current
+	difference := max(wanted-current, current-wanted)
+	return 100*difference > thresholdPercent*current
 }
 
 // liveBytes returns the size of the live heap after the last garbage collection.

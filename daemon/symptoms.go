@@ -18,6 +18,7 @@ const (
 	failingRoutesInterval = 2 * time.Second
 	maxFailingRoutes      = 50
 	// acceptGracePeriod is the time after `headgate accept` in which disappearing routes are expected, and are not reported again.
+	// With that command, an operator confirms that a sudden drop in the number of routes was intended.
 	acceptGracePeriod = 30 * time.Second
 )
 
@@ -55,6 +56,7 @@ func (rp *reporter) observeSymptoms() health.List {
 	if now.Sub(s.rankedAt) >= failingRoutesInterval {
 		s.rankedAt = now
 		meter := &rp.telemetry.traffic
+		// Failing returns the routes with failed requests, and Failures the reasons for them.
 		s.failingRoutes = symptoms.FailingRoutes(meter.Failing(maxFailingRoutes), meter.Failures(), rp.whyClosed)
 	}
 	if now.Before(s.acceptUntil) {
@@ -67,7 +69,8 @@ func (rp *reporter) observeSymptoms() health.List {
 			rp.env.log.Warn("a restart will forget the sudden loss of routes or endpoints", "err", err)
 		}
 	}
-	return slices.Concat(losses, s.failingRoutes, rp.syncer.buildTimer.Conditions(now))
+	slowBuilds := rp.syncer.buildTimer.Conditions(now)
+	return slices.Concat(losses, s.failingRoutes, slowBuilds)
 }
 
 // lossFile returns the file that preserves reported losses across a restart. It is in the runtime folder, so that a slow disk cannot

@@ -23,7 +23,8 @@ type options struct {
 }
 
 func main() {
-	// The benchmark starts copies of itself that hold the connections.
+	// The benchmark starts copies of itself that hold the connections. Their arguments are holdCommand and a JSON description of the
+	// WebSockets to open. A copy runs until it is stopped, or prints its error.
 	if len(os.Args) == 3 && os.Args[1] == holdCommand {
 		_, _ = fmt.Fprintln(os.Stderr, holdWebSockets(context.Background(), os.Args[2])) //nolint:forbidigo // the root context
 		return

@@ -17,7 +17,7 @@ import (
 // overlay makes the ACME certificates available to the daemon's reconcile loop. The loop builds the proxy's configuration from a
 // snapshot of the Kubernetes objects, and the overlay adds one synthetic Secret per certificate to each snapshot.
 type overlay struct {
-	*layers.Notifier
+	*layers.Notifier // Its method Notify wakes the reconcile loop.
 
 	mu       sync.Mutex         // guards the fields below
 	issued   []*snapshot.Secret // sorted
@@ -149,6 +149,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 	if !m.hasBuildResult {
 		return nil // the Kubernetes objects have not been read yet
 	}
+	// m.wanted lists the hostnames that need a certificate, each with the Kubernetes object that asks for it.
 	for _, order := range m.wanted {
 		r := m.store.Get(string(order.Name))
 		why := m.blockingReason(r)

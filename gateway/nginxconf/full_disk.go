@@ -21,11 +21,13 @@ func (c conf) needsFullDiskPage(p profile) bool {
 	return !p.InterceptErrors && !slices.Contains(p.errorStatuses(), internalError)
 }
 
+// writeFullDiskPage writes the error_page that sends a location's 500 errors to the handler of writeFullDiskLocation.
 func (c conf) writeFullDiskPage(w *writer, p profile) {
 	if !c.needsFullDiskPage(p) {
 		return
 	}
-	// A location with its own error_page inherits none, so repeat the server's. A location with filters (Steps) already has a replacement.
+	// A location with its own error_page inherits none from the server. So repeat the server's error_page for 502, which restores the
+	// original status after a declined retry. A location that runs Lua filters already has its own version of that directive.
 	if !p.Steps {
 		w.lines(declinedRetryPage)
 	}

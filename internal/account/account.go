@@ -153,7 +153,7 @@ func ReadAsFolderOwner(path string) (text []byte, err error) {
 }
 
 func readRegular(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // the caller chooses the path
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // O_NONBLOCK keeps the call from hanging on a FIFO.
 	if err != nil {
 		return nil, err
 	}
@@ -171,13 +171,14 @@ func readRegular(path string) ([]byte, error) {
 // ShareNewFiles makes the files that this process creates readable for the account's group, until restore is called.
 // It changes the effective group and the umask of the process. Only root may call it.
 func (a Account) ShareNewFiles() (restore func(), err error) {
+	const keepRealGID = -1
 	previousGID := os.Getegid()
-	previousUmask := syscall.Umask(umask)
+	previousUmask := syscall.Umask(umask) // 022, as in the packaged systemd units
 	restore = func() {
-		_ = syscall.Setregid(-1, previousGID) // root may always switch back
+		_ = syscall.Setregid(keepRealGID, previousGID) // root may always switch back
 		syscall.Umask(previousUmask)
 	}
-	if err := syscall.Setregid(-1, a.GID); err != nil {
+	if err := syscall.Setregid(keepRealGID, a.GID); err != nil {
 		syscall.Umask(previousUmask)
 		return func() {}, fmt.Errorf("take the group of %s: %w", a.Name, err)
 	}

@@ -1,7 +1,6 @@
 package kong
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -17,7 +16,8 @@ import (
 // For example, take a rule for "POST /" that needs an API key, and a public rule for "/orders". Kong gives POST /orders to the first
 // rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
 //
-// rule.accessKey is equal for rules with the same access control, and "" for a rule without any.
+// rule.accessKey is equal for rules with the same access control, and "" for a rule without any. rule.reportField takes the findings for
+// the migration report: Differs reports a change of behavior, and Close also makes the rule fail closed.
 type selector struct {
 	*rule
 	// gateway is nil for a converted Ingress. installation is the Gateway's class, or else the Ingress's.
@@ -44,6 +44,7 @@ func keepPrecedence(rules []*rule) {
 	for _, s := range slices.CompactFunc(slices.Clone(all), func(a, b selector) bool { return a.rule == b.rule }) {
 		s.blockBarePath(all)
 	}
+	// Look for pairs in which guarded has access checks, and rival could forward some of guarded's requests without them.
 	for _, guarded := range all {
 		for _, rival := range all {
 			wouldBypassChecks := guarded.accessKey != "" && guarded.accessKey != rival.accessKey && len(rival.BackendRefs) > 0
@@ -54,7 +55,9 @@ func keepPrecedence(rules []*rule) {
 			if !kongPrefersGuarded {
 				continue
 			}
-			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.keepsRequestsOf(guarded, rival) }) {
+			// The guarded rule has a selector for each of its listeners. All is well if the one on rival's listener wins in headgate too.
+			winsInHeadgate := func(candidate selector) bool { return candidate.keepsRequestsOf(guarded, rival) }
+			if !slices.ContainsFunc(all, winsInHeadgate) {
 				rival.reportField.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
 					"make the matches distinct, or give both the same plugins", guarded.route.Source)
 			}
@@ -94,7 +97,7 @@ func (r *rule) selectors() (all []selector) {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
 	}
 	// Count the conditions that are not converted, because they raise the rule's rank in Kong. The annotations for methods and headers
-	// are only converted for Ingresses.
+	// are only converted for Ingresses. Annotations lists the names with a prefix, and all header annotations count as one condition.
 	unconverted := len(r.route.Source.Annotations(annotationPrefix + "snis"))
 	if o := r.route.Source; o.Kind != "Ingress" {
 		unconverted += len(o.Annotations(annotationPrefix+"methods")) + min(1, len(o.Annotations(annotationPrefix+"headers.")))
@@ -118,7 +121,12 @@ func (r *rule) selectors() (all []selector) {
 }
 
 // textOrEmpty returns the value of an optional field, or "" if it is not set.
-func textOrEmpty[T ~string](optional *T) string { return string(*cmp.Or(optional, new(T))) }
+func textOrEmpty[T ~string](optional *T) string {
+	if optional == nil {
+		return ""
+	}
+	return string(*optional)
+}
 
 // hostsAndListeners returns a selector for each host and listener.
 func (r *rule) hostsAndListeners() (all []selector) {
@@ -127,7 +135,8 @@ func (r *rule) hostsAndListeners() (all []selector) {
 		hosts = []string{""}
 	}
 	for _, host := range hosts {
-		if len(r.route.On) > 0 { // a converted Ingress; all those of one host have the same listeners
+		// Only a converted Ingress has On. All Ingresses of one host get the same listeners, so one selector is enough.
+		if len(r.route.On) > 0 {
 			all = append(all, selector{installation: r.class, host: host})
 		}
 		// A Gateway API route: Parents[i] is its reference to Gateways[i].
@@ -229,7 +238,9 @@ func (s selector) rankInHeadgate() []int {
 		host = math.MaxInt
 	}
 	order := []gatewayv1.PathMatchType{gatewayv1.PathMatchPathPrefix, gatewayv1.PathMatchRegularExpression, gatewayv1.PathMatchExact}
-	return []int{host, slices.Index(order, s.kind), s.pathLength, min(1, len(s.method)), s.headerCount}
+	pathTypeRank := slices.Index(order, s.kind)
+	methodRank := min(1, len(s.method)) // 1 if the selector requires a method
+	return []int{host, pathTypeRank, s.pathLength, methodRank, s.headerCount}
 }
 
 // keepsRequestsOf reports whether s is the same match as guarded, is on the same listener as rival, and outranks rival in headgate.

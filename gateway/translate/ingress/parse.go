@@ -19,7 +19,7 @@ import (
 // parser translates one version of an Ingress into a claim: the hosts and paths that it asks headgate to serve, and its problems.
 type parser struct {
 	*claim.Claim
-	reader *reader
+	reader *reader // holds the gateway's configuration for Ingresses
 	src    *snapshot.Ingress
 	values annotations.Values
 	// filters and settings come from the annotations, and are shared by all paths.
@@ -49,9 +49,10 @@ func (r *reader) newParser(src *snapshot.Ingress) *parser {
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	p := r.newParser(src)
-	// A canary Ingress inherits most annotations from its main Ingress. They are removed before the others are read.
+	// A canary Ingress inherits most annotations from its main Ingress. prepareCanary replaces p.src by a copy without them, and
+	// returns a function to call once the remaining annotations are read. For any other Ingress, both steps do nothing.
 	completeCanary := p.prepareCanary(p.reader.annotations)
-	p.readFilters()
+	p.readFilters()     // calls readAnnotations, and turns the result into filters and settings
 	p.requireClientIP() // fails closed if an IP restriction cannot work
 	completeCanary()
 	// Handle the access control annotations of other ingress controllers.
@@ -92,8 +93,11 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 
 func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Problems, p) }
 
+// readAnnotations parses the annotations into in.values, reports their mistakes, and records their access control in the claim.
 func (in *parser) readAnnotations(reader *annotations.Reader) {
-	if in.src != ingressOf(in.Claim) { // only a canary has a modified src; it inherits the defaults from its main Ingress
+	// src differs from the original Ingress only for a canary. Do not apply the configured defaults to it, because it inherits them
+	// through its main Ingress.
+	if in.src != ingressOf(in.Claim) {
 		reader = reader.WithDefaults(annotations.Defaults{})
 	}
 	var faults []annotations.Fault
@@ -119,7 +123,7 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 	in.checkBackendTLSSecret()
 	in.Clients = reader.Clients(&in.values) // the allowed client IPs, or nil for all
 	if ranges := in.values.SourceRanges; in.Clients != nil && ranges != nil {
-		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
+		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil // the allow-list annotation, under its new and its old name
 	}
 	in.Guards = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
 }

@@ -1,5 +1,6 @@
 --- Handles PUT /v1/state, with which the daemon sends a configuration update (a "push"). A large push is split over several
--- requests, called parts. Each push has a revision number. See docs/internals/interfaces.md.
+-- requests, called parts. Each push has a revision number. The body of a part is a sequence of records, each of which stores or deletes
+-- one entry of the shared dict, or commits the revision. See docs/internals/interfaces.md.
 local apply = require "headgate.control.apply"
 local push_lock = require "headgate.control.push_lock"
 local schema = require "headgate.control.schema"
@@ -82,7 +83,7 @@ function _M.new(deps, reply)
             committed = push.part > 1 and meta:get("revision") == push.revision,
             on_replace = deps.on_replace,
         })
-        local ok, kind, err = applier:all(body)
+        local ok, kind, err = applier:all(body) -- applies all records; after a failure, `kind` is a key of STATUS_BY_ERROR
         if applier.committed then
             deps.state:refresh() -- tells all workers about the change
         end
@@ -101,6 +102,7 @@ function _M.new(deps, reply)
             lock:release()
             return send_json(200, { revision = push.revision })
         end
+        -- More parts must follow, so the sender keeps the lock.
         return send_json(202, { revision = meta:get("revision") or 0 })
     end
 

@@ -1,12 +1,16 @@
 --- Applies the Ingress annotation rewrite-target to the current request. This is not implemented as a filter,
 -- so that a route with a rewrite needs no additional Lua phase.
+--
+-- For example, the path regex /app/(.*) with the target /v2/$1?x=1 turns /app/users?y=2 into /v2/users?x=1&y=2. route.rewrite is the
+-- parsed target, and `captures` holds the groups that the regex has matched in `path`.
 local rewrite = require "headgate.http.rewrite"
 local span = require "headgate.ffi.span"
 local spelling = require "headgate.http.spelling"
 
 local find = string.find
 -- A span points into nginx's memory, which avoids copying long texts into Lua strings.
--- store(text, setter, get, variable) has the effect of setter(text), but also accepts a span.
+-- store(text, setter, get, variable) has the effect of setter(text), but also accepts a span. It copies the span's bytes
+-- directly into the nginx variable that the setter changes. get(name, as_span) reads a variable as a span.
 local as_span = span.of
 local store = span.store
 
@@ -31,12 +35,13 @@ function _M.new(deps)
     -- @treturn string|nil
     return function(route, captures, path)
         local query = rewrite.query(route.rewrite, captures, ngx.escape_uri)
-        if query then
+        if query then -- the target has a query of its own, which goes before the client's
             query = rewrite.join_texts(query, get("args", as_span))
             store(query, ngx.req.set_uri_args, get, "args")
         end
         store(rewrite.path(route.rewrite, captures), set_uri, get, "uri")
-        -- Only HTTP/1 backends accept an explicit target. They use the default pool or an "https" pool.
+        -- Only HTTP/1 backends accept an explicit target. route.pool names the pool of backend connections: it is unset for plain HTTP,
+        -- and contains "https" for HTTP/1 over TLS.
         local pool = route.pool
         if pool and not find(pool, "https", 1, true) then
             return nil

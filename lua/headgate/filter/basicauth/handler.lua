@@ -37,7 +37,7 @@ function _M.new(pdk)
         end
     end
 
-    -- `early` lets the router run this filter on its fast path.
+    -- `early` lets the router run this filter on its fast path. It promises that the filter adds no header and ignores the response.
     return { build = build, access = access, early = function() return true end }
 end
 
