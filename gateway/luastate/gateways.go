@@ -142,7 +142,7 @@ func describeGateways(pointer string, f fields) []Part {
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
 		certificates := strings.Count(read[string](f, fieldPEM), "-----BEGIN")
-		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "") // no unit, and no default
+		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "") // 0 is formatted as ""
 	case strings.HasPrefix(pointer, ListenerPointer):
 		settings = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):

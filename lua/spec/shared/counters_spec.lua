@@ -5,7 +5,7 @@ local function always_alive() return true end
 
 -- The counters live in shared memory. Each worker claims a slot, and writes only its own part of a counter, so no lock is needed.
 -- find(key) returns a counter's index, set() writes this worker's part, sum() adds all parts, and reap() clears the slots of dead workers.
--- `dict` maps keys to counters, and `home` records which PID holds each slot.
+-- `dict` maps keys to counters, and `lossless_dict` records which PID holds each slot.
 describe("shared counters", function()
     local clock, dict, lossless_dict
 
@@ -42,10 +42,10 @@ describe("shared counters", function()
     it("count a worker that has started at the same moment", function()
         -- Simulate a race: the second worker takes slot 1, and its update of the slot count (head[1]) is then lost.
         local first, second = open_counters(), open_counters()
-        home:safe_set("slot/0", 1)
+        lossless_dict:safe_set("slot/0", 1)
         assert.is_true(second:claim(2, always_alive))
         second.head[1] = 0
-        home:delete("slot/0")
+        lossless_dict:delete("slot/0")
         assert.is_true(first:claim(1, always_alive))
 
         local counter = second:find("x")
@@ -91,7 +91,7 @@ describe("shared counters", function()
         local first = start_worker(1)
         local counter = first:find("x")
         for slot = 1, 2302 do
-            home:safe_set("slot/" .. slot, slot + 1)
+            lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
         start_worker(2304):set(counter, 2)
         assert.equal(2, first:sum(counter))
@@ -116,7 +116,7 @@ describe("shared counters", function()
         local parts = page + 16 + 32768 + counter * 256
         assert.equal(3, parts[0])
         for slot = 1, 299 do
-            home:safe_set("slot/" .. slot, slot + 1)
+            lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
         parts[255] = 4
         start_worker(301):set(counter, 10)

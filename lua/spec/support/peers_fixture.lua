@@ -86,7 +86,7 @@ function _M.dict(clock)
     return fake
 end
 
---- Create the state that the workers of one nginx share. `home` is the dict in which they register for the shared counters.
+--- Create the state that the workers of one nginx share. They register in `lossless_dict` for the shared counters.
 function _M.proxy()
     local clock = _M.clock()
     return {

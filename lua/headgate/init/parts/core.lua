@@ -46,7 +46,7 @@ local worker_report = report.new({
     meta = meta, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- The counters that all workers share. Their position in shared memory is recorded in `home`, a dict that must never lose entries.
+-- The counters that all workers share. Their position in shared memory is recorded in `lossless_dict`, which must never lose entries.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, lossless_dict = meta, now = monotonic_now, random = math.random,
 }))
