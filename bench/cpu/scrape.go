@@ -48,6 +48,7 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 			return w, keepAliveLoad().runSteps(ctx, target, scrapedHosts) // Send one request per host to create its series.
 		}
 	}
+	// A row describes a comparison of two proxies ("sides") on one workload (site). withProxies starts both, and runs the callback.
 	r := row{
 		site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, endpoints: 2}, base: starterFor(opts.release),
 		candidate: starterFor(opts.binary),
@@ -95,13 +96,14 @@ var durationMetric = regexp.MustCompile(`_seconds_(bucket|sum)$`)
 func parseSeries(text []byte) map[string]float64 {
 	all := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
+		// A line has the form: name{label="a",other="b"} 12
 		name, rest, _ := strings.Cut(line, "{")
 		labels, number, _ := strings.Cut(rest, "} ")
 		if !strings.Contains(labels, `ingress="`) && !strings.Contains(labels, `upstream="`) {
 			continue
 		}
 		var value float64
-		if !durationMetric.MatchString(name) || strings.Contains(labels, "+Inf") {
+		if !durationMetric.MatchString(name) || strings.Contains(labels, "+Inf") { // The +Inf bucket counts all requests, however slow.
 			value, _ = strconv.ParseFloat(strings.TrimSpace(number), 64) // A malformed number gives 0 and shows up as a mismatch.
 		}
 		all[fmt.Sprint(name, slices.Sorted(strings.SplitSeq(labels, ",")))] = value

@@ -33,13 +33,15 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	var table figure.Table
 	table.Row("unit", "% of a core min", "median", "max", "wake-ups a second")
 	result := map[string]float64{}
+	// A cost has one value for each measurement window. SpreadOf returns their minimum, median and maximum.
 	addRow := func(name, key string, c cost) {
 		percent, wakeUps := figure.SpreadOf(c.percent).Rounded(2), figure.SpreadOf(c.wakeUps).Rounded(0)
 		table.Row(name, fmt.Sprintf("%.2f", percent.Min), fmt.Sprintf("%.2f", percent.Median), fmt.Sprintf("%.2f", percent.Max),
 			fmt.Sprint(wakeUps.Median))
-		result[key+"_percent"], result[key+"_wakeups"] = percent.Median, wakeUps.Median
+		result[key+"_percent"] = percent.Median
+		result[key+"_wakeups"] = wakeUps.Median
 	}
-	ingressOnly := busiestHost(results.ingressOnly)
+	ingressOnly := busiestHost(results.ingressOnly) // one cost for each unit, in the order of unitNames
 	for i, name := range unitNames() {
 		addRow(name, name, ingressOnly[i])
 	}

@@ -15,7 +15,7 @@ import (
 // coverage works out which Kubernetes cluster can serve which Service, from the configuration that the proxy currently runs. An
 // upstream is one port of a Service, and a backend is the part of an upstream that lies in one cluster.
 type coverage struct {
-	run *component.Sync
+	run *component.Sync // the last pass of the reconcile loop: the Kubernetes Objects, and the Result that was built from them
 	// backends holds the backends of each upstream by Cluster.Qualifier. That is "" for the home cluster, which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
 	// upstreams lists the upstreams in sorted order, each represented by its first backend.
@@ -34,7 +34,8 @@ func newCoverage(run *component.Sync) coverage {
 	return c
 }
 
-// whyCannotServe returns why a cluster has no healthy endpoint for the upstream of served, or "" if it has one.
+// whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one.
+// Here and below, served is the entry of c.upstreams that stands for the upstream. It may belong to any cluster.
 func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backend) string {
 	b := c.backends[served.Upstream][cluster.Qualifier()]
 	if b == nil {
@@ -111,9 +112,11 @@ func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
 func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
 	var lost []string
 	for _, served := range c.upstreams {
-		// Skip an upstream that only the home serves, whatever the shares, and an upstream that is down already.
-		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil || c.outageReason(c.run.Objects.Clusters, served) != "" {
-			continue
+		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil {
+			continue // only the home cluster serves this upstream, whatever the shares are
+		}
+		if c.outageReason(c.run.Objects.Clusters, served) != "" {
+			continue // the upstream is down already
 		}
 		if why := c.outageReason(next, served); why != "" {
 			lost = append(lost, fmt.Sprintf("%s (%s)", served.Service, why))

@@ -12,6 +12,8 @@ func (c conf) writeACMESettings(w *writer) {
 		w.lines("acme = true,")
 	}
 	if c.settings.ACMEByTLS { // TLS-ALPN-01 challenges are enabled
-		c.assignValue(w, "acme_socket", path{filepath.Join(filepath.Dir(filepath.Dir(c.controlSocket.text)), ACMESocket)})
+		proxyDir := filepath.Dir(c.controlSocket.text)
+		daemonDir := filepath.Dir(proxyDir)
+		c.assignValue(w, "acme_socket", path{filepath.Join(daemonDir, ACMESocket)})
 	}
 }

@@ -137,6 +137,7 @@ func (m *migration) finish() (_ *Report, err error) {
 	findings := append([]Finding{}, m.report.Findings...)
 	findings = append(findings, m.Accepted.Unmatched()...)
 	m.report.Findings = report.Sorted(findings)
+	// Variables such as ${DOMAIN} were replaced by placeholders when the input files were read. Put them back.
 	return m.input.restoreVariables(&m.report)
 }
 

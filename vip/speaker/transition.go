@@ -111,14 +111,14 @@ type stateChange struct {
 	detail string
 }
 
-// changeState sets the VIP's new state, and logs and reports the transition. reconcile updates the kernel afterwards.
+// changeState sets the VIP's new state, and logs and reports the transition. The kernel is updated later in the same step.
 func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	t := Transition{
 		VIP: vip.Name, From: vip.state, To: c.to, Term: vip.highestTerm(), Reason: c.reason, Member: c.member, Detail: c.detail,
 		Priority: vip.priority(), At: now,
 	}
 	if c.to == Active {
-		t.Term = vip.term
+		t.Term = vip.term // an owner reports the term of its own ownership, instead of the highest term that it knows
 	}
 	vip.state = c.to
 	vip.since = now

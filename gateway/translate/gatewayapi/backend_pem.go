@@ -55,7 +55,7 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 	}
 	droppedWhenRead := len(text) == 0 && b.configMap != nil && b.configMap.TooLarge
 	if len(text) > maxBytes || droppedWhenRead {
-		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes>>10)
+		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes/1024)
 	}
 	certificates, err := pki.ParseLenientCABundle(text)
 	if err != nil {
@@ -64,7 +64,8 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 	return certificates, ""
 }
 
-// joinBundles concatenates the CA certificates of all usable bundles. It also returns the error of the first unusable bundle.
+// joinBundles concatenates the CA certificates of all usable bundles. It also returns the error of the first unusable bundle,
+// as a fault: the field, reason and message for the policy's status.
 func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 	for i, b := range bundles {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)

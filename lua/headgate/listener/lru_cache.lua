@@ -8,7 +8,8 @@ local mt = { __index = _M }
 --   nil when another value has taken its place
 -- @treturn table
 function _M.new(size, release)
-    -- A ring of nodes, from the most to the least recently used.
+    -- The nodes form a circular doubly linked list. `head` is a sentinel without a value: head.after is the most recently used node,
+    -- and head.before is the least recently used.
     local head = {}
     head.before, head.after = head, head
     return setmetatable({

@@ -26,6 +26,7 @@ local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and t
 local CONNECTIONS_PER_REQUEST = 2 -- one to the client and one to the backend
 local CENSUS_SECONDS = 1
 local MIN_CENSUS_SECONDS = 0.05
+local MIN_FREE_CONNECTIONS = 4
 local NO_USAGE = { total = 0, waiting = 0 }
 
 --- Find the client IP that holds more than half of an account's connections. Trusted proxies do not count.
@@ -134,14 +135,16 @@ function _M.new(deps)
         return usage.waiting + adjustment < max_waiting and usage.total + adjustment < max_total
     end
 
+    --- Decide whether to admit a request. A census is expensive, so first use the cached one, and assume that all requests admitted
+    -- since then are still open. Count again only if that estimate would refuse the request.
     local function has_room_for(account_id)
-        if connections.busy() >= min(REFUSE_ALL_FROM * limit, limit - 4) then -- always keep at least 4 connections free
+        if connections.busy() >= min(REFUSE_ALL_FROM * limit, limit - MIN_FREE_CONNECTIONS) then
             return false
         end
         recent_census(CENSUS_SECONDS)
         if fits(account_id, census.added, census.added_to[account_id] or 0) then
             return true
-        elseif not fits(account_id, 0, 0) then
+        elseif not fits(account_id, 0, 0) then -- as if all those requests had ended
             -- The account was already over its allowance at the census. Refuse a large user at once. A small user (up to 1/16 of the
             -- limit) may only have had a short peak, so count again.
             if (census.accounts[account_id] or NO_USAGE).total > limit / 16 then
@@ -150,7 +153,7 @@ function _M.new(deps)
             recent_census(MIN_CENSUS_SECONDS)
         else
             -- The request only fits if the requests that were admitted since the census have ended, so count again.
-            -- If there were many, do not accept a cached census of any age.
+            -- If there were many (over 1/256 of the limit), do not accept a cached census of any age.
             local many_were_admitted = census.added > limit / 256
             recent_census(many_were_admitted and 0 or MIN_CENSUS_SECONDS)
         end

@@ -11,6 +11,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file decides who may use which port. Three kinds of users compete: Gateway listeners, the TCP and UDP ports ("streams") of
+// Services and port-map ConfigMaps, and the "configured listeners" in headgate.yaml. Among objects, the older one wins.
+// For example, two Gateways can share 192.0.2.1:443 for HTTPS with different hostnames, but a TCP listener cannot join them.
+
 // slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
 	address netip.AddrPort
@@ -130,6 +134,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
 			continue
 		}
+		// g.leases holds the addresses that were allocated to each object.
 		where := site{onAllListeners: stream.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
@@ -157,7 +162,7 @@ func (st *Stage) configuredListenerIndex(a netip.AddrPort) int {
 
 // checkPort records a fault if a listener cannot have its port on one of its addresses.
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
-	const advice = "write another %s, or give this Gateway an address of its own"
+	const advice = "write another %s, or give this Gateway an address of its own" // %s is "port" or "hostname"
 	scheme := schemeOf(l.Protocol)
 	configuredIndex := g.configuredListenerIndex(a)
 	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway.
@@ -187,7 +192,7 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 		case s.scheme != scheme || scheme == "": // Plain TCP and UDP ports cannot be shared at all.
 			faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
 		case s.address != a && eitherIsExclusive:
-			// No conflict: an exclusive address shares the socket, but has its own set of hostnames.
+			// No conflict: an exclusive address, which is reserved for certain Gateways, shares the socket, but has its own set of hostnames.
 		case other != nil:
 			faults.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
 		case s.nameBytes+l.nameBytes() > MaxPortNameBytes:
