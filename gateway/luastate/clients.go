@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"strings"
 
-	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -15,7 +14,10 @@ const allowListPointer = "setting/" + model.ClientsPrefix
 
 // AllowListName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.
 func AllowListName(id model.IPAllowListID) string {
-	return filter.Either(id == "", "", id.Name())
+	if id == "" {
+		return ""
+	}
+	return id.Name()
 }
 
 func allowListBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
@@ -25,7 +27,8 @@ func allowListBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
 //
 //	{"ipv4": [167772160, 184549376], "ipv6": ["20010db8", "20010db9"]}
 //
-// An address is allowed if an odd number of its family's bounds is less than or equal to it.
+// An address is allowed if an odd number of its family's bounds is less than or equal to it. For example, 10.1.2.3 has passed one
+// bound and is allowed, while 11.0.0.1 has passed both.
 func allowListObject(list *model.IPAllowList) *Object {
 	var j jsonWriter
 	j.allowList(list)
@@ -35,6 +38,7 @@ func allowListObject(list *model.IPAllowList) *Object {
 // allowList writes the JSON that is described at allowListObject.
 func (j *jsonWriter) allowList(list *model.IPAllowList) {
 	j.object(func() {
+		// Each range gives two elements: its lower bound at an even index, and its upper bound at the following odd index.
 		j.field(fieldIPv4).array(2*len(list.IPv4), func(i int) {
 			r := list.IPv4[i/2]
 			if i%2 == 0 {

@@ -9,6 +9,8 @@ import (
 
 // This file decides what happens if part of an nginx snippet cannot be translated. If the snippet may restrict access, its paths fail
 // closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding.
+// For example, an invalid "deny" makes the paths fail closed, but an invalid "add_header" on its own is only left out.
+// The translation x holds the state for one Ingress. x.Rules.Restricts is set if any of its snippets may restrict access.
 
 // harmlessError is the error of a directive that cannot affect access control, so the paths do not fail closed.
 type harmlessError string
@@ -63,8 +65,8 @@ func (x *translation) reportFailures() {
 	}
 }
 
-// ignoreSnippet reports that a snippet is skipped because snippets are turned off. For a headgate.io annotation, which still applies, it
-// returns false.
+// ignoreSnippet is called for each source while snippets are turned off. For a snippet, it adds a Finding and returns true.
+// For a headgate.io annotation, which still applies, it returns false.
 func (x *translation) ignoreSnippet(s source) bool {
 	if s.typed {
 		return false
@@ -101,7 +103,7 @@ var (
 func restricts(d directive) bool {
 	switch {
 	case d.Name == "server", d.Name == "map", d.Name == "geo", passesSplitCookie(d):
-		return false
+		return false // Whatever these blocks contain, it is not an access rule for the Ingress's paths.
 	case strings.EqualFold(d.Name, "return"):
 		// A return restricts access unless it is clearly a success or a redirect.
 		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowedDirective(d) != ""

@@ -24,6 +24,7 @@ import (
 func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
 		c.appliedPolicies[spec.Object()] = true
+		// These space-separated fields only tune Envoy, and are not converted.
 		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
 		acceptIfValue(spec.Key("useClientProtocol"), false)
 	}
@@ -31,7 +32,8 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
 	// headgate reads load balancing and health checks from annotations of the Services.
 	annotate := func(from framework.Field, name, value string) {
-		// rule.From lists the input that the rule was made from, beginning with the rule itself.
+		// rule.From lists the input that the rule was made from, beginning with the rule itself. A Backend is Envoy Gateway's own
+		// kind of backend, which is no Service of the user's that could be annotated.
 		if slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) {
 			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
 			return
@@ -70,8 +72,10 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 		policySpec["proxy"] = proxy
 	}
 	mostSpecific := specs[0].Object()
-	localLimits := convertRateLimits(specs.get("rateLimit.local"), "")
-	globalLimits := convertRateLimits(specs.get("rateLimit.global"), "group")
+	const perHostScope = "" // the default
+	const groupScope = "group"
+	localLimits := convertRateLimits(specs.get("rateLimit.local"), perHostScope)
+	globalLimits := convertRateLimits(specs.get("rateLimit.global"), groupScope)
 	limits := slices.Concat(localLimits, globalLimits)
 	if len(limits) > 0 {
 		// Each route has separate counters, so it needs its own policy.
@@ -79,9 +83,9 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
 		if pages := c.errorPages(f); len(pages) > 0 {
-			policySpec["pages"] = framework.Map{
-				"configMap": c.Add(f.Object(), "v1", "ConfigMap", mostSpecific.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages}),
-			}
+			// Add a ConfigMap with the pages to the output.
+			configMapName := c.Add(f.Object(), "v1", "ConfigMap", mostSpecific.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages})
+			policySpec["pages"] = framework.Map{"configMap": configMapName}
 		}
 	}
 	if len(policySpec) > 0 {
@@ -200,7 +204,9 @@ func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.
 	if !f.Exists() {
 		return
 	}
-	method := map[string]string{"RoundRobin": "round_robin", "LeastRequest": "p2c", "Random": "random"}[f.Key("type").Text()]
+	// "p2c" (power of two choices) picks the less loaded of two random pods, as Envoy's LeastRequest does.
+	methodByType := map[string]string{"RoundRobin": "round_robin", "LeastRequest": "p2c", "Random": "random"}
+	method := methodByType[f.Key("type").Text()]
 	switch hash := f.Key("consistentHash"); {
 	case method != "":
 		annotate(f, "load-balance", method)
@@ -287,7 +293,8 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 		response := item.Key("response")
 		acceptIfValue(item.Key("source"), "All")
 		media, _, _ := strings.Cut(response.Key("contentType").Text(), ";")
-		extension := map[string]string{"text/html": ".html", "application/json": ".json"}[media]
+		extensionByMediaType := map[string]string{"text/html": ".html", "application/json": ".json"}
+		extension := extensionByMediaType[media]
 		body := c.responseBody(response.Key("body"))
 		if extension == "" || body == "" {
 			item.Differs("only a body of text/html or application/json replaces an error")

@@ -17,7 +17,8 @@ func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 	watchConfig := kubewatch.Config{
 		Kubeconfig: kubeconfig, Version: version,
 		Namespaces: c.Namespaces, Features: c.Features(), Secrets: Secrets(c), ConfigMaps: c.ConfigMaps(),
-		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace, Controllers: c.ControllerNames, Adoption: Adoption(c),
+		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace, Controllers: c.ControllerNames,
+		Adoption: Adoption(c), // the objects of other controllers that headgate serves during a migration
 	}
 	if c.Status.Enabled {
 		// The edge hosts use this Lease to elect the host that writes the status of objects.
@@ -27,15 +28,16 @@ func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 }
 
 // ClusterHealth converts the health of a cluster connection for the status. An unusable kubeconfig or a forbidden read counts as
-// unhealthy, because the served state may be outdated. h.Kubeconfig is the error message about the kubeconfig, or empty.
+// unhealthy, because the served state may be outdated.
 func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
+	kubeconfigError := h.Kubeconfig // a message, or ""
 	var errs []string
-	for _, e := range append([]string{h.LastError, h.Kubeconfig}, h.Forbidden...) {
+	for _, e := range append([]string{h.LastError, kubeconfigError}, h.Forbidden...) {
 		if e != "" && !slices.Contains(errs, e) {
 			errs = append(errs, e)
 		}
 	}
-	kubeconfigUsable := h.Kubeconfig == ""
+	kubeconfigUsable := kubeconfigError == ""
 	canReadAll := h.Healthy && len(h.Forbidden) == 0
 	connectionWorks := canReadAll && h.Synced && h.LastError == ""
 	source := admin.Source{

@@ -26,6 +26,7 @@ function _M.new(deps)
     --- The first idle connection that is registered for a peer is kept. All others are surplus.
     local function is_surplus(idle)
         local key = "idle/" .. deps.connections.remote_address(idle.connection)
+        -- safe_add does nothing if the key exists. The entry expires together with the connection.
         deps.dict:safe_add(key, idle.id, idle.ms_left / 1000)
         local kept_id = deps.dict:get(key)
         return kept_id ~= nil and kept_id ~= idle.id
@@ -34,15 +35,17 @@ function _M.new(deps)
     -- Each element of the batch has the fields connection, id, and ms_left, the time until its idle timeout.
     local function close_surplus(batch)
         for _, idle in ipairs(batch) do
-            -- The time that was left at first sight stands for the full timeout. The difference to ms_left is the idle time.
+            -- We only know how much of the timeout is left. So take the first value that a scan has seen as the full timeout.
             local timeout = previous_ms_left[idle.id] or idle.ms_left
             first_ms_left[idle.id] = timeout
-            if timeout - idle.ms_left >= timeout * SURPLUS_AFTER_SHARE and is_surplus(idle) then
+            local idle_ms = timeout - idle.ms_left
+            if idle_ms >= timeout * SURPLUS_AFTER_SHARE and is_surplus(idle) then
                 deps.connections.close_idle(idle.connection)
             end
         end
     end
 
+    -- Return the next batch of at most `limit` connections. `from` is the position at which the previous batch has ended.
     local function list(from, limit)
         if not from then -- a new scan begins
             previous_ms_left = first_ms_left

@@ -19,6 +19,9 @@ import (
 
 // This file guesses what an invalid manifest was meant to say. The guess, called a draft, is only used to fail closed: if a broken Ingress
 // asks for authentication, its paths must reject requests rather than fall through to an unprotected route.
+//
+// For example, wrong indentation puts an auth-url annotation directly below "metadata". That entry fits no field of an Ingress, so it
+// becomes a "stray". addAnnotations recognizes it as an annotation, and the draft therefore asks for authentication.
 
 // These patterns work on raw text, for manifests that are not valid YAML. The first four capture a key and its value, and tolerate quotes.
 var (
@@ -57,7 +60,7 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 		}
 	}
 	liftSpec(manifest)
-	if policy, kind := guessForeign(d, manifest); policy != nil {
+	if policy, kind := guessForeign(d, manifest); policy != nil { // a policy of another gateway product
 		return policy, kind
 	}
 	guessedKind, known := guessKind(manifest)
@@ -74,12 +77,13 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	}
 	api := guessedKind.New()
 	raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(api)))
-	_ = json.Unmarshal(raw, api) // A partial result is good enough.
-	if guessedKind.Name == backendTLSPolicyKind {
+	_ = json.Unmarshal(raw, api)                  // A partial result is good enough.
+	if guessedKind.Name == backendTLSPolicyKind { // A placeholder makes its Services fail closed, instead of getting plain text.
 		return unreadablePolicy(api.(metav1.Object), d.json), guessedKind.Name
 	}
 	unplaced := append(reader.strays, fromText)
 	addAnnotations(api.(metav1.Object), reader.strays, text)
+	// If the fitted object (raw) mentions fewer access filters than the original, the mistake has swallowed one.
 	countAccessFilters := func(text []byte) int { return len(accessFilter.FindAll(text, -1)) }
 	filtersInOriginal := max(countAccessFilters(text), countAccessFilters(d.json))
 	lostAccessFilter := countAccessFilters(raw) < filtersInOriginal
@@ -114,7 +118,7 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 			}
 		}
 	}
-	o, _ := guessedKind.Trim(api)
+	o, _ := guessedKind.Trim(api) // converts the API object to the snapshot's form
 	return o, guessedKind.Name
 }
 
@@ -205,7 +209,7 @@ func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 
 // addAnnotations recovers anything that looks like an annotation from misplaced entries and from the raw text.
 func addAnnotations(to metav1.Object, strays []any, text []byte) {
-	all := maps.Collect(maps.All(to.GetAnnotations()))
+	all := maps.Collect(maps.All(to.GetAnnotations())) // a copy that, unlike the result of maps.Clone, is never nil
 	add := func(key string, value any) {
 		key = strings.TrimSpace(key)
 		if all[key] == "" && strings.Contains(key, "/") {

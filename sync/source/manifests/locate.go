@@ -7,13 +7,13 @@ type Lines struct {
 
 // LinesOf indexes the content of a manifest file, including the items of Lists. Content that cannot be parsed is left out.
 func LinesOf(name string, content []byte) Lines {
-	index := Lines{map[int]document{}}
+	index := Lines{byLine: map[int]document{}}
 	list, _ := parseDocuments(name, content) // Syntax errors are reported separately, by Parse.
 	for _, d := range list {
 		index.byLine[d.line] = d
 		if items := child(d.node, "items"); items != nil {
 			for i := range items.Content {
-				item := d.item(i, nil)
+				item := d.item(i, nil) // nil: only the item's position is needed, not its JSON
 				index.byLine[item.line] = item
 			}
 		}

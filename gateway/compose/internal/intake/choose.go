@@ -22,6 +22,10 @@ import (
 //
 // For example, an edit adds an invalid timeout to an Ingress. Parsed is then the edited Ingress, and Served stays the last good
 // version. If the edit also adds a login, the last good version would bypass it, so the Ingress fails closed: its paths return 503.
+//
+// A version's Claim is its content: the hosts and paths that it asks for. entry.Closed says why the object fails closed, or is "".
+// After the choice, policies.Attach applies the object's EdgePolicies, and enforceNewestProtection makes the paths fail closed that
+// the Newest version protects and the Served version does not.
 
 // chooseVersion decides whether an object is meant for this gateway, which version is served, and whether it fails closed. It stores
 // the results in entry, and returns the object's problems, except for those that are found when its hosts are built.
@@ -101,7 +105,7 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 		entry.Served = entry.Parsed
 		st.lastGood[id] = entry.Parsed
 		st.rememberRegexes(entry.Parsed)
-	case lastGood != nil && lastGood.StandsInFor(entry.Parsed):
+	case lastGood != nil && lastGood.StandsInFor(entry.Parsed): // It admits no request that the current version would reject.
 		entry.Served = lastGood
 		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients) // A client must be on both IP allow-lists.
 	default:
@@ -121,7 +125,7 @@ func (st *Stage) draftOrCurrent(entry *core.Entry) *versions.Version {
 	if draft == nil || st.Options.Dashboard.Refuses(draft) {
 		return entry.Parsed
 	}
-	if ours, _ := st.readers[entry.Source].Owns(draft.Claim, nil); ours {
+	if ours, _ := st.readers[entry.Source].Owns(draft.Claim, nil); ours { // nil: judge it without a last good version
 		return draft
 	}
 	return entry.Parsed
@@ -140,6 +144,7 @@ func (st *Stage) ChooseVersions() {
 		in.CountSize(entry, core.SizeOf(entry.Served))
 		in.CountProtected(entry, st.protectedServices(entry))
 		in.CountTrusted(entry, st.policies.TrustedHeaders(entry))
+		// An object that exceeds its memory quota fails closed. chooseVersion has reset that, so apply it again.
 		entry.ReapplyQuota()
 		needsNoMemory := entry.Size.Served == 0
 		if needsNoMemory {
@@ -150,6 +155,7 @@ func (st *Stage) ChooseVersions() {
 		if entry.Ours != wasOurs {
 			in.Served.Set(entry.Parsed.Key(), entry.Ours)
 		}
+		// ListedClass is the Ingress's class if headgate.yaml lists that class. Setting "" removes the object from the list.
 		if entry.Ours {
 			in.ListedClasses.Set(entry.Parsed.Key(), entry.Parsed.ListedClass)
 		} else {

@@ -32,6 +32,7 @@ local function resume_position(peers, previous)
 end
 
 --- Create the algorithm for a list of peers. `previous` is the instance that this one replaces, or nil.
+-- options.random works like math.random.
 function _M.new(peers, previous, options)
     local weighted = false -- whether the peers' weights differ
     local total = 0
@@ -41,15 +42,16 @@ function _M.new(peers, previous, options)
     end
     local self = {
         peers = peers,
-        -- The index of the last picked peer. It starts at random, so that the workers do not all begin with the same peer.
+        -- The index of the last picked peer; 0 makes the first peer the next. It starts at random, so that the workers do not all
+        -- begin with the same peer.
         last = previous and resume_position(peers, previous) or options.random(#peers) - 1,
     }
-    if options.random ~= _M.random then
+    if options.random ~= _M.random then -- store it only if it differs from the inherited default
         self.random = options.random
     end
     if weighted then
         local previous_balances = previous and previous.balances or {}
-        -- Scale the balances: if the total weight falls from 100 to 10, a debt of 50 becomes 5.
+        -- Scale the balances: if the total weight falls from 100 to 10, a balance of -50 becomes -5.
         local scale = 0
         if previous and previous.total then
             scale = total / previous.total
