@@ -27,6 +27,7 @@ import (
 //	change        the Change: which process must restart, if `headgate reload` is not enough
 //	show          how to redact the value (plain, url or header); without the tag, a string is hidden because it may be a secret
 //	path          the PathKind, if the value is a path; `headgate backup` uses it
+//	annotation    the Ingress annotation for which the key sets a default, such as allowlist-source-range
 //	perHost       true if the value may differ between the hosts of a group; on a section, it covers all keys in it
 type Key struct {
 	Name    string // such as "proxy.mode"
@@ -100,7 +101,8 @@ func keysOf(section reflect.Type, parent Key) []Key {
 			perHost: parent.perHost || f.Tag.Get("perHost") == "true",
 		}
 		switch {
-		case name == notAKey || strings.HasPrefix(f.Name, "Former"): // "Former…" fields only accept the old names of renamed keys
+		case name == notAKey || strings.HasPrefix(f.Name, "Former"):
+			// Skip the field. Fields named "Former…" exist only to accept the old names of renamed keys.
 		case isSection(f.Type):
 			keys = append(keys, keysOf(f.Type, k)...)
 		default:
@@ -124,7 +126,7 @@ func withTags(k Key, f reflect.StructField) Key {
 	k.show = f.Tag.Get("show")
 	k.defaultValue = tagValue(f, f.Tag.Get("default"))
 	if bounds, found := f.Tag.Lookup("range"); found {
-		low, high, _ := strings.Cut(bounds, "–")
+		low, high, _ := strings.Cut(bounds, "–") // an en dash, not a minus sign
 		k.low = tagValue(f, low)
 		k.high = tagValue(f, high)
 	}

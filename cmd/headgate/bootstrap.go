@@ -129,7 +129,7 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return failed(err)
 	}
-	// Without --secrets, keep the mode that the cluster already has.
+	// Without --secrets, keep the mode that the cluster already has: access to all Secrets, or only to those of granted namespaces.
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
 		plan.Roles.GrantedSecrets = grantsByNamespace
 	}
@@ -158,7 +158,8 @@ func (f *bootstrapFlags) writeKubeconfigs(
 		return err
 	}
 	if len(f.hosts) == 0 {
-		return write("", f.out, "each edge host")
+		const anyHost = "" // The token is not bound to one host.
+		return write(anyHost, f.out, "each edge host")
 	}
 	if err := os.MkdirAll(f.out, 0o700); err != nil {
 		return fmt.Errorf("--out: %w", err)

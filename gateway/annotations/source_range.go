@@ -50,7 +50,8 @@ func sourceRange(name, doc string, list func(*SourceRanges) *[]netip.Prefix) Ann
 		Parse: func(value string, into *Values) error {
 			networks, err := ParseNetworks(value)
 			if err == nil {
-				*list(into.sourceRanges()) = networks
+				field := list(into.sourceRanges())
+				*field = networks
 			}
 			return err
 		},

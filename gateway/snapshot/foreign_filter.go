@@ -12,7 +12,8 @@ import (
 )
 
 // A foreign filter is an object of another product that an Ingress or route refers to by name, such as a Middleware of Traefik.
-// headgate never runs it. It reads it only to notice when its access rules change after an EdgePolicy has replaced it.
+// headgate never runs such a filter. An administrator replaces it with an EdgePolicy, headgate's own resource for access control.
+// headgate keeps reading the filter, so that routes can fail closed if its access rules change and the replacement becomes outdated.
 
 // The kinds of foreign filters that annotations refer to.
 const (
@@ -42,6 +43,7 @@ func traefikFilters() []PolicyKind {
 func middlewareRestricts(spec map[string]any) bool {
 	const harmless = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
 	headers, _ := spec["headers"].(map[string]any)
+	// Both helpers take a space-separated list, and return a predicate. The type of a middleware is the name of its field in the spec.
 	hasOtherType := hasFieldsOtherThan(harmless)
 	controlsRequests := mentions("allowedhosts customrequestheaders")
 	return hasOtherType(spec) || controlsRequests(headers)
@@ -84,7 +86,8 @@ func foreignFilterKinds() []Kind {
 // readFilter summarizes a filter, given as untyped JSON: whether it restricts access, and a hash of its access rules.
 func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
-	// Kong's plugins have no spec. Their fields are at the top level, next to the metadata.
+	// Kong's plugins have no spec. Their fields are at the top level, next to the metadata. So the rules are a copy of all non-standard
+	// top-level fields, merged with the fields of the spec if there is one.
 	rules := maps.Collect(maps.All(in))
 	for _, field := range []string{"apiVersion", "kind", "metadata", "status"} {
 		delete(rules, field)
@@ -104,7 +107,7 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	if k.Kind == KindIngressRoute {
 		out.Routers = readRouters(rules, meta.Annotations)
 	}
-	out.Ignored = IgnoresForeign(meta.Annotations) // its author accepts that it is not enforced
+	out.Ignored = IgnoresForeign(meta.Annotations) // an annotation can declare that headgate need not enforce this filter
 	return out
 }
 

@@ -12,7 +12,7 @@ import (
 const TypedPrefix = "headgate.io/"
 
 // Annotation describes a typed annotation. Each line of its value is converted directly into parsed nginx directives. It is never
-// parsed as nginx syntax, so it cannot inject directives.
+// parsed as nginx syntax, so it cannot inject directives. For example, "headgate.io/cache-time: 7d" becomes "expires 7d;".
 type Annotation struct {
 	Name, Values, Doc, Example string // for the manual and for error messages
 	level                      level  // the nginx context of the directives
@@ -46,50 +46,58 @@ func ifBlock(variable, operator, operand string, then []directive) []directive {
 	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
 }
 
-// withGroups returns a build function for a directive whose arguments are the capture groups, followed by more.
+// withGroups returns a build function that uses the capture groups as the directive's arguments, and appends fixed ones.
+// For example, withGroups("rewrite", "break") turns the line "^/a /b" into "rewrite ^/a /b break;".
 func withGroups(name string, more ...string) func([]string) []directive {
 	return func(groups []string) []directive { return singleDirective(name, slices.Concat(groups, more)...) }
 }
 
-// withList returns a build function for a directive whose arguments are first, followed by the items of a comma-separated list.
+// withList returns a build function that gives the directive some fixed arguments, followed by the items of a comma-separated list.
 func withList(name string, first ...string) func([]string) []directive {
 	return func(groups []string) []directive {
 		return singleDirective(name, slices.Concat(first, splitList(groups[0]))...)
 	}
 }
 
-// Typed lists the annotations, without their prefix, in the order in which they apply. Each row has the fields of Annotation in order:
-// name, value syntax, description, example, context, whether it restricts access, line pattern and build function.
-// The context inServer is nginx's server block, and inPaths stands for the locations of the Ingress's paths.
+// Typed lists the annotations, without their prefix, in the order in which they apply.
+// The level inServer is nginx's server block, and inPaths stands for the locations of the Ingress's paths.
 func Typed() []Annotation {
 	const headers = "one `Name: value` per line; values may contain variables"
 	const names = "header names; `*` at the end matches any rest"
 	return []Annotation{
-		{"allow-methods", "methods", "Other methods get 405. GET includes HEAD.", "GET, POST", inServer, true, methodList, allowMethods},
 		{
-			"deny-paths", "paths", "These paths and all below them get 403, in any case and encoding.", "/metrics, /admin", inServer,
-			true, pathList, denyPaths,
+			Name: "allow-methods", Values: "methods", Example: "GET, POST",
+			Doc:   "Other methods get 405. GET includes HEAD.",
+			level: inServer, RestrictsAccess: true, line: methodList, build: allowMethods,
 		},
 		{
-			"deny-user-agents", "one regular expression per line", "A User-Agent that matches, in any case, gets 403.",
-			"bot|crawler", inServer, true, anyLine,
-			func(groups []string) []directive {
+			Name: "deny-paths", Values: "paths", Example: "/metrics, /admin",
+			Doc:   "These paths and all below them get 403, in any case and encoding.",
+			level: inServer, RestrictsAccess: true, line: pathList, build: denyPaths,
+		},
+		{
+			Name: "deny-user-agents", Values: "one regular expression per line", Example: "bot|crawler",
+			Doc:   "A User-Agent that matches, in any case, gets 403.",
+			level: inServer, RestrictsAccess: true, line: anyLine,
+			build: func(groups []string) []directive {
 				return ifBlock("$http_user_agent", "~*", groups[0], singleDirective("return", "403"))
 			},
 		},
 		{
-			"require-headers", "one `Name: value` per line", "Requests that lack one of them get 403.", "X-Edge-Key: k-100",
-			inServer, true, nameAndValue,
-			func(groups []string) []directive {
+			Name: "require-headers", Values: "one `Name: value` per line", Example: "X-Edge-Key: k-100",
+			Doc:   "Requests that lack one of them get 403.",
+			level: inServer, RestrictsAccess: true, line: nameAndValue,
+			build: func(groups []string) []directive {
 				name, value := groups[0], groups[1]
 				variable := "$http_" + strings.ReplaceAll(name, "-", "_")
 				return ifBlock(variable, "!~", "^"+regexp.QuoteMeta(value)+"$", singleDirective("return", "403"))
 			},
 		},
 		{
-			"respond", "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", "Fixed answers. They need no authentication.",
-			`/robots.txt 200 text/plain Disallow: /\n`,
-			inPaths, false, responseLine, func(groups []string) []directive {
+			Name: "respond", Values: "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", Example: `/robots.txt 200 text/plain Disallow: /\n`,
+			Doc:   "Fixed answers. They need no authentication.",
+			level: inPaths, line: responseLine,
+			build: func(groups []string) []directive {
 				path, status, contentType, body := groups[0], groups[1], groups[2], groups[3]
 				setType := singleDirective("more_set_headers", "Content-Type: "+contentType)
 				respond := singleDirective("return", status, strings.ReplaceAll(body, `\n`, "\n"))
@@ -97,62 +105,71 @@ func Typed() []Annotation {
 			},
 		},
 		{
-			"redirects", "one `REGEX TARGET STATUS` per line", "Redirects paths that match. The query is kept unless the target ends in `?`.",
-			"^/old/(.*) /new/$1 308",
-			inPaths, false, redirectLine, withGroups("rewrite"),
+			Name: "redirects", Values: "one `REGEX TARGET STATUS` per line", Example: "^/old/(.*) /new/$1 308",
+			Doc:   "Redirects paths that match. The query is kept unless the target ends in `?`.",
+			level: inPaths, line: redirectLine, build: withGroups("rewrite"),
 		},
 		{
-			"rewrites", "one `REGEX PATH` per line", "The first line that matches gives the path for the backend, instead of rewrite-target.",
-			"^/api/(.*) /$1",
-			inPaths, false, rewriteLine, withGroups("rewrite", "break"),
+			Name: "rewrites", Values: "one `REGEX PATH` per line", Example: "^/api/(.*) /$1",
+			Doc:   "The first line that matches gives the path for the backend, instead of rewrite-target.",
+			level: inPaths, line: rewriteLine, build: withGroups("rewrite", "break"),
 		},
 		{
-			"remove-request-headers", names, "Removes headers that the client sent.", "X-Internal-*", inPaths, true, headerList,
-			withList("more_clear_input_headers"),
+			Name: "remove-request-headers", Values: names, Example: "X-Internal-*",
+			Doc:   "Removes headers that the client sent.",
+			level: inPaths, RestrictsAccess: true, line: headerList, build: withList("more_clear_input_headers"),
 		},
 		{
-			"request-headers", headers, "Sets headers for the backend.", "X-Tenant: north", inPaths, false, nameAndValue,
-			withGroups("proxy_set_header"),
+			Name: "request-headers", Values: headers, Example: "X-Tenant: north",
+			Doc:   "Sets headers for the backend.",
+			level: inPaths, line: nameAndValue, build: withGroups("proxy_set_header"),
 		},
 		{
-			"remove-response-headers", names, "Removes headers from every response.", "X-Powered-By", inServer, false, headerList,
-			withList("more_clear_headers"),
+			Name: "remove-response-headers", Values: names, Example: "X-Powered-By",
+			Doc:   "Removes headers from every response.",
+			level: inServer, line: headerList, build: withList("more_clear_headers"),
 		},
 		{
-			"response-headers", headers, "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.",
-			"X-Frame-Options: DENY",
-			inServer, false, nameAndValue, func(groups []string) []directive {
+			Name: "response-headers", Values: headers, Example: "X-Frame-Options: DENY",
+			Doc:   "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.",
+			level: inServer, line: nameAndValue,
+			build: func(groups []string) []directive {
 				return singleDirective("more_set_headers", groups[0]+": "+groups[1])
 			},
 		},
 		{
-			"cache-time", "a time, max or epoch", "Sets Cache-Control and Expires, except on errors.", "7d", inPaths, false, oneWord,
-			withGroups("expires"),
+			Name: "cache-time", Values: "a time, max or epoch", Example: "7d",
+			Doc:   "Sets Cache-Control and Expires, except on errors.",
+			level: inPaths, line: oneWord, build: withGroups("expires"),
 		},
 		{
-			"cookie-flags", "secure, httponly, samesite=strict, lax or none", "Sets attributes of all cookies of the backend.",
-			"secure, samesite=lax",
-			inPaths, false, anyLine, withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
+			Name: "cookie-flags", Values: "secure, httponly, samesite=strict, lax or none", Example: "secure, samesite=lax",
+			Doc:   "Sets attributes of all cookies of the backend.",
+			level: inPaths, line: anyLine, build: withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
 		},
 		{
-			"gzip", "media types, `*`, or off", "Compresses responses of these types and HTML.", "application/json, text/css", inPaths,
-			false, anyLine, gzipTypes,
+			Name: "gzip", Values: "media types, `*`, or off", Example: "application/json, text/css",
+			Doc:   "Compresses responses of these types and HTML.",
+			level: inPaths, line: anyLine, build: gzipTypes,
 		},
 		{
-			"replace-body", "one `TEXT => REPLACEMENT` per line", "Replaces each occurrence in HTML. The backend is asked not to compress.",
-			`href="/ => href="/shop/`,
-			inPaths, false, replaceLine, func(groups []string) []directive {
+			Name: "replace-body", Values: "one `TEXT => REPLACEMENT` per line", Example: `href="/ => href="/shop/`,
+			Doc:   "Replaces each occurrence in HTML. The backend is asked not to compress.",
+			level: inPaths, line: replaceLine,
+			build: func(groups []string) []directive {
 				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"),
 					singleDirective("proxy_set_header", "Accept-Encoding", ""))
 			},
 		},
 		{
-			"client-body-timeout", "a time, up to 1d", "How long a client may pause while it sends a body.", "5m", inPaths, false, oneWord,
-			withGroups("client_body_timeout"),
+			Name: "client-body-timeout", Values: "a time, up to 1d", Example: "5m",
+			Doc:   "How long a client may pause while it sends a body.",
+			level: inPaths, line: oneWord, build: withGroups("client_body_timeout"),
 		},
 		{
-			"client-send-timeout", "a time, up to 1d", "How long a client may pause while it reads a response.", "5m", inPaths, false, oneWord,
-			withGroups("send_timeout"),
+			Name: "client-send-timeout", Values: "a time, up to 1d", Example: "5m",
+			Doc:   "How long a client may pause while it reads a response.",
+			level: inPaths, line: oneWord, build: withGroups("send_timeout"),
 		},
 	}
 }
@@ -163,6 +180,7 @@ func allowMethods(groups []string) []directive {
 	return ifBlock("$request_method", "!~", "^("+strings.Join(methods, "|")+")$", refusal)
 }
 
+// denyPaths rejects each listed path and everything below it. For example, /admin also covers /admin/users and /admin;v=1, but not /admins.
 func denyPaths(groups []string) []directive {
 	paths := splitList(groups[0])
 	for i, p := range paths {

@@ -18,9 +18,14 @@ import (
 //     other than 0.
 //   - A VIP is contested while another machine may respond for it too. The owner then repeats its ARP or NDP announcements.
 //   - A member's entry is its published state for one VIP.
+//   - A host is stalled if its process has not run for a while, so that its view of the group is outdated.
+//   - A host adopts a VIP if its process restarts, finds the address still in the kernel, and keeps it.
 //
 // For example, host A owns a VIP with term 4, and is drained. A offers the VIP to B. B takes it with term 5, and A gives it up when it
 // sees that term. If A had become silent instead, B would probe, and take the VIP only if no machine responded.
+
+// noCurrentOwner makes election.Owner choose as if no host owned the VIP.
+const noCurrentOwner election.Host = ""
 
 // decide updates this host's state for a VIP. reconcile then applies the result to the kernel.
 func (m *machine) decide(vip *vipState, now time.Time) {
@@ -57,12 +62,14 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		return
 	}
 	// Start a scheduled probe for another machine that uses the VIP.
-	if !vip.rivalProbeAt.IsZero() && !now.Before(vip.rivalProbeAt) && vip.rivalProbe.token == 0 {
+	rivalProbeIsDue := !vip.rivalProbeAt.IsZero() && !now.Before(vip.rivalProbeAt)
+	if rivalProbeIsDue && vip.rivalProbe.token == 0 {
 		vip.rivalProbeAt = time.Time{}
 		vip.rivalProbe = m.startProbe(vip)
 	}
 	if !m.healthFor(vip).Ready {
-		// Reset the timers of the slower handover to a healthier host, which the evacuation replaces.
+		// The proxy cannot serve, so evacuate: hand the VIP over urgently. These two timers belong to the ordinary, delayed handover to
+		// a healthier host, which is no longer needed.
 		vip.outrankedSince = time.Time{}
 		vip.lessSteadySince = time.Time{}
 		m.evacuate(vip, now)
@@ -80,11 +87,11 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 // may not know of this host at all, so this host gives up after unheardTimeout.
 func (m *machine) reasonToYield(vip *vipState, rival *member, ownerEntry *entry, now time.Time) Reason {
 	rivalRanksFirst := ranksBefore(vip, rival, ownerEntry, m.Host, vip.priority())
+	rivalAcceptedOffer := ownerEntry.Term > vip.term && vip.offer.to == rival.host
 	switch {
-	// the rival has accepted an offer that was made because this host's proxy failed
-	case ownerEntry.Term > vip.term && vip.offer.to == rival.host && !vip.unreadySince.IsZero():
+	case rivalAcceptedOffer && !vip.unreadySince.IsZero(): // the offer was made because this host's proxy failed
 		return ProxyNotReady
-	case ownerEntry.Term > vip.term && vip.offer.to == rival.host:
+	case rivalAcceptedOffer:
 		return HandedOver
 	case ownerEntry.Term > vip.term:
 		return HigherTerm
@@ -98,7 +105,8 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, ownerEntry *entry,
 	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
 		vip.conflictSince = now
 		vip.conflictHost = rival.host
-		vip.scheduleAnnounces(now, 0) // a neighbour's cache may point to the rival
+		// A neighbour's cache may point to the rival. Send one series of announcements; 0 means that no repetitions follow it.
+		vip.scheduleAnnounces(now, 0)
 	}
 	switch conflictAge := now.Sub(vip.conflictSince); {
 	case rivalRanksFirst && conflictAge > conflictTimeout:
@@ -128,7 +136,7 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 		vip.evacuation = evacuation{}
 	}
 	// Hold an election as if the VIP had no owner. This host cannot win it, because it is not ready.
-	to := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), "")
+	to := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), noCurrentOwner)
 	if to == "" {
 		m.keepUnserved(vip, now)
 		return
@@ -188,7 +196,7 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	to := m.preferredOwner(vip, policy, candidates, now)
 	if !m.stoppingSince.IsZero() || vip.releasedByAdmin { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
-		to = election.Owner(policy, others, "")
+		to = election.Owner(policy, others, noCurrentOwner)
 	}
 	// A move that the administrator has ordered overrides the election.
 	if vip.moveTarget != "" {
@@ -249,7 +257,8 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 		if !canServe {
 			return
 		}
-		// Accept an offer to this host, or take the VIP from an owner that cannot serve it and makes no offer.
+		// Accept an offer to this host, or take the VIP from an owner that cannot serve it and makes no offer. An offer is declined
+		// only if an owner of an older release has made it without knowing that this host has lowered its priority.
 		if ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
 			c := stateChange{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.readyFor(ownerEntry) {
@@ -327,6 +336,7 @@ type vacancy struct {
 	contestFor time.Duration // how long the old owner's kernel may still respond, so that announcements must be repeated
 }
 
+// assessVacancy works out why a VIP has no live owner, and whether this host must probe before it takes the VIP.
 func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	highestTerm := vip.highestTerm()
 	// The latest owner has recently reported giving the VIP up, so no probe is needed.

@@ -6,7 +6,7 @@ local span = require "headgate.ffi.span"
 local _M = {}
 
 local PREFIX = "/.well-known/acme-challenge/"
--- Comparing this one byte rules out nearly all other paths cheaply.
+-- The "." in "/.well-known". Comparing this one byte rules out nearly all other paths cheaply.
 local DOT = PREFIX:byte(2)
 local MAX_TOKEN_BYTES = 256
 -- All tokens are stored under this shared dict key as one JSON object, because there are few and they are replaced together.
@@ -18,7 +18,8 @@ local ACME_PROTOCOL_LIST = "\0\11\10acme-tls/1"
 
 --- Create the handler of PUT /v1/challenges, with which the daemon replaces the tokens.
 -- @tparam table deps meta (the shared dict) and decode (the JSON decoder)
--- @tparam table reply helpers that read the request body and send JSON responses (control/api.lua)
+-- @tparam table reply helpers that read the request body and send JSON responses (control/api.lua): answer(status, json) for
+--   a success, and refuse(status, error code, details) for an error
 function _M.handler(deps, reply)
     return function()
         local body = reply.body()

@@ -19,8 +19,9 @@ func noDelay(fd int) { trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) }
 // keepAlive enables TCP keepalive, so that the kernel closes a connection a few minutes after the remote host has vanished. The relay
 // has no idle timeout for TCP.
 func keepAlive(fd int) {
-	trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 120)
-	trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15)
+	const idleSeconds, probeIntervalSeconds = 120, 15
+	trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, idleSeconds)
+	trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, probeIntervalSeconds)
 	trySetOption(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
 }
 

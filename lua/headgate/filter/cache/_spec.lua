@@ -150,7 +150,7 @@ describe("store", function()
                 space = 4 * GIB, free = function() return spare, available end,
                 watch = function() return true end, keep = function() kept = true end,
             },
-        }).answered({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
+        }).on_response({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
         return kept
     end
 

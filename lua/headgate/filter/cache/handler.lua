@@ -94,7 +94,7 @@ function _M.new(pdk)
     local function on_background_update(lookup)
         local cache_status = get("upstream_cache_status")
         if FROM_CACHE[cache_status] == false then
-            entries.answered(lookup, cache_status)
+            entries.on_response(lookup, cache_status)
         end
     end
 
@@ -206,7 +206,7 @@ function _M.new(pdk)
         -- lookup.id), because a storable response ends that bypass.
         local looked_up_or_bypassed = cache_status or not lookup.id
         if lookup.variant and looked_up_or_bypassed then
-            stored = entries.answered(lookup, cache_status)
+            stored = entries.on_response(lookup, cache_status)
         elseif lookup.unsafe and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end

@@ -26,6 +26,9 @@ local STREAM_TYPES = {
     "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
 }
 
+-- A worker's memory cache takes the configuration version and the size of each value. The set of bypassed variants needs neither.
+local NO_VERSION, NO_SIZE = 0, 0
+
 local function is_stream(content_type)
     for _, pattern in ipairs(STREAM_TYPES) do
         if find(content_type, pattern) then
@@ -54,13 +57,12 @@ function _M.new(deps)
     local zone_bytes = cache.space / ZONES
     local max_entry_bytes = zone_bytes / 4
     local max_download_bytes = zone_bytes * 4
-    -- The variants that this worker sends past the cache. The zeros in the calls below are the configuration version and the value's
-    -- size, which this set does not need.
+    -- The variants that this worker sends past the cache. Each entry expires by itself.
     local bypassed = memory.new(deps.now)
     local self = {}
 
     local function bypass_for(lookup, seconds)
-        bypassed:set(lookup.variant, 0, true, seconds, 0)
+        bypassed:set(lookup.variant, NO_VERSION, true, seconds, NO_SIZE)
     end
 
     --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. The counter starts at the current
@@ -78,7 +80,7 @@ function _M.new(deps)
         if lookup.only then -- without a backend, always try the cache
             return true, generation
         end
-        local use_cache = not banned and not bypassed:get(lookup.variant, 0)
+        local use_cache = not banned and not bypassed:get(lookup.variant, NO_VERSION)
         return use_cache, generation
     end
 
@@ -109,6 +111,7 @@ function _M.new(deps)
         return first .. ", " .. current
     end
 
+    -- Collect the status and the headers from which freshness.of() computes how long the response may be cached.
     local function describe_response(status, revalidated)
         local expires, date = get("upstream_http_expires"), get("upstream_http_date")
         return {
@@ -147,6 +150,7 @@ function _M.new(deps)
         if status ~= NOT_MODIFIED then
             return status
         end
+        -- After retries, $upstream_status is a list such as "502, 304". Its last entry is the backend's final status.
         local generated_by_nginx = revalidated or not match(get("upstream_status") or "", "304$")
         return generated_by_nginx and OK or status
     end
@@ -154,7 +158,7 @@ function _M.new(deps)
     --- Decide whether to store a response that the backend has sent or revalidated. Call this in the header filter.
     -- @tparam string|nil cache_status $upstream_cache_status; nil if the request bypassed the cache
     -- @treturn boolean|nil true if nginx stores the response
-    function self.answered(lookup, cache_status)
+    function self.on_response(lookup, cache_status)
         local revalidated = cache_status == "REVALIDATED"
         local status = original_status(revalidated)
         if status == PARTIAL_CONTENT then
