@@ -14,13 +14,17 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// Set holds the components of one daemon. It runs their tasks and calls their hooks, in the order of the list.
+// Set holds the components of one daemon. It runs their tasks and calls their hooks, in the order given to NewSet.
+//
+// A component is one feature of the daemon, such as ACME. Its tasks are background work, and its hooks are optional callbacks. Several
+// hooks belong to a sync run, in which the daemon builds the proxy's configuration from the Kubernetes objects and sends it to the proxy.
 type Set struct {
 	components  []Component
-	supervisors []*supervisor
+	supervisors []*supervisor // one for each task; it restarts the task after a failure
 }
 
 // NewSet creates a Set without starting it. Call Start, and then run the Runner of every shutdown stage.
+// The daemon shuts down one Stage after another, and each component names the stage in which its tasks stop.
 func NewSet(log *slog.Logger, components ...Component) *Set {
 	s := &Set{components: components}
 	for _, c := range components {

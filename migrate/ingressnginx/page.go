@@ -39,7 +39,7 @@ func (r *Report) Page() *report.Page {
 		counts += fmt.Sprintf("; %d more of other classes or namespaces", summary.Others)
 	}
 	installation := r.Controller.String()
-	if len(r.Controllers) > 0 {
+	if len(r.Controllers) > 0 { // The list is only set if several controllers are migrated together.
 		var descriptions []string
 		for _, c := range r.Controllers {
 			descriptions = append(descriptions, c.String())
@@ -57,10 +57,14 @@ func (r *Report) Page() *report.Page {
 // String describes the controller in one line.
 func (c Controller) String() string {
 	parts := []string{c.Kind + " " + c.Namespace + "/" + c.Name}
-	for _, part := range [][2]string{{"version ", c.Version}, {"class ", c.Class}, {"at ", strings.Join(c.Addresses, " and ")}} {
-		if part[1] != "" {
-			parts = append(parts, part[0]+part[1])
-		}
+	if c.Version != "" {
+		parts = append(parts, "version "+c.Version)
+	}
+	if c.Class != "" {
+		parts = append(parts, "class "+c.Class)
+	}
+	if addresses := strings.Join(c.Addresses, " and "); addresses != "" {
+		parts = append(parts, "at "+addresses)
 	}
 	return strings.Join(parts, ", ")
 }

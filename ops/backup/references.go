@@ -24,13 +24,16 @@ import (
 
 // This file adds the files to a backup that headgate.yaml references only indirectly, for example through a kubeconfig, a hook's
 // command line or an nginx directive. To "require" a path means not to archive it, but to tell the administrator to install it on a
-// restored host.
+// restored host. The parameter neededBy names the setting or file that references a path, for use in messages.
+//
+// The collector keeps the files that it has already read in c.entries, by path. For example, the kubeconfig itself is there before
+// addKubeconfigFiles looks into it.
 
 // addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py].
 func (c *collector) addCommand(program string, args []string, neededBy string) {
 	c.addProgram(program, neededBy)
 	for _, arg := range args {
-		if _, value, isOption := strings.Cut(arg, "="); isOption {
+		if _, value, isOption := strings.Cut(arg, "="); isOption { // as in --config=/etc/hook.conf
 			arg = value
 		}
 		// Skip arguments that are probably the program's log or PID file.
@@ -165,6 +168,7 @@ func isDirectiveFile(e Entry, includeDir string) bool {
 	return isConfFile && inContext && filepath.Dir(folder) == filepath.Clean(includeDir)
 }
 
+// addDirectiveFile archives or requires the absolute path in a directive's first argument, depending on how nginx uses the path.
 func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 	if len(d.Args) == 0 || !filepath.IsAbs(d.Args[0]) {
 		return
@@ -202,8 +206,10 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 // warnOfVersionsInUse warns if the host runs the last good version of a plugin or directive file instead of the file on disk. The backup
 // has only the file on disk, so a restored host would behave differently.
 func (c *collector) warnOfVersionsInUse(settings config.Config) {
-	// Read the daemon's copies of the directive files, and then those of the plugins.
-	inUse := map[string][]byte{}
+	inUse := map[string][]byte{} // the content that the host runs, by the path of the original file
+
+	// Read the daemon's copies of the directive files. AsOwner reads with the permissions of the folder's owner, so that a symbolic
+	// link there cannot expose a file that only root may read.
 	includesFile := c.pathOnDisk(assemble.PathsOf(settings).Includes)
 	_ = account.AsOwner(func() error { // Errors are ignored, because the daemon reports a damaged copy.
 		files, err := includes.Load(includesFile)
@@ -212,6 +218,8 @@ func (c *collector) warnOfVersionsInUse(settings config.Config) {
 		}
 		return err
 	}, filepath.Dir(includesFile))
+
+	// Read the daemon's copies of the plugins: a JSON object that maps each name to the Lua source.
 	var plugins map[string]string
 	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies))
 	if err == nil {

@@ -16,10 +16,18 @@ import (
 	"headgate/gateway/problem"
 )
 
-// PagesKind describes the block "pages" of a policy.
+// PagesKind describes the filter for static error pages, which the block "pages" of an EdgePolicy configures.
+//
+// For example, `pages: {configMap: errors}` is processed in three steps. readPages checks the name "errors". Resolve then loads the
+// ConfigMap, once for the policy. Finally, Fit adapts the nginx settings of each route that the policy applies to.
 func PagesKind() filter.Kind {
 	return filter.Kind{
-		Zero: Pages{}, Access: filter.Open, Module: "errorpages.pages", Skippable: true, Policy: filter.ReadsBlock("pages", readPages),
+		Zero:      Pages{},
+		Access:    filter.Open,        // The filter does no access control.
+		Module:    "errorpages.pages", // the Lua module that runs the filter
+		Skippable: true,               // The proxy may skip the filter when it calls an authentication server behind this gateway.
+		Policy:    filter.ReadsBlock("pages", readPages),
+		// The texts are pushed to the proxy once for all routes. Their name is a hash that reveals no secret, so it may be shown.
 		Shared: []filter.Shared{{Prefix: textsPrefix, Zero: Texts{}, ShowName: true}},
 	}
 }
@@ -36,7 +44,7 @@ func (Spec) Doc() string {
 
 // Pages is the filter that replaces error responses with static pages from a ConfigMap. The proxy keeps the pages in memory.
 type Pages struct {
-	filter.Origin
+	filter.Origin // names the policy that the filter comes from
 	// Pages is the name under which the Texts are pushed to the proxy.
 	Pages    string         `json:"pages" show:"plain"`
 	Statuses model.Statuses `json:"statuses" show:"plain"`
@@ -94,7 +102,7 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 		if strings.HasSuffix(key, ".json") && !json.Valid([]byte(strings.ReplaceAll(text, "${status}", "500"))) {
 			warn(key, "is not valid JSON; it is sent as it is")
 		}
-		texts.Pages = append(texts.Pages, Page{key, text})
+		texts.Pages = append(texts.Pages, Page{Name: key, Text: text})
 		statuses = append(statuses, covered...)
 	}
 	const advice = "write keys such as 404.html, 5xx.html or 5xx.json"
@@ -119,7 +127,8 @@ func statusesOf(key string) []int {
 	if parts == nil {
 		return nil
 	}
-	switch parts[1] {
+	statusText := parts[1] // "404" or "5xx"
+	switch statusText {
 	case "4xx":
 		return []int{
 			400, 401, 402, 403, 404, 405, 406, 407, 408, 409, 410, 411, 412, 413, 414, 415, 416, 417, 421, 422, 423, 424, 425,
@@ -128,7 +137,7 @@ func statusesOf(key string) []int {
 	case "5xx":
 		return []int{500, 501, 502, 503, 504, 505, 506, 507, 508, 510, 511}
 	default:
-		if status, _ := strconv.Atoi(parts[1]); model.IsErrorStatus(status) {
+		if status, _ := strconv.Atoi(statusText); model.IsErrorStatus(status) {
 			return []int{status}
 		}
 	}
@@ -137,10 +146,11 @@ func statusesOf(key string) []int {
 
 // Fit adds the pages' statuses to those that custom-http-errors or a snippet has set for the route.
 // If those annotations pass the backend's errors through, the pages do so too.
+// The statuses are stored in the route's Profile, which is its set of nginx proxy directives.
 func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	if env.Path.GRPC || route.RespondsItself() {
-		return nil, nil
+		return nil, nil // Omit the filter from gRPC routes, and from routes that respond without a backend.
 	}
 	// nginx replaces either all of these statuses in the responses of a backend, or none.
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
@@ -151,17 +161,21 @@ func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	return p, nil
 }
 
+// Describe lists the filter's settings for display.
 func (p Pages) Describe() filter.Settings {
+	const noDefault = ""
 	return filter.Settings{}.
-		Add("pages", "of "+p.Policy, "").
-		Add("statuses with pages", string(p.Statuses), "").
-		Add("pages.configMap", p.Pages, "")
+		Add("pages", "of "+p.Policy, noDefault).
+		Add("statuses with pages", string(p.Statuses), noDefault).
+		Add("pages.configMap", p.Pages, noDefault)
 }
 
+// Describe lists the pages for display.
 func (t Texts) Describe() filter.Settings {
+	const noDefault = ""
 	var settings filter.Settings
 	for _, page := range t.Pages {
-		settings = settings.Add("page "+page.Name, page.Text, "")
+		settings = settings.Add("page "+page.Name, page.Text, noDefault)
 	}
 	return settings
 }

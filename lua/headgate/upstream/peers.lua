@@ -20,11 +20,13 @@ local requests = require "headgate.upstream.runtime.requests"
 local find = string.find
 local ipairs, pairs = ipairs, pairs
 
--- The first four constants are markers in $headgate_peer, which tells the log phase how a request was balanced. NO_HTTP is nginx's
--- status for a response that is not HTTP. They are exported again here for other modules.
+-- These constants of runtime/requests.lua are re-exported for the modules that use the registry.
 local _M = {
+    -- Markers in the nginx variable $headgate_peer, which tells the log phase how a request was balanced.
     ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
-    TOO_LARGE = requests.TOO_LARGE, NO_HTTP = requests.NO_HTTP,
+    TOO_LARGE = requests.TOO_LARGE,
+    -- The status that nginx reports for a response that is not HTTP.
+    NO_HTTP = requests.NO_HTTP,
 }
 local mt = { __index = _M }
 local peers_by_address = base.peers_by_address
@@ -37,6 +39,9 @@ local RENEWED_PER_YIELD = 100
 local LISTED_PER_YIELD = 500
 local SWEPT_PER_YIELD = 1000
 
+local ALL_KEYS = 0 -- For a shared dict's get_keys(), 0 means no limit.
+
+-- The defaults for the optional dependencies of new().
 local function noop() end
 local function single_worker() return 1 end
 local function run_only_when_called(cleanup) return cleanup end
@@ -44,7 +49,7 @@ local function run_only_when_called(cleanup) return cleanup end
 --- Create the registry.
 -- @tparam table deps
 --   dict           the shared dict for the state of peers
---   counters       see shared/counters.lua
+--   counters       the counters that all workers share, for example of requests in flight (shared/counters.lua)
 --   now            function() returns monotonic seconds
 --   random         math.random
 --   log            function(...) writes to the error log
@@ -80,7 +85,7 @@ function _M.new(deps)
     for name, value in pairs(base.class) do
         class[name] = value
     end
-    self.class = { __index = class }
+    self.runtime_metatable = { __index = class }
     --- Return the number of requests in flight to a peer: for all workers if it has a shared counter, or else for this worker.
     function self.load(peer)
         local counter = peer.counter
@@ -92,7 +97,7 @@ end
 local function new_runtime(self, id)
     -- `requests` counts this worker's requests from the time `since`. Set only these four fields, because a fifth would double the
     -- table's size.
-    return setmetatable({ id = id, ready = EMPTY_LIST, requests = 0, since = self.now() }, self.class)
+    return setmetatable({ id = id, ready = EMPTY_LIST, requests = 0, since = self.now() }, self.runtime_metatable)
 end
 
 --- Get or create the runtime of an upstream, and apply its configuration.
@@ -143,8 +148,8 @@ end
 
 --- Apply what other workers have published: ejections, peers to watch, and retry budgets.
 function _M:apply_events()
-    local complete = self.ejections:read_events(function(key)
-        local id, address = ejections.split(key)
+    local read_all_events = self.ejections:read_events(function(key)
+        local id, address = ejections.split(key) -- The key has the form "ID|address".
         local runtime = self.runtimes[id]
         if runtime and address == BUDGET then
             runtime:join_budget()
@@ -158,7 +163,7 @@ function _M:apply_events()
             end
         end
     end)
-    if not complete then
+    if not read_all_events then
         self:refresh_all_peers()
     end
 end
@@ -193,7 +198,7 @@ local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]
         if runtime then
-            members.find_counters(runtime)
+            members.find_counters(runtime) -- Looking the counters up also renews them.
         end
         if runtime and has_new_requests(self, runtime) then
             self.reported_requests[id] = runtime.requests
@@ -252,32 +257,33 @@ end
 -- @treturn table set of the IDs that have an ejected peer
 function _M:used(yield)
     yield = yield or noop
-    local ids, list, with_ejection = {}, {}, {}
+    local is_used, used_ids, with_ejection = {}, {}, {}
     for id, runtime in pairs(self.runtimes) do
         if has_new_requests(self, runtime) then
-            ids[id] = true
+            is_used[id] = true
         end
     end
     -- Add the findings of all workers. Their keys are "used/ID" and "ejected/ID|address".
-    for i, key in ipairs(self.dict:get_keys(0)) do
+    for i, key in ipairs(self.dict:get_keys(ALL_KEYS)) do
         if i % LISTED_PER_YIELD == 0 then
             yield()
         end
-        local _, slash = find(key, "^used/")
-        if slash then
-            ids[key:sub(slash + 1)] = true
+        local _, prefix_end = find(key, "^used/")
+        if prefix_end then
+            is_used[key:sub(prefix_end + 1)] = true
         end
-        _, slash = find(key, "^ejected/")
-        if slash and self.ejections:ejected(key:sub(slash + 1)) then
-            local id = ejections.split(key:sub(slash + 1)) or ""
-            ids[id] = true
+        _, prefix_end = find(key, "^ejected/")
+        local peer_key = prefix_end and key:sub(prefix_end + 1) -- "ID|address"
+        if peer_key and self.ejections:ejected(peer_key) then
+            local id = ejections.split(peer_key) or ""
+            is_used[id] = true
             with_ejection[id] = true
         end
     end
-    for id in pairs(ids) do
-        list[#list + 1] = id
+    for id in pairs(is_used) do
+        used_ids[#used_ids + 1] = id
     end
-    return list, with_ejection
+    return used_ids, with_ejection
 end
 
 --- Report and reset this worker's statistics.

@@ -1,6 +1,6 @@
 // Package lossguard holds back mass deletions that may be errors. If a source, such as a cluster, suddenly loses most of its endpoints
 // or routes while its connection has faults, the old objects stay in service and a warning is logged. A loss without a fault takes
-// effect at once.
+// effect at once. The period in which deleted objects stay in service is called a "hold".
 //
 // The held objects are released when they come back, when a fresh listing confirms the loss, or when the administrator accepts it. A
 // listing cannot confirm the loss of all routes or all endpoints. After ten minutes the objects are released anyway, because pod
@@ -30,12 +30,13 @@ type Config struct {
 	Health func() SourceHealth
 	// Relist asks the source to list all objects again. It is nil for a source that does so periodically by itself.
 	Relist func()
+	// Limits say how large a loss must be to count as a mass deletion, and how long a hold may last.
 	Limits Limits
 	// MaxAge is how long the source may be out of date before the host counts as degraded. 0 means no limit.
 	MaxAge time.Duration
 	// File stores the counts of the served objects, so that a loss during a restart is noticed too. "" disables that.
 	File string
-	// Identity names the source. Stored sizes of another source are ignored.
+	// Identity names the source. The counts in File are ignored if they were saved under another identity.
 	Identity string
 	// IdentityOf, if set, names the source of a snapshot. When the name changes, the guard starts over, so that it never serves objects
 	// of one cluster among those of another.
@@ -72,7 +73,7 @@ type Guard struct {
 	holds       uint64     // how many holds have begun since the start
 	relistedAt  time.Time
 	returned    *snapshot.Snapshot // the last result of Snapshot
-	loggedSizes Sizes              // the held amount that was last logged
+	loggedSizes Sizes              // how many routes, endpoints and other objects were held at the last warning
 	loggedAt    time.Time
 
 	// Only Run's goroutine uses these fields.
@@ -81,11 +82,11 @@ type Guard struct {
 	saveFailed bool // the failure to save has been logged
 }
 
-// record is the content of the file.
+// record is the content of Config.File.
 type record struct {
-	Source string    `json:"source"`
-	Seen   time.Time `json:"seen"`
-	Sizes  Sizes     `json:"sizes"`
+	Source string    `json:"source"` // Config.Identity
+	Seen   time.Time `json:"seen"`   // when the source was last up to date
+	Sizes  Sizes     `json:"sizes"`  // how many routes, endpoints and other objects were served
 }
 
 // New returns a guard; call Run to start it. If Config.File cannot be read, that is logged, and the guard starts without saved counts.
@@ -110,7 +111,8 @@ func New(config Config) *Guard {
 // Changed returns a channel that receives a value when the result of Snapshot may have changed.
 func (g *Guard) Changed() <-chan struct{} { return g.changed }
 
-// Snapshot returns the snapshot to serve. The second result is false while the source is incomplete or its first snapshot is withheld.
+// Snapshot returns the snapshot to serve. The second result is false while the source is incomplete. It is also false while the
+// guard distrusts the first snapshot after a restart; the proxy then keeps serving the state that the previous process gave it.
 func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 	out, complete := g.filterLatest(time.Now())
 	g.mu.Lock()
@@ -157,7 +159,8 @@ func (g *Guard) resetIfSourceChanged(s *snapshot.Snapshot) {
 func (g *Guard) logChanges(now time.Time, before, after Report) {
 	wasHolding := !before.Since.IsZero()
 	isHolding := !after.Since.IsZero()
-	hasGrown := after.Held().minus(g.loggedSizes) != Sizes{}
+	growth := after.Held().minus(g.loggedSizes) // A count that has shrunk gives 0, not a negative number.
+	hasGrown := growth != Sizes{}
 	switch {
 	case isHolding && !wasHolding:
 		g.holds++
@@ -212,7 +215,8 @@ func (g *Guard) Accept() Report {
 	return before
 }
 
-// DoubtedListing returns the endpoints that the source really lists while a hold is active, or nil if there is no hold.
+// DoubtedListing returns the endpoints that the source really lists during a hold, each mapped to its pods, and a description of
+// the hold. The map is nil if there is no hold.
 func (g *Guard) DoubtedListing() (Owners, Report) {
 	g.filterLatest(time.Now()) // the source may have changed a moment ago
 	g.mu.Lock()
@@ -260,7 +264,7 @@ func (g *Guard) Condition() Condition {
 	if !healthy || !g.wasUpToDate {
 		c.Age = max(0, now.Sub(g.upToDateAt))
 	}
-	if !c.Since.IsZero() {
+	if !c.Since.IsZero() { // During a hold, the served state has been out of date at least since the first object was lost.
 		c.Age = max(c.Age, now.Sub(c.Since))
 	}
 	return c

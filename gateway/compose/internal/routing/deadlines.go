@@ -40,7 +40,9 @@ func (b *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 // Delivery decides whether to retry a response, so nginx itself may retry only errors and timeouts.
 func supervisedProfile(p model.Profile) model.Profile {
 	const noResponse = model.RetryError | model.RetryTimeout
-	if p.RetryOn != 0 { // RetryOn is a bit set. 0 stands for the default, which is noResponse.
+	// RetryOn is a bit set of retry conditions, in which 0 stands for the default, noResponse. Remove all other conditions: for
+	// example, "error http_503" becomes "error", and "http_503" alone becomes RetryNever.
+	if p.RetryOn != 0 {
 		remaining := p.RetryOn & (noResponse | model.RetryNever)
 		if remaining == 0 { // Only status codes were listed.
 			remaining = model.RetryNever

@@ -21,9 +21,9 @@ import (
 type Part struct {
 	object  versions.ObjectName
 	host    model.HostKey
-	Version *versions.Version
-	routes  []rankedRoute // in the order of the object
-	cost    int64         // counts against the host's quota
+	Version *versions.Version // the version of the object that the routes were built from
+	routes  []rankedRoute     // in the order of the object
+	cost    int64             // counts against the host's quota
 	// protected counts the routes with their own access control.
 	protected int
 	// withdrawn counts the routes that an invalid edit has deleted. They remain because the object's last good version is still served.
@@ -37,19 +37,23 @@ type Host struct {
 	// These are the sums over all parts.
 	cost                 int64
 	Protected, withdrawn int
-	// Order lists the routes by precedence, as of the last merge. pending lists the routes that were added or removed since.
-	Order, pending []*rankedRoute
-	Routes         []*model.Route // the same routes as Order; never changed in place
-	Result         *model.Host    // the result for the model, after the quota is applied
+
+	Order   []*rankedRoute // the routes by precedence, as of the last merge
+	pending []*rankedRoute // the routes that were added or removed since the last merge
+	Routes  []*model.Route // the same routes as Order; never changed in place
+	Result  *model.Host    // the result for the model, after the quota is applied
 }
 
 // buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
 func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
 	build := &ruleBuild{stage: st}
-	build.Builder = st.routing.NewBuilder(build, "", backends)
+	const noHostname = "" // buildObject sets the hostname for each part.
+	// The Builder is shared with Ingresses. It calls back into build for the steps that are specific to Gateway API.
+	build.Builder = st.routing.NewBuilder(build, noHostname, backends)
 	var parts []*Part
 	var newOutput *routing.Output
-	// Build the object if it is still served, and replace its recorded dependencies.
+	// Build the object if it is still served. An Output lists the object's dependencies, such as upstreams and certificates, which are
+	// reference-counted: Use acquires the new ones, and Release lets go of the old ones.
 	if entry := st.Inputs.RoutesByName[name]; entry != nil {
 		build.hosts = entry.Served.Hosts
 		parts, newOutput = build.buildObject(name, entry)
@@ -80,14 +84,15 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 
 // buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
 func (b *ruleBuild) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
-	// This temporary host only collects the routes, so that Done can list the nginx profiles that they need.
+	// This temporary host only collects the routes, so that Done can list the sets of nginx directives (profiles) that they need.
 	all := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
 	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
 	for _, list := range versions.RuleLists(entry.Served.Hosts) {
 		for i, host := range list.Hosts {
 			if i > 0 && !b.dependsOnHost {
-				parts = append(parts, parts[len(parts)-1].copyForHost(host))
+				previous := parts[len(parts)-1]
+				parts = append(parts, previous.copyForHost(host))
 				continue
 			}
 			b.Name = host.Name
@@ -104,18 +109,20 @@ func (b *ruleBuild) buildObject(object versions.ObjectName, entry *core.Entry) (
 	return parts, &out
 }
 
+// buildPart builds an object's routes for one host. paths has one element, called a variant, for each pair of match and backend. For
+// example, a rule that splits /cart between two Services has two consecutive variants.
 func (b *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path) *Part {
 	part := &Part{object: object, host: host, Version: entry.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
-		// A match with several backends has one consecutive path, called a variant, for each. Build them together.
+		// Count the variants of the next match, and build them together.
 		variants := 1
 		for variants < len(paths) && paths[variants].Variant.Follows() {
 			variants++
 		}
 		routes, filterBytes := b.buildMatchRoutes(entry, paths[:variants])
 		for _, r := range routes {
-			r.Rule = uint16(paths[0].Rule + 1) // counted from 1
-			r.Checks = b.ChecksOfPath(entry, &paths[0])
+			r.Rule = uint16(paths[0].Rule + 1)          // counted from 1
+			r.Checks = b.ChecksOfPath(entry, &paths[0]) // a fingerprint of the route's access control
 			r.Withdrawn = paths[0].Withdrawn
 			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
 			if r.Checks != b.CommonChecks {       // It has more than the global access control.
@@ -124,9 +131,8 @@ func (b *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, en
 			if r.Withdrawn {
 				part.withdrawn++
 			}
-			rank := rankOf(&paths[0].Match)
-			indexInPart := len(part.routes)
-			part.routes = append(part.routes, rankedRoute{r, part, rank, indexInPart})
+			ranked := rankedRoute{route: r, Part: part, rank: rankOf(&paths[0].Match), index: len(part.routes)}
+			part.routes = append(part.routes, ranked)
 		}
 		part.cost += ruleCost(routes, filterBytes)
 		paths = paths[variants:]
@@ -205,6 +211,7 @@ func (h *Host) reorder() {
 			order = append(order, ranked)
 			routes = append(routes, ranked.route)
 		}
+		// Keep only the old routes that have not been copied or skipped yet.
 		h.Order = h.Order[at:]
 		h.Routes = h.Routes[at:]
 	}
@@ -223,7 +230,7 @@ func (st *Stage) mergeParts(key model.HostKey) {
 	if !needsCheck && host.Protected > 0 {
 		needsCheck = protection.Duplicates(host.Routes, st.CommonChecks) != nil
 	}
-	collection.Mark(st.Gaps.Suspects, key, needsCheck)
+	collection.Mark(st.Gaps.Suspects, key, needsCheck) // adds the host to that stage's set, or removes it
 
 	routes := st.enforceQuota(key, host)
 	switch {

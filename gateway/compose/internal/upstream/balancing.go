@@ -33,7 +33,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 		mode:         st.Options.Reach,
 	}
 	if service != nil {
-		merged.upstream.ClientIP = service.ClientIPAffinity // sessionAffinity: ClientIP
+		merged.upstream.ClientIP = service.ClientIPAffinity // the timeout of sessionAffinity: ClientIP, or 0 if that is off
 		merged.apply(st.ServiceAnnotations[service.Key])
 	}
 	for _, override := range overrides {
@@ -54,7 +54,8 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	return merged
 }
 
-// addressAsText hashes $binary_remote_addr as $remote_addr, so that clients keep their endpoints across upgrades.
+// addressAsText returns a copy of a hash key in which $remote_addr replaces $binary_remote_addr. The two forms of the client IP have
+// different hashes. Always using the text form lets clients keep their endpoints when headgate is upgraded.
 func addressAsText(parts []model.HashPart) []model.HashPart {
 	parts = slices.Clone(parts)
 	for i, part := range parts {
@@ -124,7 +125,7 @@ func (b *balancing) apply(override *claim.Balancing) {
 
 // normalizeLimits clears the queue settings that have no effect. Without a concurrency limit, no request is ever queued.
 func normalizeLimits(l model.Limits) model.Limits {
-	if l.PeerRequests == 0 {
+	if l.PeerRequests == 0 { // The number of concurrent requests to one endpoint is unlimited.
 		l.Queue = 0
 	}
 	if l.Queue == 0 {
@@ -181,8 +182,9 @@ func variantName(override *claim.Balancing) string {
 }
 
 // VariantFor returns the name of the upstream variant that an object's annotations need, or "" if they change nothing for the Service.
-// pathCookie is set if that upstream has a sticky cookie whose path is that of the rule.
-func (st *Stage) VariantFor(service *snapshot.Service, override *claim.Balancing) (name string, pathCookie bool) {
+// For example, an Ingress that turns on sticky cookies gets its own variant, so that other Ingresses of the Service are not affected.
+// cookieUsesRulePath is true if the upstream has a sticky cookie without a configured path. The cookie then takes the path of the rule.
+func (st *Stage) VariantFor(service *snapshot.Service, override *claim.Balancing) (name string, cookieUsesRulePath bool) {
 	withOverride := st.balancingOf(service, override)
 	if !reflect.DeepEqual(withOverride, st.balancingOf(service)) {
 		name = variantName(override)
