@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/redact"
 )
 
-// IsSafeToShow reports whether a key can never contain a secret: it is a boolean or a number, or has the struct tag show:"plain".
+// IsSafeToShow reports whether a key of headgate.yaml, such as "proxy.mode", can never contain a secret.
+// That is so if it is a boolean or a number, or has the struct tag show:"plain".
 func IsSafeToShow(key string) bool {
 	v := reflect.ValueOf(Default().Value(key))
 	isNumber := v.CanInt() || v.CanUint() || v.CanFloat()
@@ -21,7 +22,7 @@ func (c Config) RedactedValue(key string, hide redact.Hider) any {
 	if IsSafeToShow(key) {
 		return value
 	}
-	redactText := hide
+	redactText := hide // A Hider is a function that replaces a whole text. Its methods replace only parts.
 	switch keyNamed(key).show {
 	case "url":
 		redactText = hide.URL

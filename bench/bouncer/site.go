@@ -22,6 +22,7 @@ const (
 // manifests returns the Kubernetes objects of the benchmark. guarded.test runs the CrowdSec plugin, and plain.test is the baseline.
 func manifests() string {
 	var b strings.Builder
+	// An IngressClass, and two Services with one endpoint each: the web backend, and the fake CrowdSec API.
 	b.WriteString(product.Class("headgate"))
 	b.WriteString(product.Service{Name: "web"}.At(fmt.Sprint(cluster.EndpointIP(0), ":", cluster.BackendPort)))
 	b.WriteString(product.Service{Name: "crowdsec"}.At(fmt.Sprint(cluster.EndpointIP(1), ":", apiPort)))
@@ -33,8 +34,11 @@ kind: EdgePolicy
 metadata: {name: crowdsec}
 spec: {plugins: [{name: crowdsec, config: {url: "http://crowdsec.default.svc:80", key: crowdsec/key, interval: 1, fullInterval: 1}}]}
 `)
-	// Each entry is the name of an Ingress and its annotations.
-	for _, route := range [][2]string{{"plain", ""}, {"guarded", "headgate.io/policies: crowdsec"}} {
+	ingresses := []struct{ name, annotations string }{
+		{name: "plain"},
+		{name: "guarded", annotations: "headgate.io/policies: crowdsec"},
+	}
+	for _, ingress := range ingresses {
 		fmt.Fprintf(&b, `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -42,13 +46,14 @@ metadata: {name: %[1]s, annotations: {%[2]s}}
 spec:
   ingressClassName: headgate
   rules: [{host: %[1]s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
-`, route[0], route[1])
+`, ingress.name, ingress.annotations)
 	}
 	return b.String()
 }
 
 // nthBan returns the n-th entry of the ban list. 1% of the entries are /24 networks, 4% are IPv6 addresses, and the rest are IPv4.
 func nthBan(n int) (scope, value string) {
+	// The three bytes of n make each entry unique. The networks begin with 20 or 21, and the single addresses with 40 or 41.
 	high, middle, low := byte(n>>16), byte(n>>8), byte(n)
 	switch {
 	case n == banCount-1:

@@ -1,6 +1,12 @@
 // Package filter defines the interface of a filter: a feature that works on requests or responses, such as CORS or authentication.
 // Each filter is a package below this one, which turns annotations or policies into the settings for its Lua handler. filter/all
 // lists the filters, and docs/design/filters.md explains the design. Filters do no I/O.
+//
+// For example, a login that an EdgePolicy configures passes through these steps:
+//  1. Its Kind's Policy reader parses the policy's block into a Filter that names a Secret.
+//  2. Resolve looks the Secret up in the Env, which gives access to other objects and to the route.
+//  3. On each route, a Merger is combined with the filters of earlier policies, and a Fitter adapts itself to the route.
+//  4. The daemon pushes the Filter as JSON to the proxy, where the Kind's Lua Module runs it for each request.
 package filter
 
 import (
@@ -53,7 +59,8 @@ type BodyReader interface {
 	ReadsBody() bool
 }
 
-// Hasher is a policy Filter that may verify passwords. Hashing needs a thread, which Gateway API routes otherwise do not have.
+// Hasher is a policy Filter that may verify passwords. Hashing needs nginx's thread pool, which is otherwise not set up for
+// Gateway API routes.
 type Hasher interface {
 	HashesPasswords() bool
 }
@@ -99,7 +106,7 @@ type Kind struct {
 	// Policy is the zero value if the filter has no block in an EdgePolicy. The block is a check unless Access is Open.
 	Policy BlockReader
 
-	// Shared describes what the filter gives to Env.Share.
+	// Shared describes the large values, such as key sets, that the filter pushes once for all routes with Env.Share.
 	Shared []Shared
 	// ReadsKey reports whether the filter may need an entry of a Secret. The daemon discards entries that no filter needs. May be nil.
 	ReadsKey func(key string, value []byte) bool
@@ -108,7 +115,7 @@ type Kind struct {
 // Name returns the filter's key in the pushed JSON.
 func (k *Kind) Name() string { return k.Zero.Kind() }
 
-// Shared is a type of value that is pushed once for all routes that name it. Its fields have the tags of a Filter.
+// Shared is a type of value that is pushed once for all routes that name it. Its fields use the struct tag "show" like a Filter's.
 type Shared struct {
 	// Prefix begins the names of the values. The rest is a hash of the content.
 	Prefix string
@@ -117,8 +124,8 @@ type Shared struct {
 	ShowName bool
 }
 
-// Proof says how some annotations differ from those of ingress-nginx, and which test covers them. Names are patterns of path.Match
-// with spaces between them. The first Proof that matches counts.
+// Proof says how some annotations differ from those of ingress-nginx, and which test covers them. Names holds space-separated
+// patterns for annotation names, such as "limit-rate*". The first Proof that matches an annotation applies to it.
 type Proof struct{ Names, Test, Difference string }
 
 // Common values of Proof.Difference.
@@ -130,14 +137,15 @@ const (
 
 // Add appends a filter to those of a path, and counts the memory that it takes in the proxy.
 func Add(to *claim.Filters, f Filter) {
-	to.List, to.Bytes = append(to.List, f), to.Bytes+Size(f)
+	to.List = append(to.List, f)
+	to.Bytes += Size(f)
 }
 
 // Size returns an upper bound for the bytes that a filter adds to a route. A filter that references a ConfigMap must also add
 // claim.MaxConfigMapBytes to claim.Filters.Bytes, and a filter with a URL must add URLBytes.
 func Size(f Filter) int {
-	const resolvedBytes = 352 // names of an upstream, a profile, a namespace and a shared value
-	size := len(`"":,`) + len(f.Kind()) + len(Encode(f))
+	const resolvedBytes = 352                            // Resolve may add the names of an upstream, a profile, a namespace and a shared value.
+	size := len(`"":,`) + len(f.Kind()) + len(Encode(f)) // the JSON member "kind":{...},
 	if _, grows := f.(Resolver); grows {
 		size += resolvedBytes
 	}

@@ -85,7 +85,8 @@ func shapeOf(pattern string) regexShape {
 			if len(rest) == 1 || strings.IndexByte("QEc", rest[1]) >= 0 { // \Q, \E and \c change how the next bytes are read
 				return regexShape{}
 			}
-			s.unjoinable = s.unjoinable || strings.IndexByte("123456789gkK", rest[1]) >= 0 // back references, and \K
+			// \1 to \9, \g and \k are back references, and \K resets the start of the match.
+			s.unjoinable = s.unjoinable || strings.IndexByte("123456789gkK", rest[1]) >= 0
 			i++
 		case '[':
 			length := classLength(rest)
@@ -152,7 +153,7 @@ func classLength(s string) int {
 	return 0
 }
 
-// groupKind inspects the group at the start of s. plain is false for verbs and option groups such as (?x), which can change
+// groupKind inspects the group at the start of s. plain is false for verbs such as (*UTF) and options such as (?x), which can change
 // how the rest is parsed. named is true for (?<name>...).
 func groupKind(s string) (plain, named bool) {
 	if strings.HasPrefix(s, "(*") {

@@ -18,10 +18,11 @@ var ErrUnreachable = errors.New("no process that gossips answers")
 
 const maxAdminResponseBytes = 1 << 20
 
-// FetchStatus returns the gossip status of the local process that serves Handler on a Unix socket. Any error wraps ErrUnreachable.
+// FetchStatus returns the gossip status of the local process that listens on the Unix socket. Any error wraps ErrUnreachable.
 func FetchStatus(ctx context.Context, socketPath string) (Status, error) {
 	var s Status
-	return s, callAdminSocket(ctx, socketPath, http.MethodGet, StatusPath, &s)
+	err := callAdminSocket(ctx, socketPath, http.MethodGet, StatusPath, &s)
+	return s, err
 }
 
 // RequestRotation makes the local process replace the group's shared key on all hosts (see RotateKey).

@@ -31,6 +31,9 @@ type Element interface {
 
 // List has at most one element for each key. The zero value is empty. No method but UnmarshalJSON modifies a List, so goroutines may
 // share one. Lists with equal elements are equal for reflect.DeepEqual, in whatever order they were built.
+//
+// Internally, a List is a balanced binary search tree whose nodes are never modified. The helpers return new trees: split cuts a tree
+// at a key, join concatenates two trees, and union merges two trees, preferring the elements of the second.
 type List[E Element] struct{ root *node[E] }
 
 // Of returns a list of the elements, which may be in any order. If several have the same key, it keeps the first.
@@ -101,7 +104,11 @@ func (l List[E]) ContainsFunc(matches func(E) bool) bool {
 }
 
 // Slice copies the elements into a new slice, which is nil for an empty list.
-func (l List[E]) Slice() []E { return slices.AppendSeq(slices.Grow([]E(nil), l.Len()), l.All()) }
+func (l List[E]) Slice() []E {
+	var elements []E
+	elements = slices.Grow(elements, l.Len()) // stays nil for the length 0
+	return slices.AppendSeq(elements, l.All())
+}
 
 // Changes yields, in key order, the old and the new element for each key that differs between l and next. Elements are compared by
 // pointer. The old element is nil for an added key, and the new element is nil for a removed key.

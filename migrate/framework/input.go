@@ -20,6 +20,9 @@ import (
 const FromAnnotation = foreign.FromAnnotation
 
 // Object is a Kubernetes object in the input of a migration. Its embedded Field is the whole manifest.
+//
+// A Field is a position in the manifest: Get("metadata.annotations") follows a dotted path, and Key follows a single key. The object
+// records which fields a converter has read, so that the report can list the others. peekText reads a value without such a record.
 type Object struct {
 	Field
 	APIVersion, Group, Kind, Namespace, Name string
@@ -154,6 +157,7 @@ func (in *Input) Add(o *Object) {
 		in.objects[key] = o
 		delete(in.sorted, o.Kind)
 	} else if o.Origin != "" && report.Compact(first.Copy()) != report.Compact(o.Copy()) {
+		// A file has another version of the object, whose JSON differs.
 		first.reportDuplicate(o, in.kinds[at])
 	}
 }
@@ -169,8 +173,9 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	}
 	isNetworkPolicy := netpol.Reads(o.Group, o.Kind)
 	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
-	neverRestrictsAccess := slices.Contains(kind.Harmless, "spec")
-	allAnnotations := append(o.Annotations(""), other.Annotations("")...)
+	neverRestrictsAccess := slices.Contains(kind.Harmless, "spec") // The product has declared the whole spec of this kind harmless.
+	const anyPrefix = ""
+	allAnnotations := append(o.Annotations(anyPrefix), other.Annotations(anyPrefix)...)
 	// at.Close makes the affected routes reject all requests, whereas at.Differs only adds a warning.
 	switch {
 	case o.Kind == "Service" && slices.ContainsFunc(allAnnotations, productAnnotationDiffers):

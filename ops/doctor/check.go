@@ -99,9 +99,9 @@ type checker struct {
 	installed *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
 	isDoctor  bool                    // true for Doctor, which runs more checks than Run
 	portTest  vipclient.PortCheck     // the result of the connectivity test between the hosts; zero without a VIP process
-	chains    *firewall.Chains        // cached by firewallChains
+	chains    *firewall.Chains        // the host's firewall rules, cached by firewallChains
 	chainsErr error
-	openings  []firewall.Opening // cached by hostOpenings
+	openings  []firewall.Opening // the ports that the firewall should allow, cached by hostOpenings
 	objects   *snapshot.Snapshot // the Kubernetes objects; nil if they could not be read
 	built     *compose.Result    // the routes built from those objects; nil if that failed
 	area      string             // the Area of the lines that are added next
@@ -184,7 +184,7 @@ func InvalidConfigReport(err error) Report {
 		case errors.Is(e, fs.ErrPermission):
 			fix = "run headgate check as root"
 		case errors.As(e, &field) && field.Place != "":
-			fix = "correct " + field.Place
+			fix = "correct " + field.Place // such as "headgate.yaml:12"
 		}
 		r.fail(fix, "%v", e)
 	}
@@ -212,6 +212,7 @@ func (r *checker) fail(fix, format string, args ...any) {
 // path returns the location of a system file below Host.Root.
 func (r *checker) path(name string) string { return filepath.Join(r.Host.Root, name) }
 
+// oneLine joins the lines of a text with "; ", and replaces other control characters with spaces.
 func oneLine(text string) string {
 	return textfile.Printable(strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "), ' ')
 }

@@ -50,7 +50,7 @@ func Open(ctx context.Context, c config.Config, configErr error, log *slog.Logge
 	}
 	u := &Proxy{config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: found, log: log.With("component", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
-	layout := assemble.Layout(c, u.paths, assemble.Machine{})
+	layout := assemble.Layout(c, u.paths, assemble.Machine{}) // Only the socket paths are needed, which do not depend on the machine.
 	u.processConfig = nginxproc.Config{
 		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Sockets: layout.Sockets(),
 		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log, LogDir: assemble.LogDir,
@@ -71,6 +71,7 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	p.processConfig.ProxyDir = p.paths.ProxyDir
 	p.nginx = nginxproc.New(p.processConfig)
 	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
+	// Create the folders, the default certificate and the Lua code that nginx needs. machine describes them.
 	machine, err := assemble.Prepare(p.config, p.paths, p.installation, time.Now())
 	if err != nil {
 		return err
@@ -164,7 +165,7 @@ func (p *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err er
 	if err := assemble.PlaceCache(p.paths); err != nil {
 		p.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", p.paths.Bodies, "err", err)
 	}
-	if proxyupdate.TakeRequest(p.paths) {
+	if proxyupdate.TakeRequest(p.paths) { // The daemon requests an upgrade with a marker file, which this call removes.
 		result, err := proxyupdate.Upgrade{Config: p.config, Proxy: p.nginx, Control: p.control}.Run(ctx)
 		return &result, err
 	}

@@ -29,12 +29,12 @@ const (
 // link is the outgoing TLS connection over which conntrack entries are replicated to one other host. It reconnects after errors. Each
 // new connection needs a snapshot of all flows, and afterwards carries the changes.
 type link struct {
-	Config
+	Config           // the replication settings, including this host's address (Listen) and the group's shared keys (Edge.Keys)
 	host      string // the name of the other host
 	address   netip.AddrPort
 	stop      func()          // ends run
 	wake      chan struct{}   // capacity 1; signals that queue has data
-	connected chan<- struct{} // tells the sender that needsSnapshot was set
+	connected chan<- struct{} // tells the goroutine that feeds all links that needsSnapshot was set
 
 	mu            sync.Mutex  // guards the fields below
 	abort         func(error) // closes the connection; nil while disconnected
@@ -51,6 +51,7 @@ func (l *link) withLock(do func()) {
 	do()
 }
 
+// status reports an error only if the host has acknowledged nothing for idleTimeout, so that a quick reconnect goes unnoticed.
 func (l *link) status() (s HostStatus) {
 	l.withLock(func() {
 		s = HostStatus{Host: l.host, InSync: l.inSync}
@@ -86,7 +87,7 @@ func (l *link) restart(cause error) {
 
 // run reconnects until ctx ends. It retries less often once the host has been unreachable for several seconds.
 func (l *link) run(ctx context.Context) {
-	for more := true; more; {
+	for {
 		err := l.runConnection(ctx)
 		wait := retryInterval
 		l.withLock(func() {
@@ -99,7 +100,9 @@ func (l *link) run(ctx context.Context) {
 		if l.status().Error != "" {
 			wait = time.Second
 		}
-		more = retry.Sleep(ctx, wait)
+		if !retry.Sleep(ctx, wait) { // ctx has ended.
+			return
+		}
 	}
 }
 
@@ -131,7 +134,8 @@ func (l *link) writeRecords(ctx context.Context, conn net.Conn) error {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	ping := appendRecord(nil, opPing, conntrack.Flow{})
-	for records := ping; ; {
+	records := ping
+	for {
 		if _, err := conn.Write(records); err != nil {
 			return err
 		}

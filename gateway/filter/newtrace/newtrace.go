@@ -8,10 +8,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "newtrace.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
+		Zero:        Filter{},           // identifies the filter's Go type
+		Access:      filter.Open,        // The filter is not an access check.
+		Module:      "newtrace.handler", // the Lua module that runs it
+		Skippable:   true,               // The proxy's own calls to an authentication server behind this gateway may skip it.
+		Annotations: declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
 	}
@@ -26,7 +30,8 @@ func (Filter) Kind() string { return "new_trace" }
 func (Filter) Optional() bool { return true }
 
 func (Filter) Describe() filter.Settings {
-	return filter.Settings{}.Add("opentelemetry-trust-incoming-span", "false", "")
+	const noDefault = ""
+	return filter.Settings{}.Add("opentelemetry-trust-incoming-span", "false", noDefault)
 }
 
 // settings holds the parsed annotations. Distrust is set by `opentelemetry-trust-incoming-span: "false"`.
@@ -35,6 +40,7 @@ type settings struct {
 	Distrust bool
 }
 
+// fromIngress stores the parsed annotations as the tracing settings of the Ingress's paths, and adds the filter if it is needed.
 func fromIngress(in *filter.Ingress) {
 	s, set := annotations.Lookup[settings](in.Values)
 	if set {

@@ -21,14 +21,15 @@ const (
 	maxConfigBytes = 64 << 10
 )
 
-// The name prefixes of the values that are pushed to the proxy once for all routes: Code, Use (a configuration) and Task.
+// The name prefixes of the values that are pushed to the proxy once for all routes.
 const (
-	codePrefix = "plugin-code-"
-	usePrefix  = "plugin-use-"
-	taskPrefix = "plugin-task-"
+	codePrefix = "plugin-code-" // a Code: the plugin's source
+	usePrefix  = "plugin-use-"  // a Use: the configuration that one policy gives to the plugin
+	taskPrefix = "plugin-task-" // a Task: the periodic background job of one Use
 )
 
-// Kind describes the filter.
+// Kind returns this filter's entry for the registry of all filters. Plugins count as an access check, because they can reject requests.
+// Shared lists the types of the separately pushed values. ShowName marks those whose names reveal nothing about a secret.
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "plugins.handler", Policy: filter.ReadsBlock("plugins", readBlock),
@@ -65,8 +66,10 @@ func CheckName(name string) error {
 	return nil
 }
 
+// readBlock validates spec.plugins of an EdgePolicy, and adds the filter to b. Refuse reports a field that makes the policy invalid.
 func readBlock(b *filter.Block, specs *[]Spec) {
-	b.CheckMaxLength("", len(*specs), maxPlugins)
+	const wholeBlock = "" // the field path of the list itself
+	b.CheckMaxLength(wholeBlock, len(*specs), maxPlugins)
 	var f Filter
 	for i, spec := range *specs {
 		element := b.At("[%d]", i)
@@ -85,9 +88,9 @@ type Filter struct {
 
 // Entry is one use of a plugin.
 type Entry struct {
-	filter.Origin
-	Name     string `json:"name" show:"plain"`
-	Optional bool   `json:"optional,omitzero"`
+	filter.Origin        // names the policy, in its field Policy
+	Name          string `json:"name" show:"plain"`
+	Optional      bool   `json:"optional,omitzero"`
 	// Hooks lists the request phases in which the plugin runs. A worker needs them before it has loaded the code.
 	Hooks []string `json:"hooks" show:"plain"`
 	// Code and Use are the names under which the plugin's source and this entry's configuration are pushed.
@@ -122,7 +125,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 
 // resolve looks up the entry's plugin, validates its configuration, and pushes both to the proxy.
 func (e *Entry) resolve(env *filter.Env) error {
-	b := filter.NewBlock(env.Claim.Meta, e.Field)
+	b := filter.NewBlock(env.Claim.Meta, e.Field) // collects the problems of this entry's fields
 	plugin := env.Plugin(e.Name)
 	if plugin == nil {
 		return env.Refuse(b.Setting(".name"), problem.PluginNotFound,
@@ -160,6 +163,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
+// Describe lists the settings for display. Add takes a name, a value and a default. Derived adds a value that headgate has computed,
+// and Secret adds a value that is only compared, and never shown.
 func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {
 		label := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)

@@ -18,6 +18,9 @@ import (
 // withAppRoot implements the app-root annotation, which redirects "/" to another path. candidates are the host's paths in matching
 // order. The redirect of the oldest Ingress with the annotation is put first, unless "/" belongs to an older Ingress of another
 // namespace.
+//
+// ib is the build of one virtual host, and ib.entries lists its Ingresses, oldest first. e.Served is the version of an Ingress that is
+// in use. With app-root: /shop, its Root is an extra path "/" whose filter redirects to /shop.
 func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range ib.entries {
@@ -65,6 +68,7 @@ func (ib *ingressBuild) protectsOnlyRoot(c candidate) bool {
 	if !isExactRootCandidate(c) && !isRootOnlyRegex {
 		return false
 	}
+	// checks is a fingerprint of the path's access control. commonChecks is that of the global access control, which every route has.
 	checks := ib.ChecksOfPath(c.Entry, c.Path)
 	return checks != "" && checks != ib.commonChecks()
 }
@@ -81,7 +85,8 @@ func markAsHidingChecks(root claim.Path) *claim.Path {
 
 // olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
 func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
-	// A host-wide setting of e applies to every Ingress except the older ones of other namespaces, which are the ones to look for.
+	// hostWideSetting already implements the needed rule: a setting of e applies to all Ingresses of the host, except to older
+	// Ingresses of other namespaces. So the Ingresses to which it does not apply are the possible owners.
 	var appRoot hostWideSetting
 	appRoot.add(e)
 	for i := range candidates {
