@@ -94,9 +94,10 @@ func Typed() []Annotation {
 			},
 		},
 		{
-			Name: "respond", Values: "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", Example: `/robots.txt 200 text/plain Disallow: /\n`,
-			Doc:   "Fixed answers. They need no authentication.",
-			level: inPaths, line: responseLine,
+			Name: "respond", Values: "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break",
+			Example: `/robots.txt 200 text/plain Disallow: /\n`,
+			Doc:     "Fixed answers. They need no authentication.",
+			level:   inPaths, line: responseLine,
 			build: func(groups []string) []directive {
 				path, status, contentType, body := groups[0], groups[1], groups[2], groups[3]
 				setType := singleDirective("more_set_headers", "Content-Type: "+contentType)

@@ -21,7 +21,8 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 		for _, address := range g.missingPeers(ctx) {
 			g.join(ctx, address)
 		}
-		g.conditions.expire() // conditions are the problems with peers that the status reports
+		// A condition is a problem with a peer, such as Unreachable, that the status reports. Drop the outdated ones.
+		g.conditions.expire()
 		if ctx.Err() != nil {
 			return
 		}
@@ -89,7 +90,7 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
 	}()
-	them, response, err := g.introduce(ctx, peer) // them is the peer's identity, with its verdict about this host
+	them, response, err := g.introduce(ctx, peer) // the greeting has the peer's identity, and its verdict about this host
 	switch {
 	case ctx.Err() != nil:
 		return
@@ -107,6 +108,7 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 	if them.Host == g.cfg.Host {
 		// The peer has our host name. The instance ID tells whether it is this very process, or another one whose name clashes with ours.
 		if response.Instance != g.instance {
+			// One of the two processes must refuse to serve, normally the younger one. refused says whether the peer already refuses.
 			g.decideClash(clashParty{
 				address:  peer,
 				instance: response.Instance,
@@ -144,7 +146,7 @@ func rootCause(err error) error {
 // handleVerdict processes the peer's response to a hello, and reports whether the join can continue.
 // If the peer has accepted this host, it adopts the peer's newer keys, if any. Otherwise it records why the peer has refused.
 func (g *Gossip) handleVerdict(peer string, them greeting, response peerResponse) bool {
-	ours := g.ring.Load()
+	ours := g.ring.Load() // this host's keys, of which Secrets[0] is the current one
 	switch them.Verdict {
 	case welcome:
 		g.conditions.clear(peer, WrongKey, RetiredKey, BehindKey, OtherCluster)

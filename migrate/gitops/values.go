@@ -15,6 +15,9 @@ import (
 
 // InlineValues copies the Helm values that releases reference in files and ConfigMaps into the releases themselves. References that it
 // cannot resolve stay in place. Call it after all objects are in the input, including those from a cluster.
+//
+// A release is a HelmRelease of Flux, whose valuesFrom names ConfigMaps, or an Application of Argo CD, whose valueFiles names files.
+// f.sources says from which file or Kustomize build each object comes.
 func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
 		spec, _ := o.Key("spec").Peek().(framework.Map) // the object's own map, so changing it changes the object
@@ -73,7 +76,8 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 }
 
 // valueFile reads a values file that Argo CD references as $SOURCE/PATH. PATH is relative to the repository's root, so each parent
-// folder of file is tried. Other references point into the chart, and return nil.
+// folder of file is tried. For example, "$values/web.yaml" in repo/apps/app.yaml tries repo/apps/web.yaml, repo/web.yaml, and so on.
+// Other references point into the chart, and return nil.
 func (f *Files) valueFile(file string, ref any) []byte {
 	text, _ := ref.(string)
 	if !strings.HasPrefix(text, "$") {

@@ -61,7 +61,8 @@ func isWorkload(group, kind string) bool {
 // Reads reports whether Add uses objects of a kind: policies, Services, and the workloads that give the labels and ports of pods.
 func Reads(group, kind string) bool {
 	_, isPolicy := policyKind(group, kind)
-	return isPolicy || isWorkload(group, kind) || group == "" && kind == "Service"
+	isService := group == "" && kind == "Service"
+	return isPolicy || isWorkload(group, kind) || isService
 }
 
 // Policies holds the network policies of a cluster.
@@ -153,7 +154,7 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 		return nil // A Service without a selector does not point to pods of its own namespace.
 	}
 	workloads := p.podsOf(service.Namespace, spec, port)
-	// The result for a workload is no, unknown or yes, in this order. The lowest result of all workloads counts.
+	// A verdict says whether a workload's pods admit the edge hosts, with no < unknown < yes. The lowest verdict of all workloads counts.
 	strictest := verdict{admits: yes}
 	for _, pods := range workloads {
 		if v := p.evaluate(service.Namespace, pods); v.admits < strictest.admits {

@@ -17,8 +17,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// rule is one hostname and path of an Ingress or a Gateway API route. Rules are used to generate the requests for a comparison, and to
-// attribute logged requests to their objects.
+// rule is one hostname and path of an Ingress or a Gateway API route. `headgate compare` sends the same requests to the old
+// and the new gateway. Its Plan uses the rules to generate those requests, and to attribute requests from access logs to their objects.
 type rule struct {
 	object  string // "Ingress shop/web"
 	host    string // may be a wildcard; "" stands for every host
@@ -47,6 +47,7 @@ func (r *rule) matches(path string) bool {
 	case r.exact:
 		return path == r.path
 	}
+	// A prefix matches whole segments: /api matches /api and /api/v1, but not /apis.
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(r.path, "/")+"/")
 }
 
@@ -95,7 +96,7 @@ func (p *Plan) addRule(r rule) {
 	p.rules = append(p.rules, &r)
 	p.byHost[r.host] = append(p.byHost[r.host], &r)
 	for _, upstream := range r.upstreams {
-		// ingress-nginx logs namespace-service-port.
+		// Index the rule for both log formats: "shop/web/80" becomes "shop-web-80" for ingress-nginx, and "shop/web" for headgate.
 		for _, name := range []string{strings.ReplaceAll(upstream, "/", "-"), withoutPort(upstream)} {
 			p.byUpstream[name] = append(p.byUpstream[name], &r)
 		}
@@ -114,6 +115,7 @@ func withoutPort(upstream string) string {
 func (p *Plan) addIngress(in *snapshot.Ingress) {
 	annotation := func(name string) string { return in.Annotations[p.AnnotationPrefix+"/"+name] }
 	base := rule{object: "Ingress " + in.String(), path: "/"}
+	// To reach a canary Ingress, a request needs its header. Without a configured value or pattern, the value "always" selects the canary.
 	if name := annotation("canary-by-header"); name != "" {
 		value := cmp.Or(annotation("canary-by-header-value"), sample(annotation("canary-by-header-pattern")), "always")
 		base.header = http.Header{name: {value}}
@@ -199,7 +201,7 @@ func (p *Plan) routeHosts(
 		}
 	}
 	if len(hosts) == 0 {
-		return []string{""}
+		return []string{""} // The route serves every host.
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts)
@@ -215,6 +217,7 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 	}
 	for _, set := range s.ListenerSets {
 		if set.Key == key && deref(ref.Kind) == "ListenerSet" {
+			// A ListenerSet has the class of its parent Gateway.
 			class, _ = listenersOf(s, key.Namespace, gatewayv1.ParentReference{
 				Namespace: set.Spec.ParentRef.Namespace, Name: set.Spec.ParentRef.Name,
 			})

@@ -21,10 +21,14 @@ import (
 func dial(
 	ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration,
 ) (*net.TCPConn, error) {
-	// TCP keepalives are off (-1), because BGP has its own. MarkAsControl sets the DSCP class and hop limit that routers expect.
+	setSocketOptions := func(fd int) error {
+		markErr := bfd.MarkAsControl(fd, source) // sets the DSCP class and hop limit that routers expect
+		return errors.Join(markErr, setAuthKey(fd, p, password))
+	}
+	// TCP keepalives are off (-1), because BGP has its own.
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
-		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), setAuthKey(fd, p, password)) }),
+		Control: bfd.Control(setSocketOptions),
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", p.Address.String())
 	tcp, _ := conn.(*net.TCPConn)
@@ -72,6 +76,7 @@ func setAuthKey(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 		option = addKey
 		key = aoKey(p.Address.Addr(), p.AO, password)
 	}
+	// Encode the C struct, and pass its raw bytes as the option's value.
 	value, err := binary.Append(nil, binary.NativeEndian, key)
 	if err == nil {
 		err = unix.SetsockoptString(fd, unix.IPPROTO_TCP, option, string(value))

@@ -26,21 +26,25 @@ const (
 // recordPort returns a rule that adds the destination port of an incoming TCP connection to a set. It is meant for chains of the type
 // nat, which see only the first packet of a connection.
 func (t *table) recordPort(set string) part {
-	// Match a first SYN from another host to an address from a load balancer pool.
-	return slices.Concat(inSet(t.loadIP(destination, regFirst), pooledSet), syn(expr.CmpOpEq), isLocal(source, expr.CmpOpNeq),
-		loadPort(destination, regFirst),
-		part{&expr.Dynset{SrcRegKey: regFirst, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portRecordTimeout}})
+	// A rule is a concatenation of parts, which are lists of nftables expressions. They pass values through the register regFirst.
+	toPoolAddress := inSet(t.loadIP(destination, regFirst), pooledSet) // an address from a load balancer pool
+	isFirstSYN := syn(expr.CmpOpEq)
+	fromOtherHost := isLocal(source, expr.CmpOpNeq)
+	addToSet := part{&expr.Dynset{SrcRegKey: regFirst, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portRecordTimeout}}
+	return slices.Concat(toPoolAddress, isFirstSYN, fromOtherHost, loadPort(destination, regFirst), addToSet)
 }
 
 // writeInput creates both sets, and the chain that records the ports after the firewalls.
 func (t *table) writeInput() {
+	const portCount = 65535
 	for _, set := range []string{offeredPorts, passedPorts} {
-		t.addSet(&nftables.Set{Name: set, KeyType: nftables.TypeInetService, Dynamic: true, HasTimeout: true, Size: 1<<16 - 1})
+		t.addSet(&nftables.Set{Name: set, KeyType: nftables.TypeInetService, Dynamic: true, HasTimeout: true, Size: portCount})
 	}
+	// This priority puts the chain after the firewalls' filter chains, and just before the usual source NAT chains.
 	addRule := t.resetBaseChain("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
 	addRule(t.recordPort(passedPorts))
-	// Connections to local processes on virtual IP addresses (sharedSet) are not replicated to other hosts, so they need only the basic
-	// conntrack events.
+	// Connections to local processes on virtual IP addresses (sharedSet) are not replicated to other hosts, so they need only the
+	// conntrack events that flow loggers use: NEW, RELATED and DESTROY.
 	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), sharedSet))
 }
 
@@ -55,7 +59,7 @@ func BlockedPorts() ([]netip.AddrPort, error) {
 	var found []netip.AddrPort
 	for _, f := range families() {
 		t := table{family: f, yieldCPU: func() {}, reader: reader}
-		blocked := map[uint64]bool{}
+		blocked := map[uint64]bool{} // the ports seen before the firewalls, minus the ports seen after them
 		err := errors.Join(
 			t.listElements(offeredPorts, func(key, _ nfnetlink.Attributes) { blocked[key.Number()] = true }),
 			t.listElements(passedPorts, func(key, _ nfnetlink.Attributes) { delete(blocked, key.Number()) }))

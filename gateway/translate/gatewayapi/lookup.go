@@ -18,7 +18,7 @@ import (
 // translated again when one of them changes. For example, an HTTPRoute that has looked up a Service is translated again when that
 // Service changes. The methods return nil for a missing object.
 type lookup struct {
-	index     *index
+	index     *index // the newest snapshot of the cluster, and the recorded dependencies
 	dependent claim.Key
 }
 
@@ -28,7 +28,11 @@ func (index *index) newLookup(dependent claim.Key) *lookup {
 	return &lookup{index: index, dependent: dependent}
 }
 
-// dependOn records a dependency. kind is a Kubernetes kind or a query, such as grantsIn (all ReferenceGrants of a namespace).
+// dependOn records a dependency. kind is a Kubernetes kind, or one of these queries:
+//   - grantsIn: all ReferenceGrants of the namespace key.Name.
+//   - policiesOf: all BackendTLSPolicies of a Service.
+//   - listedSecret: a Secret that is in the snapshot without being requested.
+//   - unreadKinds: the list of what headgate cannot read in the cluster. Its key is empty.
 func (l *lookup) dependOn(kind string, key snapshot.Key) {
 	l.index.record(l.dependent, keyOf(kind, key))
 }

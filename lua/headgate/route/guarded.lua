@@ -12,6 +12,9 @@
 --   closings     path prefixes that it must reject, because another rule protects them
 --
 -- host.has_login is true if browsers send a login's session cookie to the host. Backends must not see that cookie.
+--
+-- `r` is the request object that filters receive; see new_request below. A URL such as /public/..;/admin is ambiguous: the gateway
+-- routes it as a path below /public, but some backends read it as /admin.
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
 local matched_identity = require "headgate.route.matched_identity"
@@ -36,15 +39,15 @@ function _M.new(context, deps)
     local get = context.variables.get
     local body_length = context.variables.body
     local profiles = context.config.profiles
-    local limited = context.limited
+    local concurrency_limits = context.limited
     local uploads = context.uploads
     local router = context.router
     local responses = context.responses
-    local respond = responses.send_error
+    local respond = responses.send_error -- function(status, reason, retry_after, r, body); the last three are optional
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
-    local explain = context.explain
+    local explain = context.explain -- records decisions for `headgate explain`; not set for real requests
     local has_room = context.shedding and context.shedding.admit_to_filters
     local filters = deps.filters
     local ambiguity = deps.ambiguity
@@ -76,7 +79,9 @@ function _M.new(context, deps)
         return {
             host = host, route = route, captures = captures, path = path, listener = scheme,
             stamp = stamp, phase = phase, explaining = explain and true,
-            usual = false, runner = false, -- these also make the table large enough for the fields that filters add
+            -- These two are set later. Reserving them now also makes the table large enough for the fields that filters add.
+            usual = false, -- true if no request header needs special handling
+            runner = false, -- the object that runs the filters
         }
     end
 
@@ -116,10 +121,11 @@ function _M.new(context, deps)
             r.location_copy = uploads.choose_copy(r.host, route, length)
             profile = profile .. (r.location_copy or "")
         end
-        local location = limited and limited.location_for_filters(route, profile, r.stamp)
+        local location = concurrency_limits and concurrency_limits.location_for_filters(route, profile, r.stamp)
         if location then
             return ngx.exec(location)
         end
+        -- Try the shortcut: run the filters here. That works for a request without a body, if no filter needs a later phase.
         if profile == deps.plain_steps and length == 0 then
             local finished = filters.run_early(r)
             if finished then
@@ -197,7 +203,7 @@ function _M.new(context, deps)
         if maybe_ambiguous then
             local r = new_request(host, route, captures, path, scheme, stamp)
             remove_forged(false, r)
-            local rejected = reject_if_ambiguous(ambiguity.judge(r))
+            local rejected = reject_if_ambiguous(ambiguity.judge(r)) -- judge() stores its verdict in r, and returns r
             if rejected then
                 return
             end

@@ -23,7 +23,7 @@ type ConfigMaps struct{ source *Source }
 // ConfigMaps returns the selector of this Source.
 func (s *Source) ConfigMaps() ConfigMaps { return ConfigMaps{s} }
 
-// Want sets the ConfigMaps to watch, and reports whether each has already been read, found missing or denied. A ConfigMap that cannot
+// Want sets the ConfigMaps to watch, and reports whether all of them have been read, found missing or denied. A ConfigMap that cannot
 // be read appears in snapshots as a placeholder with the reason.
 func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s := c.source
@@ -172,7 +172,9 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 	settle := sync.OnceFunc(func() { close(w.settled) })
 	byName := fields.OneTermEqualSelector("metadata.name", key.Name)
 	listWatch := cache.NewListWatchFromClient(c.session.client.CoreV1().RESTClient(), "configmaps", key.Namespace, byName)
-	informer := cache.NewSharedInformer(listWatch, &corev1.ConfigMap{}, 0)
+	const noResync = 0
+	informer := cache.NewSharedInformer(listWatch, &corev1.ConfigMap{}, noResync)
+	// update applies a change to the tables, marks the watch as settled, and announces that there is a new snapshot.
 	update := func(change func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -182,6 +184,7 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 			c.session.changed()
 		}
 	}
+	// Every event has the same handler. It ignores the event's object, and copies the informer's current state instead.
 	copyStore := func(any) { update(func() { c.copyFromStore(key, informer.GetStore()) }) }
 	onWatchError := func(_ context.Context, _ *cache.Reflector, err error) {
 		c.session.log.Debug("a watch ended", "err", err)

@@ -31,11 +31,13 @@ type tunnel struct {
 }
 
 // run performs the handshake, reports its result on the plaintext socket, and copies data until both directions have ended.
+// The result is the single byte Established, or else the text of the error.
 func (t *tunnel) run(ctx context.Context) {
 	var decrypting sync.WaitGroup
 	defer decrypting.Wait()
 	defer t.closeSockets()
-	defer context.AfterFunc(ctx, t.closeSockets)()
+	stopWatchingContext := context.AfterFunc(ctx, t.closeSockets)
+	defer stopWatchingContext()
 	tlsConn, err := t.handshake(ctx)
 	if err != nil {
 		_, _ = io.WriteString(t.plain, err.Error())
@@ -50,16 +52,21 @@ func (t *tunnel) run(ctx context.Context) {
 		}
 		_ = t.plain.CloseWrite()
 	})
-	_ = copyData(tlsConn, t.plain)
+	_ = copyData(tlsConn, t.plain) // the encrypting direction
 	// Close only the encrypting direction (half-close). These calls fail only if the other end is already gone.
-	_, _, _ = t.plain.CloseRead(), tlsConn.CloseWrite(), t.CloseWrite()
+	_ = t.plain.CloseRead()
+	_ = tlsConn.CloseWrite() // sends TLS close_notify
+	_ = t.CloseWrite()       // sends TCP FIN
 	// The other direction may still carry data, so wait for it before the deferred calls close the sockets.
 	if raw, err := t.plain.SyscallConn(); err == nil {
 		_ = raw.Read(hungUp) // blocks until hungUp returns true
 	}
 }
 
-func (t *tunnel) closeSockets() { _, _ = t.Close(), t.plain.Close() }
+func (t *tunnel) closeSockets() {
+	_ = t.Close()
+	_ = t.plain.Close()
+}
 
 func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 	if t.config.err != nil {
@@ -81,7 +88,8 @@ func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 
 // copyData copies data until EOF or an error. It returns only read errors: a failed write counts as a normal end.
 func copyData(to io.Writer, from io.Reader) error {
-	for buffer := make([]byte, smallBuffer); ; {
+	buffer := make([]byte, smallBuffer)
+	for {
 		n, err := from.Read(buffer)
 		written := 0
 		if n > 0 {
@@ -101,7 +109,7 @@ func copyData(to io.Writer, from io.Reader) error {
 // hungUp reports whether both directions of a socket have ended. poll reports a hangup even if no events are requested.
 func hungUp(fd uintptr) bool {
 	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, 0)
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, 0) // a timeout of 0 returns at once
 		if !errors.Is(err, unix.EINTR) {
 			return n > 0
 		}
@@ -130,7 +138,8 @@ func (t *tunnel) Read(b []byte) (int, error) {
 
 // Write writes to the TCP socket. It waits for a slow receiver without limit, unless the connection is orphaned.
 func (t *tunnel) Write(b []byte) (int, error) {
-	for written := 0; ; {
+	written := 0
+	for {
 		_ = t.SetWriteDeadline(time.Now().Add(orphanTimeout)) // if this fails, the write below fails too
 		n, err := t.TCPConn.Write(b[written:])
 		written += n
