@@ -32,29 +32,37 @@ type event struct {
 func (e *event) due() time.Duration { return time.Duration(e.runs+1) * e.interval }
 
 // soak sends traffic through two gateway hosts while it keeps changing their configuration, and records failures and memory growth.
+//
+// The run is divided into six windows of equal length. The first two are a warm-up. Memory growth is the difference between the
+// averages of the third and the last window. Every window has opts.reloads reloads and opts.moves VIP moves, so they are comparable.
 func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 	// The API server is terminated when the thread that started it exits, and Go discards threads that have entered another network
 	// namespace. Lock this thread, so that it is never used for that.
 	runtime.LockOSThread()
 	api, err := cluster.Start(t.Context(), s, cluster.Config{Binary: opts.testcluster, Priority: stage.NormalPriority})
 	product.Must(t, err)
-	site := newSite(t, api)
+	site := newSite(t, api) // the Kubernetes objects that the hosts serve
 	pair := startPair(t, opts.headgate, api)
 	clients := startClients(t, pair, site, opts.load)
 	memory := newSamples()
 	steady, reloaded := pair.hosts[0], pair.hosts[1]
 
-	// new_profiles adds routes with new combinations of proxy settings. That reloads nginx on both hosts, so it stops early. After that,
-	// only the second host is reloaded, because the workers of the first host must live long enough to show a leak.
+	const memorySamplesPerWindow = 50
+	sampleMemory := func(t testing.TB, _ int) { memory.take(t, pair.hosts) }
+	renewAndAwaitCertificate := func(t testing.TB, n int) { pair.awaitCertificate(t, site.renewCertificate(t, n)) }
+
+	// new_profiles adds routes with new combinations of proxy settings. That reloads nginx on both hosts, so it only happens four times,
+	// in the first tenth of the run. After that, only the second host is reloaded, because the workers of the first host must live long
+	// enough to show a leak.
 	runEvents(t, opts.duration, results.events, []*event{
 		{name: "endpoint_changes", interval: time.Second, run: site.replacePod},
 		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},
-		{name: "renewals", interval: 10 * time.Second, run: func(t testing.TB, n int) { pair.awaitCertificate(t, site.renewCertificate(t, n)) }},
+		{name: "renewals", interval: 10 * time.Second, run: renewAndAwaitCertificate},
 		{name: "new_profiles", interval: opts.duration / 40, until: opts.duration / 10, run: site.addProfile},
 		{name: "new_settings", interval: opts.window() / time.Duration(opts.reloads), run: reloaded.reconfigure},
 		{name: "moves", interval: opts.window() / time.Duration(opts.moves), run: pair.moveVIP},
 		{name: "scrapes", interval: 15 * time.Second, run: pair.scrape},
-		{interval: max(opts.window()/50, time.Second/2), run: func(t testing.TB, _ int) { memory.take(t, pair.hosts) }},
+		{interval: max(opts.window()/memorySamplesPerWindow, time.Second/2), run: sampleMemory},
 	})
 	results.clients = clients.stop()
 	warmUp := opts.duration / 3

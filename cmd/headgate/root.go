@@ -116,8 +116,9 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 func printHelp(cmd *cobra.Command, _ []string) {
 	help := cmp.Or(cmd.Long, cmd.Short) + "\n"
 	if cmd.Runnable() || cmd.HasSubCommands() {
-		usage, rest, _ := strings.Cut(cmd.UsageString(), "\n\n")
-		help = usage + "\n\n" + help + "\n" + rest
+		// The first paragraph of cobra's text is "Usage: ...". The examples, subcommands and flags follow it.
+		usage, details, _ := strings.Cut(cmd.UsageString(), "\n\n")
+		help = usage + "\n\n" + help + "\n" + details
 	}
 	_, _ = io.WriteString(cmd.OutOrStdout(), help) // cobra takes no error from a help function
 }

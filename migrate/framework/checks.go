@@ -36,7 +36,7 @@ type Check struct {
 	Rules []*Rule
 }
 
-// AddCheck adds a gateway-wide check to the installation.
+// AddCheck adds a gateway-wide check to the installation, which is one deployment of the old gateway.
 func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
 
 // appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route
@@ -76,7 +76,8 @@ func (c *Check) appliesToGateway(g *Gateway) bool {
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(c.Ports, int(l.Port)) })
 }
 
-// requireReview adds a finding about the installation as a whole. It changes no route's verdict, but it changes the exit code.
+// requireReview adds a finding about the installation as a whole. A finding is an entry in the migration report, and at is
+// the input field that caused it. This finding does not change how the report rates any route, but it changes the exit code.
 func (c *Conversion) requireReview(at Field, format string, args ...any) {
 	added := &finding{at: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
@@ -94,11 +95,12 @@ func (c *Conversion) requireReview(at Field, format string, args ...any) {
 // Closes reports whether the field has a finding that makes its routes fail closed.
 func (f Field) Closes() bool { return closesRoutes(f) }
 
+// closesRoutes reports whether any of the fields has a finding that makes its routes fail closed.
 func closesRoutes(fields ...Field) bool {
 	return slices.ContainsFunc(findingsAffecting(fields), func(f *finding) bool { return f.level == report.Closed })
 }
 
-// gatewayCheck is a check on one Gateway.
+// gatewayCheck records how completely a Check protects one Gateway.
 type gatewayCheck struct {
 	*Check
 	// sourcesWithoutCheck are the objects with a rule that reaches a backend without the check.
@@ -120,7 +122,8 @@ func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	return sources
 }
 
-// warnAbout defers a call of requireReview until the Gateway is written to the output, which an in-place migration may avoid.
+// warnAbout defers a call of requireReview until the Gateway is written to the output. An in-place migration may not write
+// the Gateway at all, and the warning would then be misleading.
 func (c *Conversion) warnAbout(g *Gateway, at Field, format string, args ...any) {
 	g.warnings = append(g.warnings, func() { c.requireReview(at, format, args...) })
 }
@@ -133,14 +136,14 @@ func (c *Conversion) reportGatewayWarnings() {
 	}
 }
 
-// placement is a policy on a Gateway.
+// placement is a map key that identifies the attachment of one policy to one Gateway.
 type placement struct {
 	gateway *Gateway
 	policy  *Policy
 }
 
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
-// converted. It runs after the routes have their verdicts.
+// converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
 	// exempt has an entry for each policy that was attached to a Gateway. The entry lists the hosts that the policy leaves out.
 	exempt := map[placement][]string{}
@@ -303,6 +306,7 @@ func (g *Gateway) addPolicy(policy *Policy) {
 	}
 }
 
+// withExceptions returns a copy of an EdgePolicy's spec that does not apply to the given hosts.
 func withExceptions(spec Map, hosts []string) Map {
 	spec = maps.Clone(spec)
 	var exceptions []Map

@@ -19,6 +19,11 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
+// This file holds the checks of the nginx installation for `headgate check` and `headgate doctor`. A check reports its result with r.ok,
+// r.warn or r.fail. The first argument of r.warn and r.fail is the suggested fix, and the other arguments format the message.
+//
+// In the proxy mode External, nginx runs as its own systemd unit, headgate-proxy. In managed mode, the daemon starts nginx itself.
+
 // debianPackages lists all Debian packages that the proxy needs.
 const debianPackages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
 
@@ -30,7 +35,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 	}
 	search := assemble.NginxSearch(r.Config)
 	search.Root = r.Host.Root
-	if nginxAccount, ok := r.nginxUser(); ok {
+	if nginxAccount, ok := r.nginxUser(); ok { // If the check runs as root, run nginx under this unprivileged account.
 		search.RunAs = nginxAccount.Credential()
 	}
 	nginx, err := nginxproc.Detect(ctx, search)
@@ -105,7 +110,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	switch nginx.Reason {
 	case nginxproc.IsConfigured:
 		r.ok("%s is used and not %s: proxy.binary names it", nginx.Binary, others)
-	case nginxproc.IsCurrent:
+	case nginxproc.IsCurrent: // The binary was chosen because it is already in use.
 		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
 			"%s is used until this host boots, and %s from then on, which was installed meanwhile", nginx.Binary, nginx.Others[0])
 	case nginxproc.IsFirst:
@@ -156,11 +161,11 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
 	nginxAccount, dropPrivileges := r.nginxUser()
 	if dropPrivileges {
-		end, err := nginxAccount.ShareNewFiles() // Let that user read the files that are created until end is called.
+		stopSharing, err := nginxAccount.ShareNewFiles() // Let that user read the files that are created from now on.
 		if err != nil {
 			return err
 		}
-		defer end()
+		defer stopSharing()
 		cfg.RunAs = nginxAccount.Credential()
 		// Managed mode would prepare the folders for an nginx that starts as root, and this user could not enter them.
 		c.Proxy.Mode = config.External
@@ -204,8 +209,9 @@ func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installat
 
 // checkTempFolders checks that the running nginx still owns its temporary folders. Running `nginx -t` as root changes their owner.
 func (r *checker) checkTempFolders() {
-	proxy, ok := account.Find(r.Host.Root, account.Proxy)
-	if _, packaged := r.daemonAccount(); !packaged || !ok || r.proxyPID() == 0 {
+	proxy, hasProxyAccount := account.Find(r.Host.Root, account.Proxy)
+	_, usesPackageAccounts := r.daemonAccount() // true only if root checks an installation with the package's accounts and units
+	if !usesPackageAccounts || !hasProxyAccount || r.proxyPID() == 0 {
 		return
 	}
 	paths := assemble.PathsOf(r.Config)
@@ -233,7 +239,9 @@ func (r *checker) checkStockService(name string) {
 	}
 	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.
 	_, dropInErr := os.Stat(r.path("/usr/lib" + dropIn))
-	if _, overrideErr := os.Lstat(r.path("/etc" + dropIn)); dropInErr == nil && overrideErr != nil {
+	_, overrideErr := os.Lstat(r.path("/etc" + dropIn))
+	hasDropIn, isOverridden := dropInErr == nil, overrideErr == nil
+	if hasDropIn && !isOverridden {
 		return
 	}
 	for _, l := range assemble.Listeners(r.Config) {

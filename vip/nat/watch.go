@@ -20,13 +20,18 @@ func Watch(ctx context.Context, onChange func()) error {
 		return err
 	}
 	defer s.Close()
-	const bufferBytes, batch = 1 << 16, 1000
-	err = s.Subscribe(1<<(unix.NFNLGRP_NFTABLES-1), commitFilter(), bufferBytes)
+	const (
+		bufferBytes      = 64 * 1024
+		maxReadsPerDrain = 1000
+		// Netlink selects multicast groups by a bit mask, in which bit n-1 stands for group n.
+		nftablesGroupMask = 1 << (unix.NFNLGRP_NFTABLES - 1)
+	)
+	err = s.Subscribe(nftablesGroupMask, commitFilter(), bufferBytes)
 	for err == nil || errors.Is(err, unix.ENOBUFS) { // ENOBUFS means that notifications were lost, so something has changed
 		onChange()
 		err = s.Wait(ctx)
 		if err == nil {
-			err = s.Drain(batch, func(nfnetlink.Message) {})
+			err = s.Drain(maxReadsPerDrain, func(nfnetlink.Message) {}) // Discard the notifications; only their arrival matters.
 		}
 	}
 	if ctx.Err() != nil {
@@ -39,11 +44,15 @@ func Watch(ctx context.Context, onChange func()) error {
 // about individual rules and elements.
 func commitFilter() []unix.SockFilter {
 	const typeOffset = 4 // nlmsg_type in struct nlmsghdr
+	// A netfilter message type has the subsystem in its high byte, and the message in its low byte.
+	const newGenerationType = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWGEN
 	// The message type is stored in host byte order, but BPF loads it in network byte order.
-	newGeneration := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN))
+	typeInMemory := binary.NativeEndian.AppendUint16(nil, newGenerationType)
+	typeAsLoaded := binary.BigEndian.Uint16(typeInMemory)
 	return []unix.SockFilter{
+		// Load the 16-bit message type. If it is another type, skip the instruction that accepts the message.
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeOffset},
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(newGeneration), Jf: 1},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(typeAsLoaded), Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32}, // accept
 		{Code: unix.BPF_RET | unix.BPF_K},                    // drop
 	}

@@ -4,6 +4,8 @@
 -- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters. Other tables and their fields:
 --   route.profile             the named nginx location that serves the route, or nil for "location /"
 --   route.policy              the route's settings for the balancer, such as timeouts, encoded as a string
+--   route.backends, .bounds   the upstream IDs of a traffic split, and their cumulative weights
+--   host.listener             set only for the hosts of a Gateway API listener
 --   upstream.count            the number of endpoints (peers)
 --   upstream.outside          true if the backend is outside the cluster
 --   upstream.runtime.bounded  true if the upstream has any concurrency limit
@@ -29,6 +31,8 @@ end
 
 -- Seconds after which a client may try a large body again.
 local BODY_RETRY_AFTER = 5
+-- Passed to peers:finished() in place of an HTTP status, when the call only has to release a concurrency slot.
+local NO_STATUS = 0
 
 --- Return a per-request copy of the route for a body of unknown length. Its policy passes the body size limit to the balancer.
 local function for_unknown_length(route)
@@ -54,14 +58,14 @@ function _M.new(context, deps)
     local state = context.state
     local handover = context.handover
     local metrics = context.metrics
-    local respond = context.responses.send_error
+    local respond = context.responses.send_error -- function(status, reason, Retry-After value or nil, r)
     -- reject_unavailable responds with 503 and returns true. On a route with a cache, it sets r.cache_only and returns false
     -- instead, so that a cached response can still be served.
     local reject_unavailable = context.responses.reject_unavailable
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local write_head = context.headers.write
-    -- nil if load shedding is off.
+    -- has_room(upstream_id) reports whether load shedding lets the request through. has_room is nil if load shedding is off.
     local has_room = context.shedding and context.shedding.admit_to_backend
     local upstreams = deps.upstreams
     local rewrite_target = deps.rewrite_target
@@ -85,9 +89,11 @@ function _M.new(context, deps)
 
     --- Wait for a free slot if the upstream has a concurrency limit. If X-Accel-Redirect has restarted the request,
     -- first release the slot of its previous backend request.
+    -- @treturn boolean whether the request may proceed
+    -- @return the value for the Retry-After header of a rejected request
     local function wait_for_admission(upstream)
         if peers.any_counted then -- false as long as no upstream counts its requests in progress
-            peers:finished(handover.upstream() or "", 0, get)
+            peers:finished(handover.upstream() or "", NO_STATUS, get)
             var.headgate_peer = ""
         end
         if not upstream.runtime.bounded then
@@ -100,11 +106,12 @@ function _M.new(context, deps)
         return ok, retry_after
     end
 
-    --- Release the concurrency slot if the rewrite fails. The log phase cannot do that, because it does not know the upstream yet.
+    --- Register a cleanup that releases the concurrency slot if the request ends before it is dispatched, which happens when the path
+    -- rewrite fails. Normally the log phase releases the slot, but it only knows the upstream of a dispatched request.
     local function release_unless_dispatched(upstream_id)
         peers.defer(function()
             if not handover.upstream() and get("headgate_peer") == ADMITTED then
-                peers:finished(upstream_id, 0, get)
+                peers:finished(upstream_id, NO_STATUS, get)
                 var.headgate_peer = ""
             end
         end)
@@ -126,6 +133,7 @@ function _M.new(context, deps)
     end
 
     --- Forward a request to a backend of its route. `stamp` identifies the version of the pushed state in which the route was matched.
+    -- `captures` holds the groups that the route's regular expression has matched in `path`.
     -- A request with filters is already in the right nginx location.
     function self.forward(host, route, captures, path, scheme, stamp, r)
         local length = body_length() -- -1 if unknown
@@ -149,7 +157,9 @@ function _M.new(context, deps)
             -- The filters have already run, so use the deleted upstream's last state, except in a dry run by `headgate explain`.
             upstream = not r.explaining and upstreams:last(upstream_id)
         elseif not upstream then
-            state:refresh() -- a push notifies the other workers only when it is complete
+            -- Nothing has run yet, so match the request again if there is a newer state. This worker has to look for that state
+            -- itself, because it is only notified of a push once the push is complete.
+            state:refresh()
             if state:stamp() ~= stamp then
                 return self.route_again(scheme)
             end
@@ -206,13 +216,13 @@ function _M.new(context, deps)
 
         -- Write the request. With filters, guarded.lua and filters.lua take care of the headers.
         local snippet_has_set_path = r and r.keeps_path
-        local target
+        local target -- the path and query for the backend; nil lets nginx build them
         if route.rewrite and not snippet_has_set_path then
             target = rewrite_target(route, captures, path) or nil
         end
         local single_use = is_single_use(upstream.runtime)
-        local closes = single_use and announce_close(r)
-        -- This is true if no header needs extra work, as Upgrade does; see request_head.lua.
+        local sends_connection_close = single_use and announce_close(r)
+        -- The headers are "plain" if none of them needs special handling. For example, an Upgrade header makes this false.
         local has_plain_headers = r and r.usual
         if not r then
             -- Remove forwarding headers that the client may have forged. nginx.conf already clears the well-known headers, except
@@ -220,7 +230,7 @@ function _M.new(context, deps)
             local cleared_by_nginx = scheme ~= "forwarded" and not own_headers[route.profile or ""]
             has_plain_headers = remove_forged(cleared_by_nginx)
             set_request_id()
-            write_head(not closes and has_plain_headers)
+            write_head(not sends_connection_close and has_plain_headers)
         end
         -- Count a protocol upgrade, such as a WebSocket, but only when the request is dispatched for the first time.
         if metrics and not has_plain_headers and not handover.upstream() then
@@ -234,7 +244,8 @@ function _M.new(context, deps)
         if host.listener then
             -- If the user has set a timeout, only event streams are extended. Otherwise, all responses without a Content-Length are.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
-            if not has_plain_headers and (get("headgate_upgrade") or "") ~= "" then
+            local is_upgrade = not has_plain_headers and (get("headgate_upgrade") or "") ~= ""
+            if is_upgrade then -- The prefix tells the balancer to use the timeouts for tunnels.
                 policy = TUNNEL_POLICY_PREFIX .. (policy or "")
             end
         end

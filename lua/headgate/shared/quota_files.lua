@@ -15,6 +15,7 @@ local _M = {}
 local mt = { __index = _M }
 
 -- headgate_quota is one slot: the first 8 bytes of the key (high, low), the end of the period in Unix seconds, and the count.
+-- asm("open") binds a libc function under a private name, so that it cannot clash with another module's declaration.
 pcall(ffi.cdef, [[
 typedef struct { uint32_t high, low, ends, count; } headgate_quota;
 int headgate_quota_open(const char *path, int flags, int mode) asm("open");
@@ -27,7 +28,7 @@ const char *headgate_quota_error(int number) asm("strerror");
 ]])
 
 -- Constants from Linux's fcntl.h, sys/file.h and errno.h.
-local RDWR_CREAT_CLOEXEC = 0x80042
+local RDWR_CREAT_CLOEXEC = 0x80042 -- O_RDWR | O_CREAT | O_CLOEXEC
 local LOCK_EX = 2
 local LOCK_UN = 8
 local EINTR = 4
@@ -35,11 +36,13 @@ local FILE_MODE, FOLDER_MODE = tonumber("600", 8), tonumber("700", 8)
 
 local SLOTS = 32 -- in one bucket
 local SLOT_BYTES = 16
+local KEY_BYTES = 16
+local STORED_KEY_BYTES = 8 -- A slot holds only the beginning of the key.
 local BUCKET_BYTES = SLOTS * SLOT_BYTES
 -- The number of buckets in each level. The levels take 64 KiB, 1 MiB and 16 MiB.
 local LEVELS = { 128, 2048, 32768 }
 -- If a slot's period ends further in the future than this, the clock was wrong when it was written. The slot counts as free.
-local LONGEST_PERIOD = 32 * 86400
+local LONGEST_PERIOD = 32 * 86400 -- 32 days
 -- Files are reopened after OPEN_SECONDS, so that deleting a file resets its counts.
 local OPEN_SECONDS = 5
 local MAX_OPEN_FILES = 256
@@ -158,7 +161,7 @@ local function update(self, quota, key, next_count, operand, now)
     if not fd or not lock(fd) then
         return 0, errno_message(self, "open", quota.file)
     end
-    ffi.copy(key_words, key, 16)
+    ffi.copy(key_words, key, KEY_BYTES)
     local offset, count, evicts = find_slot(self, fd, quota.ends, now)
     local new_count = false
     local err
@@ -185,7 +188,7 @@ end
 --   ends      when the current period ends, in Unix seconds
 --   requests  the maximum count
 -- @tparam string key a digest of 16 bytes
--- @tparam number change -1 or more
+-- @tparam number change the number of requests to add, or -1 to take one request back
 -- @tparam number now Unix seconds
 -- @treturn number the previous count; 0 if it could not be read
 -- @treturn string|nil an error message
@@ -213,13 +216,16 @@ function _M:scan(file, offset, now, visit)
     for i = 0, bytes / SLOT_BYTES - 1 do
         local entry = slots[i]
         if entry.ends > now and entry.count > 0 then
-            local wants_more = visit(ffi.string(entry, 8), entry.count, entry.ends)
+            local wants_more = visit(ffi.string(entry, STORED_KEY_BYTES), entry.count, entry.ends)
             if not wants_more then
                 return offset + (i + 1) * SLOT_BYTES
             end
         end
     end
-    return bytes == SCAN_BYTES and offset + bytes or nil
+    if bytes ~= SCAN_BYTES then -- The file has ended, or the read has failed.
+        return nil
+    end
+    return offset + bytes
 end
 
 return _M

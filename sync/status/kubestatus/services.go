@@ -22,12 +22,16 @@ const serviceStatusDenied = "may not patch services/status, so new Services of t
 
 // serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.Leases), or has the wrong
 // ipMode. It never clears a status, because the API server does that when a Service changes its type.
-// next is when it must be called again for a delayed write, or zero. The caller must hold w.mu.
+//
+// If another controller keeps overwriting a status, the Writer backs off instead of restoring it at once. next is the time at which
+// serviceJobs must be called again because of such a backoff, or zero. The caller must hold w.mu.
 func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (jobs []job, next time.Time) {
 	kind, _ := snapshot.KindNamed("Service")
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
-	needsWrite := map[string]bool{}
+	needsWrite := map[string]bool{} // by Service UID
+	// tracker.serviceWrites maps a Service's UID to the resourceVersion that the last write was based on. unseenWrites keeps the entries
+	// that are still needed, because the snapshot has not advanced past that version.
 	unseenWrites := map[string]string{}
 	for _, lease := range d.Leases {
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
@@ -54,7 +58,8 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 		})
 	}
 	tracker.serviceWrites = unseenWrites
-	return jobs, earlier(next, w.expireRewriteRecords(needsWrite, now))
+	nextExpiry := w.expireRewriteRecords(needsWrite, now) // Forget the backoff of Services whose status has stayed correct.
+	return jobs, earlier(next, nextExpiry)
 }
 
 // statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. In a status that another controller

@@ -2,6 +2,9 @@
 --
 -- A debug hook counts the instructions. JIT-compiled loops never call debug hooks, so a plugin that can loop must be loaded with the
 -- JIT off. The budget does not limit memory, and cannot interrupt a C function.
+--
+-- sethook(tick, "", n) makes Lua call tick() after every n instructions, and sethook() removes the hook. getinfo(level, what) describes
+-- a stack frame: level 2 is the caller of the current function, and `what` selects its source ("S"), line ("l") or function ("f").
 local clock, gethook, getinfo, sethook = os.clock, debug.gethook, debug.getinfo, debug.sethook
 
 local _M = {}
@@ -16,8 +19,10 @@ local MAX_SECONDS = 0.1
 _M.MARK = "="
 
 local Stop = {} -- the metatable of errors that plugins cannot catch
--- The running plugin's usage: how often the debug hook has fired, and the CPU clock at the first time. Short runs never read the clock.
-local ticks, began = 0, nil
+-- How often the debug hook has fired for the running plugin.
+local ticks = 0
+-- The CPU clock at the start of the time limit. It stays nil until the first tick, so that a short run never reads the clock.
+local began = nil
 
 --- Abort the running plugin function. The plugin's pcall cannot catch this.
 -- @tparam string|nil why the error message, or nil for a normal stop
@@ -62,7 +67,7 @@ end
 local function rethrow_uncatchable(ok, ...)
     local err = ...
     if not ok and is_uncatchable(err) then
-        error(err, 0)
+        error(err, 0) -- Level 0 adds no position to the message.
     end
     return ok, ...
 end
@@ -72,8 +77,8 @@ function _M.pcall(f, ...)
     return rethrow_uncatchable(pcall(f, ...))
 end
 
---- Report whether the plugin can yield. It cannot if a C function such as string.gsub is on the stack, but nginx would still try to
--- resume it.
+--- Report whether the plugin can yield. Lua cannot yield across a C function other than pcall, for example from a callback of
+-- string.gsub. This must be checked in advance, because nginx would try to resume the plugin even after the yield has failed.
 local function may_yield()
     local level = 2
     local frame = getinfo(level, "fS")
@@ -102,10 +107,10 @@ function _M.wait(state, f, ...)
     if is_counting then
         sethook()
     end
-    local plugin_function = state.hook
+    local plugin_function_name = state.hook
     state.hook = false
     local ok, result, err = pcall(f, ...)
-    state.hook = plugin_function
+    state.hook = plugin_function_name
     if is_counting then
         ticks = saved_ticks
         began = nil -- the time limit starts again
@@ -117,8 +122,8 @@ function _M.wait(state, f, ...)
     return result, err
 end
 
---- Call a library function that is written in Lua, and count only its time, not its instructions. The function must not raise an error
--- or call the plugin's code.
+--- Call a library function that is written in Lua, such as a JSON function, and count only its time, not its instructions.
+-- The function must not raise an error or call the plugin's code.
 -- @return the first two results of f
 function _M.uncounted(f, argument)
     if gethook() ~= tick then
@@ -143,12 +148,12 @@ local function call_with_budget(f, a, b, c, d)
 end
 
 --- Call a function of a plugin with up to four arguments.
--- @tparam boolean finite true if the plugin cannot loop, so it needs no budget
+-- @tparam boolean is_loop_free true if the plugin cannot loop, so it needs no budget
 -- @return[1] true and its result
 -- @return[2] false and the error as a string
-function _M.run(finite, f, a, b, c, d)
+function _M.run(is_loop_free, f, a, b, c, d)
     local ok, result
-    if finite then
+    if is_loop_free then
         ok, result = pcall(f, a, b, c, d)
     else
         ok, result = call_with_budget(f, a, b, c, d)
