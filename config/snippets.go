@@ -34,9 +34,10 @@ type GlobalSnippets struct {
 func (c Config) snippetErrors() []*FieldError {
 	v := &checker{}
 	s := c.GlobalSnippets
-	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+	global := snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}
+	for _, finding := range global.Check() {
 		if !finding.Remark { // a remark is only informational
-			// Source is a name such as "server-snippet"
+			// Source is a name such as "server-snippet", which corresponds to the key globalSnippets.server.
 			v.fail("globalSnippets."+strings.TrimSuffix(finding.Source, "-snippet"), "%s", finding.Cause)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 )
 
 // processInterval is how often the VIP process and the stream process are polled for the status line in `systemctl status`.
+// Both run beside the daemon: the first manages the virtual IPs (VIPs), and the second proxies TCP and UDP.
 const processInterval = 6 * time.Second
 
 // firstPollDelay gives systemd time to start those processes, which may start after the daemon.
@@ -35,7 +36,7 @@ func (rp *reporter) notifySystemd(ctx context.Context) error {
 // watchdog messages.
 func (rp *reporter) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
-		return idle(ctx)
+		return idle(ctx) // Without systemd, nothing needs the result, so just wait for the shutdown.
 	}
 	for pause := firstPollDelay; ; pause = processInterval {
 		select {

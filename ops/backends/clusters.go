@@ -11,7 +11,7 @@ import (
 // the same pod addresses, so each cluster's pods are looked up separately.
 type clusterPart struct {
 	name      string // "" if there is only one cluster
-	qualifier string // identifies the cluster in reach.BackendKey; "" for the main cluster
+	qualifier string // the prefix that tells this cluster's nodes and backends from those of others; "" for the main cluster
 	objects   *snapshot.Snapshot
 	// upstream is a copy that has only this cluster's endpoints.
 	upstream *model.Upstream

@@ -40,6 +40,7 @@ func chainFrom(leaf *x509.Certificate, candidates []*x509.Certificate) []byte {
 
 // completeChain returns the chain to import. A file that starts with the leaf and has its issuer is taken as it is. Otherwise the chain
 // is put in order, with the intermediates from the file itself or from a bundle.
+// s holds everything that was read from the user's files. file.Chain is one file's chain in PEM, and file.certificates is its parsed form.
 func (s *search) completeChain(file Found) []byte {
 	if issuerOf(file.leaf, file.certificates) != nil {
 		if file.certificates[0] == file.leaf {

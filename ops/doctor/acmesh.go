@@ -15,6 +15,7 @@ import (
 
 // checkAcmeSh checks that the daemon can use one of acme.sh's DNS provider scripts for DNS-01 challenges. It reads the scripts but
 // never runs them, because the check usually runs as root and must not change a DNS zone.
+// r.warn and r.fail add a line to the report, r.lines. Their first argument is the fix to suggest, and the others format the finding.
 func (r *checker) checkAcmeSh(settings config.AcmeSh) {
 	credentials := r.checkAcmeShCredentials(settings.CredentialsFile)
 	linesBefore := len(r.lines)
@@ -64,6 +65,7 @@ func (r *checker) checkAcmeShCredentials(path string) []dns01.Variable {
 		r.checkSecretFile(path, "a credential")
 	}
 	for _, v := range credentials {
+		// A value may be the path of an existing file, as in NSUPDATE_KEY=/etc/headgate/update.key. "/" is the root to look under.
 		if file := v.File("/"); file != "" {
 			r.checkVisibleToDaemon(file, "the file that "+v.Name+" names")
 		}
@@ -94,7 +96,7 @@ func (r *checker) checkAcmeShTools(provider string) {
 // checkVisibleToDaemon adds a failure and returns false if the daemon cannot read a file from inside its systemd sandbox.
 func (r *checker) checkVisibleToDaemon(path, description string) bool {
 	daemon, packaged := r.daemonAccount()
-	if !packaged {
+	if !packaged { // The check needs root, and a daemon that runs under the account and the units from the package.
 		return true
 	}
 	if folder := hiddenFromUnits(path); folder != "" {

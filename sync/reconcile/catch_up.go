@@ -33,8 +33,9 @@ type catchUpResult struct {
 // catchUp is the part of CatchUp that runs on Run's goroutine.
 func (l *Loop) catchUp(ctx context.Context) catchUpResult {
 	l.observe(ctx) // polls nginx's state
+	// l.nextStatus is the loop's working copy of the status. publish makes it visible to callers of Status.
 	if l.nextStatus.Err == nil {
-		_ = l.passNow(ctx) // reported by Status and the log
+		_ = l.passNow(ctx) // the error also appears in Status and in the log
 	}
 	l.publish()
 	return catchUpResult{l.Status(), l.describePendingWork()}
@@ -43,13 +44,13 @@ func (l *Loop) catchUp(ctx context.Context) catchUpResult {
 // describePendingWork says what a successful pass is still waiting for, or returns "".
 func (l *Loop) describePendingWork() string {
 	switch {
-	case l.nextStatus.Err != nil || !l.nextStatus.Synced: // Status already reports errors and an incomplete source
+	case l.nextStatus.Err != nil || !l.nextStatus.Synced: // Status itself reports errors, and that the objects are not all read yet
 		return ""
 	case l.search != nil:
 		return "nginx has rejected the configuration, and the setting at fault is being searched for"
 	case len(l.reloadLimiter.throttled) > 0 || len(l.ports.throttled) > 0:
 		return "new settings or ports wait for their turn to reload nginx"
-	case l.lastBuild == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and is repeated later
+	case l.lastBuild == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and a retry is scheduled
 		return "the sync run waits for Secrets, ConfigMaps, DNS answers or probes"
 	case time.Now().Before(l.conflict.until()):
 		return "another daemon has pushed to the proxy"

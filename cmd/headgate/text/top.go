@@ -31,7 +31,7 @@ type TopView struct {
 const sparkWidth = 45
 
 // Top prints one screen of `headgate top`. It shows the traffic of the whole group of edge hosts if the overview includes it, and
-// otherwise the traffic of this host.
+// otherwise the traffic of this host. Names and messages pass through admin.OneLine, which removes line breaks and control characters.
 func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
 	table := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
@@ -43,7 +43,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	title := ""
 	if g := o.GroupTraffic; g != nil {
 		shown = g.Traffic
-		title = admin.OneLine(cmp.Or(g.Only, "GROUP")) // Only names a host if the figures are limited to it
+		title = admin.OneLine(cmp.Or(g.Only, "GROUP")) // g.Only is a host's name if the figures are limited to that host
 	}
 	printTrafficSummary(table, shown, title)
 	v.printHostsAndVIPs(table, o)
@@ -198,6 +198,7 @@ func formatVIPDetails(vip overview.VIP) string {
 			addresses = append(addresses, address)
 		}
 	}
+	// Show the first entry of each list, and how many more there are.
 	for _, names := range [][]string{addresses, vip.UsedBy} {
 		if len(names) > 0 {
 			parts = append(parts, names[0]+andMore(len(names)-1))

@@ -21,6 +21,9 @@ const maxForeignProblems = 16
 // Each setting is a foreign.Finding. headgate does not enforce them. So if one restricts access, the affected routes are closed
 // (they reject all requests) until the user replaces the setting or accepts the risk. For example, an Envoy Gateway SecurityPolicy
 // that requires a JWT closes the HTTPRoute that it targets. In this file, "marks" are an object's labels and annotations.
+//
+// A finding's Section names the listener or rule that it affects, and "" stands for the whole object. A claim is the translated form
+// of an object, and carries its problems. After dependOn(x), an object is translated again whenever markChanged(x) is called.
 type foreignIndex struct {
 	annotations *foreign.Reader
 	ignore      bool // the administrator accepts that risk for all objects
@@ -31,6 +34,7 @@ type foreignIndex struct {
 	objects *foreign.Objects
 }
 
+// updateForeignObjects refreshes the index of other products' objects from a snapshot, if headgate serves another controller's objects.
 func (index *index) updateForeignObjects(s *snapshot.Snapshot) {
 	if !index.foreign.mappings.Adopting {
 		return
@@ -59,7 +63,7 @@ func (index *index) updateForeignPolicies(last, next map[string][]*snapshot.Fore
 	}
 	for kind, list := range last {
 		if _, stays := next[kind]; !stays {
-			eachChange(list, nil, update)
+			eachChange(list, nil, update) // All policies of this kind have disappeared.
 		}
 	}
 }
@@ -101,7 +105,7 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 // collectForeignFindings adds an object's foreign policies to the given findings. It then removes the findings that annotations or
 // headgate.yaml replace, and marks the rest as accepted if the user accepts the risk.
 // The caller must attach the returned replacement policies.
-// class is the zero value unless the object is a Gateway.
+// class is the GatewayClass of a Gateway, whose replacements apply too. For other objects, it is the zero value.
 func (l *lookup) collectForeignFindings(
 	affected, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
 ) (rest []foreign.Finding, replacements []claim.PolicyRef) {
@@ -152,6 +156,7 @@ func (g *gateway) readForeign(l *lookup) {
 			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
 			lis.foreign = cmp.Or(onListener, onWholeGateway)
 		}
+		// A finding for a listener that does not exist gets a warning instead of the usual problem.
 		effective := slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing)
 		reportForeign(p.claim, effective, "")
 	}
@@ -202,7 +207,9 @@ func writtenMarks(o snapshot.Object) snapshot.Marks {
 	if g, ok := o.(*snapshot.Gateway); ok {
 		return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
 	}
-	return *o.(interface{ Marked() *snapshot.Marks }).Marked()
+	// ListenerSets and all kinds of routes have this method.
+	withMarks := o.(interface{ Marked() *snapshot.Marks })
+	return *withMarks.Marked()
 }
 
 func mergeStringMaps(base, overrides map[string]string) map[string]string {
@@ -213,6 +220,7 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 
 // foreignOnRules returns the findings for the rules of one version of the route. A policy that names an unknown rule applies to all
 // rules, because the name may be mistyped, and because older CRDs drop rule names.
+// The labels and annotations come from r. version, which may be another version of the same route, supplies only the rule names.
 func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
 	marks := marksOf(r.object)
 	ofAnnotations := r.lookup.index.foreign.annotations.Read(r.key(), marks.Annotations)
@@ -309,6 +317,7 @@ func failClosedBackends(backends []claim.StreamBackend, why string) []claim.Stre
 }
 
 // reportClosedListeners adds a problem to the route for each foreign setting that closes one of its listeners.
+// b is the route's attachment to one parent, a Gateway or ListenerSet.
 func (b *binding) reportClosedListeners(c *claim.Claim) {
 	var last *foreign.Finding
 	for _, a := range b.attached {

@@ -43,7 +43,7 @@ function _M.fits()
 end
 
 --- Read a variable of any request, not only the current request. The caller must ensure that the request still exists,
--- and that layout.fits.variable is true.
+-- and that the startup check, fits() above, has succeeded.
 -- @treturn string|nil nil if the variable is missing or empty
 function _M.of(request, name_text)
     local name = ffi.new("headgate_name", #name_text, name_text, ffi.C.ngx_hash_key(name_text, #name_text))
@@ -83,6 +83,7 @@ function _M.open(deps)
     local cached_count = 0
     local use_ffi = true
 
+    -- Return nginx's headgate_value for a variable of the current request. It may be NULL, or have the flag NOT_FOUND.
     local function read_value(name)
         local value
         if name.index >= 0 then
@@ -105,9 +106,10 @@ function _M.open(deps)
         if array_start == nil then
             return -1
         end
-        return value - array_start
+        return value - array_start -- subtracting pointers gives the number of array elements between them
     end
 
+    -- Like read_value, but return nil if the variable has no value.
     local function value_of(name)
         local value = read_value(name)
         if value ~= nil and band(value.bits, NOT_FOUND) == 0 then
@@ -181,7 +183,7 @@ function _M.open(deps)
         local n = value
             and tonumber(C.ngx_atofp(value.data, band(value.bits, LENGTH), DECIMALS)) or -1
         if n >= 0 then
-            return n / 1000
+            return n / 1000 -- ngx_atofp returns a fixed-point integer: "0.012" gives 12
         end
         return nil
     end
@@ -209,8 +211,8 @@ function _M.open(deps)
         end
     end
 
-    --- We compute the variable's slot from the slot of $request_uri. Asking nginx for the slot would make it evaluate
-    -- the old value, which is about to be replaced.
+    --- Set a variable by writing to its slot in the request's array of variables. The slot's address is computed from the slot of
+    -- $request_uri, because asking nginx for it would make nginx evaluate the old value, which is about to be replaced.
     local function set(name_text, value, once)
         local name = names[name_text] or cache_name(name_text)
         local request_uri = names.request_uri or cache_name("request_uri")
@@ -247,7 +249,8 @@ function _M.open(deps)
             local n = tonumber(C.ngx_atoi(value.data, band(bits, LENGTH)))
             return n
         end
-        return band(bits, NOT_CACHEABLE) == 0 and 0 or -1
+        local has_no_body = band(bits, NOT_CACHEABLE) == 0
+        return has_no_body and 0 or -1
     end
 
     --- Return $uri as a string or a span (span.lua). The second result is true if $uri is exactly the path that the client sent,

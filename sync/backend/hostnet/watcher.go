@@ -23,7 +23,8 @@ type Watcher struct {
 // NewWatcher reads the host's network once, ignoring the given virtual IP addresses. Run then calls changed whenever the result of
 // Host changes. changed must not block.
 func NewWatcher(vips []netip.Addr, changed func(), log *slog.Logger) (*Watcher, error) {
-	reader, err := Open(vips, func() {})
+	neverPause := func() {} // The Reader calls this function to let its caller pause a long read.
+	reader, err := Open(vips, neverPause)
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,7 @@ func (st *Stage) setLoginDomains(key snapshot.Key, p *resolvedPolicy) {
 		return
 	}
 	domains := oidc.CookieDomains(p.newest.Spec)
+	// The last good version may still be served while the newest version is invalid, so its domains count too.
 	if lastGood := st.lastGoodPolicies[key]; lastGood != nil && lastGood != p.newest {
 		domains = append(domains, oidc.CookieDomains(lastGood.Spec)...)
 	}
@@ -44,6 +45,8 @@ func (st *Stage) LoginDomains() []model.HostName {
 }
 
 // warnOfLoginLoop warns if a path serves the login page of an identity provider, but itself requires a login at that provider.
+// For example, a policy redirects users to https://id.example.com/auth, and is also attached to the Ingress of id.example.com.
+// host is a virtual host of a.version, the Ingress or route to which the attacher applies EdgePolicies.
 func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 	for i := range host.Paths {
 		path := &host.Paths[i]
@@ -60,7 +63,7 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 				loginPath, _, _ := strings.Cut(page.Target, "?")
 				// There is a loop if this path is the one that serves the login page, and the policy's "except" list does not exempt the page.
 				if bestMatch(host.Paths, loginPath) == path && !policy.status.Served.Exempts(loginPath) {
-					field := a.version.Object.PathFields(path.Position).Whole
+					field := a.version.Object.PathFields(path.Position).Whole // the field of the manifest that defines the path
 					message := fmt.Sprintf(
 						"EdgePolicy %s sends users to %s to log in, and requires a login there too, so nobody can log in; "+
 							"remove the policy from this object, or add {host: %[2]s} to its except", key, host.Name)
