@@ -19,7 +19,7 @@ import (
 // Path is where Handler is mounted.
 const Path = "/v1/log-level"
 
-// Answer is the JSON body of both a response and a PUT request.
+// Answer is the JSON body of both a response and a PUT request, such as {"level":"debug"}.
 type Answer struct {
 	Level config.LogLevel `json:"level"`
 }
@@ -94,7 +94,7 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 }
 
 // Current returns the current level.
-func Current(level *slog.LevelVar) Answer { return Answer{fromSlog(level.Level())} }
+func Current(level *slog.LevelVar) Answer { return Answer{Level: fromSlog(level.Level())} }
 
 // Set changes the level. It logs a warning first, while the old level still applies, so that a log that goes quiet shows the reason.
 func Set(level *slog.LevelVar, wanted config.LogLevel, log *slog.Logger) {

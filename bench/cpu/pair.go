@@ -26,7 +26,8 @@ type cost struct {
 // errStarved means that a proxy served no request during a measurement, because other processes occupied the cores.
 var errStarved = errors.New("no request was served")
 
-// measurePair loads both proxies at the same time. It retries if a proxy was starved.
+// measurePair sends load to both proxies at the same time. The row r is one comparison in the report, and defines that load.
+// measurePair retries if a proxy was starved.
 func measurePair(ctx context.Context, r row, sides [2]side) (sample, error) {
 	const maxAttempts = 5
 	for attempt := 1; ; attempt++ {
@@ -57,7 +58,7 @@ func measureCost(ctx context.Context, pattern loadPattern, target side) (cost, e
 	if err != nil {
 		return cost{}, err
 	}
-	core, _, err := stage.Cores()
+	core, _, err := stage.Cores() // The first result is the core that is reserved for the measured processes.
 	if err != nil {
 		return cost{}, err
 	}

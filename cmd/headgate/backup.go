@@ -94,6 +94,7 @@ func (f *backupFlags) loadBackupInputs() (backup.Subject, error) {
 	if err != nil {
 		return s, fmt.Errorf("--config: %w", err)
 	}
+	// Load gets no overrides (nil). SourceOptional also accepts a configuration that names no source of Kubernetes objects.
 	s.Config, err = assemble.DetectHost().Load(s.ConfigFile, nil, config.SourceOptional)
 	if err != nil {
 		return s, fmt.Errorf("no backup was written, because no host could start from this configuration:\n%w", err)

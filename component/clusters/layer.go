@@ -12,7 +12,11 @@ import (
 )
 
 // The daemon builds the proxy's configuration from a snapshot of the objects in one Kubernetes cluster, the home. This file adds the
-// endpoints and the traffic shares of the other configured clusters to that snapshot.
+// endpoints and the traffic shares of the other configured clusters to that snapshot. For example, the routes may come from the
+// cluster "blue", while the pods of the cluster "green" get 10% of the requests. A step that adds to the snapshot is called a layer.
+//
+// In the Manager's state, clusters is the configured list, members has the watcher of each cluster, and record is the stored choice
+// of the home and the shares. m.Notify asks the daemon to build the configuration again.
 
 const (
 	// startDelay is how long the daemon's first build waits at most for slow clusters and for the other gateway hosts.
@@ -65,7 +69,8 @@ func (m *Manager) Home() string {
 	return s.record.HomeAmong(s.clusters)
 }
 
-// homeOf returns the name of the cluster that a snapshot was read from.
+// homeOf returns the name of the cluster that a snapshot was read from. It identifies the cluster by the path of its kubeconfig,
+// and falls back to the recorded home.
 func (s *state) homeOf(base *snapshot.Snapshot) string {
 	return cmp.Or(s.ownerOf(base.Kubeconfig), s.record.HomeAmong(s.clusters))
 }

@@ -43,7 +43,7 @@ func (h *memberHistory) run(ctx context.Context) error {
 	}
 }
 
-// add writes the file only if one of the members is new.
+// add appends the addresses of the members to the history. It writes the file only if one of the members is new.
 func (h *memberHistory) add(members []gossip.Member) {
 	known := len(h.addresses)
 	for _, m := range members {
@@ -54,7 +54,9 @@ func (h *memberHistory) add(members []gossip.Member) {
 	if len(h.addresses) == known {
 		return
 	}
-	h.addresses = h.addresses[max(0, len(h.addresses)-maxHistory):]
+	if excess := len(h.addresses) - maxHistory; excess > 0 {
+		h.addresses = h.addresses[excess:]
+	}
 	if err := statefile.Save(h.path, h.addresses, 0o640); err != nil {
 		h.log.Warn("the list of earlier members cannot be stored", "err", err)
 	}

@@ -30,6 +30,7 @@ func (r *Reader) OfCanary(annotations map[string]string) (effective map[string]s
 	return effective, ignoresAccessControl
 }
 
+// appliesToCanary reports whether an annotation takes effect on a canary Ingress. name has no prefix, as in "canary-weight".
 func appliesToCanary(name string) bool {
 	for _, family := range []string{"canary", "affinity", "session-cookie-", "load-balance", "upstream-hash-by", "service-upstream"} {
 		if strings.HasPrefix(name, family) {

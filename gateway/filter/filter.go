@@ -144,7 +144,8 @@ func Add(to *claim.Filters, f Filter) {
 // Size returns an upper bound for the bytes that a filter adds to a route. A filter that references a ConfigMap must also add
 // claim.MaxConfigMapBytes to claim.Filters.Bytes, and a filter with a URL must add URLBytes.
 func Size(f Filter) int {
-	const resolvedBytes = 352                            // Resolve may add the names of an upstream, a profile, a namespace and a shared value.
+	// Resolve may add the names of an upstream, a profile, a namespace and a shared value.
+	const resolvedBytes = 352
 	size := len(`"":,`) + len(f.Kind()) + len(Encode(f)) // the JSON member "kind":{...},
 	if _, grows := f.(Resolver); grows {
 		size += resolvedBytes

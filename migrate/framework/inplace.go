@@ -13,6 +13,9 @@ import (
 // checks whether headgate would treat the unchanged object in the same way. If so, it drops the routes, and writes configuration that
 // adopts the object and attaches its policies. If not, the routes are written as a copy.
 //
+// An installation is one deployment of the old gateway. A cluster may have several, such as a public and an internal one.
+// The steps of the migration are in these files:
+//
 //	inplace_ingresses.go  adopts Ingress classes
 //	inplace_requests.go   compares an Ingress with its converted routes, request by request
 //	inplace_gateways.go   adopts Gateways and their routes
@@ -21,6 +24,7 @@ import (
 
 // InPlace holds the choices for a migration that leaves objects where they are.
 type InPlace struct {
+	// These maps give a class or a Gateway its own IP addresses.
 	// ClassAddresses is keyed by the name of an Ingress class, and GatewayAddresses by the "namespace/name" of a Gateway.
 	ClassAddresses, GatewayAddresses map[string][]netip.Addr
 }
@@ -78,8 +82,8 @@ func (c *Conversion) dropUnusedGateways() {
 	}
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.isPortRedirect(r) && slices.ContainsFunc(r.Gateways, unused) })
 	c.gateways = slices.DeleteFunc(c.gateways, unused)
-	for _, in := range c.installations {
-		in.Gateways = slices.DeleteFunc(in.Gateways, unused)
+	for _, installation := range c.installations {
+		installation.Gateways = slices.DeleteFunc(installation.Gateways, unused)
 	}
 	c.forgetListeners()
 	c.generateListeners()
@@ -87,8 +91,8 @@ func (c *Conversion) dropUnusedGateways() {
 
 // isPortRedirect reports whether a route stands for a setting of the installation, such as the redirect of port 80 to HTTPS.
 func (c *Conversion) isPortRedirect(r *Route) bool {
-	// Such a route comes from an object that does not count as a route in the report (Uncounted) and is none of the product's custom
-	// resources, such as a Deployment. It also asks for generated listeners (On).
+	// The source of such a route is, for example, the old gateway's Deployment. The report does not count that object as a route, and
+	// kindOf does not know it as one of the product's custom resources. The route also asks for listeners to be generated.
 	return c.Uncounted[r.Source] && c.kindOf(r.Source) == nil && len(r.On) > 0
 }
 

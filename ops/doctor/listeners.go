@@ -19,6 +19,9 @@ import (
 
 // checkListeners checks that nginx can bind each HTTP and HTTPS address: the IP address must be available, the port must be free or
 // already in use by headgate's nginx, and a privileged port needs the right permissions.
+//
+// r.ok, r.warn and r.fail each add a line to the report. The first argument of r.warn and r.fail is the suggested fix, or "" if there
+// is none. The other arguments format the message.
 func (r *checker) checkListeners(context.Context) {
 	openSockets, err := r.listeningSockets()
 	if err != nil {
@@ -28,13 +31,13 @@ func (r *checker) checkListeners(context.Context) {
 	var free, ours []string
 	for _, address := range addresses {
 		err := r.Host.Bind(address)
-		portOwner := holderOf(address, openSockets, r.isOwnProxy)
+		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if no listed socket occupies the address
 		switch {
 		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil: // checkPrivilegedPorts reports a missing permission
 			free = append(free, address.String())
 		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
 			r.reportBindError(address, err)
-		case portOwner == nil:
+		case portOwner == nil: // The port is in use, but its process is unknown.
 			r.reportPortInUse(address, holder{})
 		case portOwner.ours:
 			ours = append(ours, address.String())
@@ -88,9 +91,11 @@ func (r *checker) reportUnknownPortOwner(address netip.AddrPort) {
 
 // bindTCP tests whether a socket with nginx's options can bind to the address. It never listens, so it cannot accept a real client.
 func bindTCP(address netip.AddrPort) (err error) {
-	family, sockaddr := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Port: int(address.Port()), Addr: as4(address.Addr())})
+	family := unix.AF_INET
+	var sockaddr unix.Sockaddr = &unix.SockaddrInet4{Port: int(address.Port()), Addr: as4(address.Addr())}
 	if address.Addr().Is6() {
-		family, sockaddr = unix.AF_INET6, &unix.SockaddrInet6{Port: int(address.Port()), Addr: address.Addr().As16()}
+		family = unix.AF_INET6
+		sockaddr = &unix.SockaddrInet6{Port: int(address.Port()), Addr: address.Addr().As16()}
 	}
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -13,6 +13,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file decides which listeners serve a route. For example, an HTTPRoute for "shop.example.org" that names a Gateway in parentRefs
+// attaches to that Gateway's listener for "*.example.org", provided that the listener allows the route's kind and namespace.
+//
+// A fault is an error in one field of the route, together with the reason for its status condition. The reader holds the state of
+// the translation: r.last is the latest snapshot of the cluster's objects, and r.parents has the parents that headgate serves.
+
 // Size limits for one route. The limits of the CRDs alone would allow a route to expand to 67 million paths.
 const (
 	maxParents    = 32    // the maximum length of status.parents
@@ -203,6 +209,7 @@ func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 	return fail(gatewayv1.RouteReasonNoMatchingParent, " has no listener with this sectionName and port; correct them, or leave them out")
 }
 
+// readHostnames validates spec.hostnames, and returns the names sorted and without duplicates.
 func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
 	var names []model.HostName
 	for i, text := range written {
@@ -219,7 +226,8 @@ func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
 	return slices.Compact(names), nil
 }
 
-// intersectHostnames returns the names that a listener and a route both serve.
+// intersectHostnames returns the names that a listener and a route both serve. Of two names that overlap, it returns the narrower one:
+// "*.test" and "shop.test" yield "shop.test". A route without host names inherits the listener's name.
 func intersectHostnames(listener model.HostName, names []model.HostName) []model.HostName {
 	if len(names) == 0 {
 		return []model.HostName{listener}
@@ -242,5 +250,5 @@ func hostnameCovers(wide, narrow model.HostName) bool {
 	if wide == model.AnyHost || wide == narrow {
 		return true
 	}
-	return wide.Wildcard() && strings.HasSuffix(string(narrow), string(wide[1:]))
+	return wide.Wildcard() && strings.HasSuffix(string(narrow), strings.TrimPrefix(string(wide), "*"))
 }

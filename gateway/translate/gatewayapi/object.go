@@ -15,8 +15,8 @@ type claimObject struct {
 	orphan bool
 }
 
-// newClaim returns an empty claim for an object. Derived tells later stages never to serve an earlier claim instead,
-// because that could rely on a permission, such as a ReferenceGrant, that has since been withdrawn.
+// newClaim returns an empty claim for an object. Derived tells later stages never to fall back to the object's previous claim.
+// The previous claim could rely on a permission, such as a ReferenceGrant, that has since been withdrawn.
 func newClaim(kind string, meta *snapshot.Meta) *claim.Claim {
 	return &claim.Claim{Kind: kind, Meta: meta, Object: claimObject{kind: kind}, Derived: true}
 }
@@ -30,6 +30,7 @@ func (o claimObject) RulesField() string {
 	return "spec.rules"
 }
 
+// PathFields returns the fields that define one path of a route, such as "spec.rules[0].matches[1]". Whole is the enclosing rule.
 func (claimObject) PathFields(at claim.Position) claim.PathFields {
 	rule := fmt.Sprintf("spec.rules[%d]", at.Rule)
 	return claim.PathFields{
@@ -37,6 +38,7 @@ func (claimObject) PathFields(at claim.Position) claim.PathFields {
 	}
 }
 
+// TLSFields returns the TLS fields of the listener with the given index.
 func (claimObject) TLSFields(index int) claim.TLSFields {
 	whole := fmt.Sprintf("spec.listeners[%d].tls", index)
 	return claim.TLSFields{Whole: whole, Secret: whole + ".certificateRefs"}

@@ -20,9 +20,10 @@ const (
 )
 
 // Push is one update of the routing state in nginx's shared memory. That state consists of bodies (JSON objects, stored under their
-// hash) and pointers (names that refer to a hash).
+// hash) and pointers (names that refer to a hash). For example, the pointer "host/shop.test" refers to the body with that host's routes.
+// A record is one operation on the state, and a revision is a version number of the state.
 //
-// Records must be in this order: add bodies (B), set pointers (P), commit (R), delete pointers (D), delete bodies (X).
+// Records must be in this order: add bodies, set pointers, commit, delete pointers, delete bodies.
 // There must be exactly one commit record, and it must contain Revision.
 type Push struct {
 	// Base is the revision that the records were computed against.
@@ -79,13 +80,15 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 func splitIntoParts(records []luastate.Record) [][]luastate.Record {
 	var parts [][]luastate.Record
 	for len(records) > 0 {
-		n := 1
+		maxCount := min(len(records), maxRecordsPerPart)
+		count := 1
 		size := records[0].Len()
-		for ; n < min(len(records), maxRecordsPerPart) && size+records[n].Len() <= PartBytes; n++ {
-			size += records[n].Len()
+		for count < maxCount && size+records[count].Len() <= PartBytes {
+			size += records[count].Len()
+			count++
 		}
-		parts = append(parts, records[:n])
-		records = records[n:]
+		parts = append(parts, records[:count])
+		records = records[count:]
 	}
 	return parts
 }

@@ -36,7 +36,8 @@ const (
 	maxPayloadBytes = 1 << 20
 	// largestRecordBytes is the size of the largest possible record. The reader treats a longer payload as corruption.
 	largestRecordBytes = luastate.RecordHeaderBytes + luastate.MaxKeyBytes + luastate.MaxValueBytes
-	hashBytes          = 32
+	// hashBytes is the length of a body's hash, which is written as hexadecimal digits.
+	hashBytes = 32
 )
 
 // IncompatibleError means that the file is not a state log, or that it has another schema version.
@@ -77,6 +78,7 @@ type encodedPush struct {
 	bodyOffsets map[string]int64 // hash → offset of the body within bytes
 }
 
+// encode returns a push in the form in which it is appended to an existing log file.
 func encode(revision uint64, records []luastate.Record) encodedPush {
 	schema := schemaRecord()
 	payloadBytes := schema.Len()
@@ -87,7 +89,8 @@ func encode(revision uint64, records []luastate.Record) encodedPush {
 			bodyCount++
 		}
 	}
-	w := newWriter("", revision, payloadBytes, bodyCount)
+	const noPrefix = "" // The file already begins with the magic.
+	w := newWriter(noPrefix, revision, payloadBytes, bodyCount)
 	w.add(schema)
 	for _, r := range records {
 		w.add(r)
@@ -119,11 +122,13 @@ func newWriter(prefix string, revision uint64, payloadBytes, bodyCount int) *wri
 	return w
 }
 
-func (w *writer) beginBatch() { // endBatch fills in the header later
+// beginBatch reserves space for the header of a new batch. endBatch fills in the header later.
+func (w *writer) beginBatch() {
 	w.batchStart = len(w.out)
 	w.out = append(w.out, make([]byte, batchHeaderBytes)...)
 }
 
+// add appends a record, and starts a new batch first if the record does not fit into the current one.
 func (w *writer) add(r luastate.Record) {
 	size := r.Len()
 	payload := len(w.out) - w.batchStart - batchHeaderBytes
@@ -162,8 +167,8 @@ func (w *writer) finish() encodedPush {
 
 // contents is the state that results from replaying a log file.
 type contents struct {
-	pointers map[string]string
-	bodies   map[string]bodyLocation
+	pointers map[string]string       // name → hash of a body
+	bodies   map[string]bodyLocation // hash → position of the body in the file
 	revision uint64
 	end      int64 // offset after the last complete push; 0 if the magic is incomplete
 	fileSize int64

@@ -24,7 +24,7 @@ const (
 // without a class they serve, and which object last had each released IP address.
 // It calls onFirstRead after the first attempt. It polls rather than watches, because the RBAC role may allow only "get".
 func (s *session) followLease(ctx context.Context, lease snapshot.Key, onFirstRead func()) {
-	if lease == (snapshot.Key{}) {
+	if lease == (snapshot.Key{}) { // There is no Lease to follow.
 		onFirstRead()
 		return
 	}
@@ -56,9 +56,10 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	case err == nil:
 		classless := snapshot.FromLease(object, time.Now())
 		s.storeLeaseRecords(classless, object.Annotations[snapshot.FreedAddressesAnnotation])
-		return !classless.All // All means that an older release, which writes no record, holds the Lease.
+		heldByOlderRelease := classless.All // An older release writes no list of Ingresses, and FromLease then sets All.
+		return !heldByOlderRelease
 	case apierrors.IsNotFound(err):
-		s.storeLeaseRecords(nil, "")
+		s.storeLeaseRecords(nil, "") // Without a Lease, both records are empty.
 	case apierrors.IsForbidden(err): // The status writer already reports the missing permission.
 	default:
 		s.log.Debug("the Lease of the edge hosts is not read", "lease", lease.String(), "err", err)
@@ -67,6 +68,7 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	return true
 }
 
+// storeLeaseRecords stores the two records for the next snapshot, and signals a change if they differ from the stored ones.
 func (s *session) storeLeaseRecords(classless *snapshot.Classless, freedAddresses string) {
 	if s.tables.setLeaseRecords(classless, freedAddresses) {
 		s.changed()

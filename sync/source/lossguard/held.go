@@ -10,7 +10,7 @@ import (
 // because the deletion may be an error of the API server.
 type heldObject struct {
 	object snapshot.Object
-	since  time.Time
+	since  time.Time // when the object was lost
 }
 
 // heldSet is the set of held objects of one kind.
@@ -22,7 +22,7 @@ type heldSet struct {
 func newHeldSets() []heldSet {
 	var all []heldSet
 	for _, kind := range snapshot.Kinds() {
-		all = append(all, heldSet{kind, map[snapshot.Key]heldObject{}})
+		all = append(all, heldSet{kind: kind, objects: map[snapshot.Key]heldObject{}})
 	}
 	return all
 }
@@ -42,12 +42,13 @@ func weight(o snapshot.Object) int {
 
 // holdLost starts holding each object of the earlier snapshot that is missing or smaller in the current one.
 func (hs heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
+	// old is nil for an object that was created, and next is nil for an object that was deleted.
 	hs.kind.EachChange(before, current, func(key snapshot.Key, old, next snapshot.Object) {
 		if _, already := hs.objects[key]; already || old == nil {
 			return
 		}
 		if next == nil || weight(next) < weight(old) {
-			hs.objects[key] = heldObject{old, at}
+			hs.objects[key] = heldObject{object: old, since: at}
 		}
 	})
 }
