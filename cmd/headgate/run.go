@@ -35,8 +35,10 @@ Exit codes:
       --state-dir /tmp/headgate/state --runtime-dir /tmp/headgate/run
   HEADGATE_LOG_LEVEL=debug headgate run`,
 		Args: cobra.NoArgs,
+		// serveAs switches from root to the daemon's user, as the help text describes, before the function runs.
 		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
 			// If the file is invalid, fileErr says why, and cfg is the configuration that the daemon accepted last.
+			// SourceRequired means that the configuration must name a source of objects: a cluster or manifests.
 			cfg, fileErr, err := configLoader(cmd).ForStart(config.SourceRequired)
 			if err != nil {
 				return err

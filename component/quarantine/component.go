@@ -36,8 +36,9 @@ type Cluster struct {
 
 // Daemon is what the component needs besides the component.Host.
 type Daemon struct {
-	// Clusters returns all clusters by name. The home cluster, which defines the routes, has the key "". The result home is its real
-	// name, or "" if there is only one cluster.
+	// Clusters returns all clusters by name. The home cluster, which defines the routes, has the key "" instead of its name. For
+	// example, with the home cluster blue and a second cluster green, the keys are "" and "green", and home is "blue". If there is only
+	// one cluster, home is "".
 	Clusters func() (all map[string]Cluster, home string)
 	// StoredUpstreams returns the upstreams that the proxy still serves from before the daemon's start.
 	StoredUpstreams func() ([]luastate.StoredUpstream, error)
@@ -46,7 +47,8 @@ type Daemon struct {
 // Guard probes the endpoints of clusters that cannot be read, and removes the quarantined ones from what is served. It is safe for
 // concurrent use.
 type Guard struct {
-	*layers.Notifier
+	*layers.Notifier // provides Notify, which makes the daemon rebuild the proxy's configuration
+
 	host        *component.Host
 	daemon      Daemon
 	log         *slog.Logger
@@ -59,8 +61,8 @@ type Guard struct {
 	// removed lists the quarantined endpoints that the last build would have used. It is nil before the first build.
 	removed atomic.Pointer[[]Endpoint]
 
-	mu      sync.Mutex // guards the fields below
-	tracker *tracker
+	mu      sync.Mutex                // guards the fields below
+	tracker *tracker                  // decides from the probe results which endpoints are quarantined
 	stored  []luastate.StoredUpstream // the cached result of Daemon.StoredUpstreams
 }
 
@@ -94,7 +96,8 @@ func (g *Guard) Component() component.Component {
 	return c
 }
 
-// Over implements layers.Layer. It changes no object. The Guard is a layer only so that Notify can trigger a rebuild.
+// Over implements layers.Layer, the interface through which components add objects to the daemon's snapshot. The Guard adds none. It
+// implements the interface only because the daemon rebuilds the proxy's configuration whenever a layer calls Notify.
 func (*Guard) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
 
 // Conditions describes the quarantined endpoints.
@@ -116,6 +119,7 @@ func (g *Guard) Accept() int {
 	return count
 }
 
+// load restores the quarantine that the previous daemon process has saved.
 func (g *Guard) load(context.Context) error {
 	quarantined, err := statefile.Load(g.host.Paths.Quarantine, statefile.JSON[[]Endpoint])
 	if err != nil {
@@ -139,7 +143,7 @@ func (g *Guard) followClusters(ctx context.Context) error {
 		case <-tick.After(time.Second):
 		}
 		g.updateQuarantine(g.unconfirmedClusters())
-		if current := g.quarantined.Load(); current != saved {
+		if current := g.quarantined.Load(); current != saved { // publish stores a new pointer for every change.
 			err := g.save(*current)
 			if err == nil {
 				saved = current

@@ -4,7 +4,8 @@ package claim
 // requests for the same path (the "main path") of another Ingress in its namespace.
 type Canary struct {
 	CanaryRule
-	// IgnoreSessions is set if the canary neither inherits the sticky cookie of the main path nor keeps its clients on the canary.
+	// IgnoreSessions turns sticky sessions off for the canary. By default, the canary inherits the main path's sticky cookie, and a
+	// client that was sent to the canary stays there.
 	IgnoreSessions bool
 	// Guarded is set if the canary configures access control. Only the access control of the main path takes effect.
 	Guarded bool
@@ -22,6 +23,7 @@ type CanaryRule struct {
 	// Cookie names a cookie whose values "always" and "never" decide.
 	Cookie string `json:"cookie,omitzero" show:"plain"`
 	// Weight out of Total is the share of the remaining requests. Shares that add up to more than 1 are scaled down.
+	// For example, 10 out of 100 gives the canary a tenth of the requests that neither the header nor the cookie has decided.
 	Weight int `json:"weight"`
 	Total  int `json:"total"`
 }

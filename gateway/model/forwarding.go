@@ -71,7 +71,8 @@ func identityHeaders() []string {
 	}
 }
 
-// forwardingPrefix matches the PREFIXES of forwarding.lua.
+// forwardingPrefix matches whole families of forwarding headers, such as X-Forwarded-* and X-Auth-Request-*. It must agree with the
+// list PREFIXES in forwarding.lua, which removes these headers in the proxy.
 var forwardingPrefix = regexp.MustCompile(
 	`(?i)^(x-(forwarded|auth-request|webauth|authentik|pomerium-claim|remote-extra|ssl-client|amzn-mtls)|ssl-client)-`)
 

@@ -68,7 +68,7 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 	wakeup.Send(g.changed)
 }
 
-// decideClash decides a clash with another process that has proven to know the secret.
+// decideClash decides a clash with another process that has proven to know the group's shared secret.
 func (g *Gossip) decideClash(theirs clashParty) {
 	ours := clashParty{instance: g.instance, age: g.age(), refused: g.refusesToServe()}
 	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own",
@@ -87,13 +87,13 @@ func (g *Gossip) decideClash(theirs clashParty) {
 	g.clash.message = message
 	g.mu.Unlock()
 	g.conditions.record(NameClash, theirs.address, message)
-	wakeup.Send(g.clashSuspected)
+	wakeup.Send(g.clashSuspected) // watchClash keeps polling the other process, to notice when it is gone.
 	wakeup.Send(g.changed)
 }
 
 // losesClash reports whether our process must give way. The other process computes the opposite result.
-// A process that already refuses to serve keeps doing so while the other serves. That also settles a near tie that the two judged
-// differently.
+// If exactly one process already refuses to serve, that process loses. This keeps the result stable even if the two processes measure
+// their age difference differently. Otherwise the younger process loses, or in a near tie the process with the lower instance number.
 func losesClash(ours, theirs clashParty) bool {
 	if ours.refused != theirs.refused {
 		return ours.refused
@@ -128,6 +128,7 @@ func (g *Gossip) watchClash(ctx context.Context) {
 // pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
+	// The first result has the other host's name, and says whether it has accepted us. response describes its process.
 	them, response, err := g.introduce(ctx, address)
 	if ctx.Err() != nil {
 		return

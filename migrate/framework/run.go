@@ -75,22 +75,25 @@ type run struct {
 	// owners says which product serves an Ingress, a Gateway or a route.
 	owners  map[*Object]*Conversion
 	sources []*Object // the input objects that define routes
-	// names holds the reserved output names, each with its object's content. renamed holds the new names of Gateways and ListenerSets.
-	names    map[objectID]string
-	renamed  map[*Object]string
+
+	names    map[objectID]string          // maps each reserved output name to the content of the object that has it
+	renamed  map[*Object]string           // the new names of Gateways and ListenerSets
 	settings map[string]*settingRequest   // the requested settings of headgate.yaml, by key
 	grants   map[grant][]grantedReference // the references that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
-	// The rest is for Options.InPlace. sharesAddresses is the Gateway whose Ingresses are served on the shared addresses, or nil.
-	sharesAddresses *Gateway
+	// The remaining fields are only used with Options.InPlace.
+	sharesAddresses *Gateway                // the Gateway whose Ingresses are served on the edge hosts' shared addresses, or nil
 	redirects       redirectMode            // which Ingresses are redirected to HTTPS
 	equivalents     map[claim.Key][]*Policy // the policies that replace a filter, such as a Traefik Middleware
 	knownOriginals  *foreign.Originals      // the input as the daemon will read it; filled on demand
 }
 
 // Convert converts the objects of each product that it finds in the input. It marks input fields as read, so call it only once per input.
+//
+// A product is another gateway, such as Traefik. Each difference or problem becomes a "finding" in the report, and each object that
+// defines routes gets a "verdict" that sums up its findings, for example that its routes fail closed.
 func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
 		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
@@ -102,14 +105,14 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	}
 	in.setAccepted(o.Accepted)
 	r.networkPolicies = in.NetworkPolicies(o.Members)
-	// First find the products that are in use, and let each claim the Ingresses that are clearly its own. Only a product that has
-	// annotations serves Ingresses. In this pass, it gets those without a class only if it is the sole candidate.
+	// First find the products that are in use, and let each claim the Ingresses that are clearly its own. A product serves
+	// Ingresses if it declares Ingress annotations. In this pass, it gets the Ingresses without a class only if there is no other product.
 	var found []*Conversion
 	for _, p := range products {
 		servesIngresses := len(p.Annotations) > 0
 		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposures: map[*Object]Exposure{}}
 		c.servesClassless = servesIngresses && len(products) == 1
-		c.addChartObjects()
+		c.addChartObjects() // If the input comes from files, add the objects that the product's Helm chart would create.
 		if c.productInUse() {
 			found = append(found, c)
 			r.Products = append(r.Products, p)
@@ -120,21 +123,27 @@ func Convert(in *Input, products []Product, o Options) *Result {
 		// Claim again, so that the remaining Ingresses without a class go to the first product that serves Ingresses.
 		c.servesClassless = len(c.product.Annotations) > 0
 		c.claimIngresses()
+
+		// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
 		c.copyGatewayAPI()
 		c.reportValueOverrides()
 		originals := c.describeGatewayAPI() // An in-place migration uses this to see what the converter changes.
 		c.product.Convert(c)
+
+		// Connect the routes to their Gateways, and add the settings and access control that apply to all routes.
 		c.attachRoutes()
 		c.completeInstallations()
 		if !c.product.ReadsSourceRanges {
-			c.convertSourceRanges()
+			c.convertSourceRanges() // turns loadBalancerSourceRanges into an IP allow-list
 		}
 		c.applySettings()
 		c.assignVerdicts()
 		c.attachChecksToGateways()
 		if o.InPlace != nil {
-			c.adopt(originals)
+			c.adopt(originals) // decides which existing objects can be served without a copy
 		}
+
+		// Write the output.
 		c.reportGatewayWarnings()
 		c.planCertificates()
 		for _, g := range c.gateways {
@@ -184,8 +193,9 @@ func (r *run) reportRemainingFindings() {
 				r.addToVerdict(o, []*finding{f})
 				continue
 			}
-			shown := f.toReport(nil)
-			if shown.Level == report.Closed || shown.Level == undecided { // No route was made from the object, so nothing fails closed.
+			shown := f.toReport(nil) // nil, because the finding is not listed under any route
+			// These two levels say that routes do or may fail closed. That cannot happen here, because no route was made from the object.
+			if shown.Level == report.Closed || shown.Level == undecided {
 				shown.Level = report.Different
 			}
 			r.Findings = append(r.Findings, shown)
@@ -207,9 +217,10 @@ func (r *run) completeGatewayManifests() {
 			r.WhyPool = why
 		}
 	}
-	class := objectID{snapshot.GatewayGroup, "GatewayClass", "", r.options.GatewayClass}
+	class := objectID{group: snapshot.GatewayGroup, kind: "GatewayClass", name: r.options.GatewayClass}
 	if len(gatewayManifests) > 0 && r.in.objects[class] == nil {
-		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, Map{"spec": Map{"controllerName": r.options.Controller}}))
+		body := Map{"spec": Map{"controllerName": r.options.Controller}}
+		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, body)) // nil: it is not made from an input object
 	}
 }
 
@@ -257,6 +268,7 @@ func (r *run) sortManifestsForApply() {
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
 	// A parent belongs to another controller if it is not a Gateway, or if it is in the input and no product has claimed the route.
+	// peekText reads a field without marking it as converted.
 	isForeignParent := func(ref Field) bool {
 		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)

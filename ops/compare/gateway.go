@@ -21,7 +21,7 @@ import (
 // gateway is an HTTP client for one of the compared gateways. It sends every request to that gateway's address, whatever its hostname.
 type gateway struct {
 	Address
-	cluster    string // sent in model.ClusterHeader, unless it is ""
+	cluster    string // the cluster that headgate is asked to route to, by a request header; "" sends no such header
 	timeout    time.Duration
 	transports map[string]*http.Transport // by scheme, for the ports that are open
 	dialErrors map[string]error           // by scheme, for the ports that are not

@@ -16,7 +16,7 @@ import (
 )
 
 // checkProgram checks that headgate's systemd units can execute a configured program, such as a hook script. key is the name of the
-// setting. It adds a line to the report only if there is a problem.
+// setting. It adds a line to the report only if there is a problem. The first argument of r.warn and r.fail is the suggested fix.
 func (r *checker) checkProgram(key, path string) {
 	if _, err := exec.LookPath(path); errors.Is(err, fs.ErrPermission) && r.Host.UID != 0 {
 		r.warn("run headgate check as root, or correct the file's mode", "%s: %v", key, err)
@@ -25,14 +25,16 @@ func (r *checker) checkProgram(key, path string) {
 		r.fail("correct the file, or its name", "%s: %v", key, err)
 		return
 	}
-	daemon, packaged := r.daemonAccount()
-	if !packaged {
+	// The remaining checks use the daemon's own account. They only apply if root checks an installation with the package's units.
+	daemon, hasDaemonAccount := r.daemonAccount()
+	if !hasDaemonAccount {
 		return
 	}
 	quotedPath := shell.Quote(path)
 	installFix := "install -o root -g " + account.Daemon + " -m 0750 " + quotedPath + " /etc/headgate/, and name that copy"
 	// A script needs both read and execute permission, while a binary needs only execute permission.
 	if errors.Is(accessAs(daemon, path, unix.R_OK|unix.X_OK), unix.EACCES) && !runsAsBinary(daemon, path) {
+		// blockingPath returns the first parent folder that the daemon cannot enter, or path itself if the file's mode is the problem.
 		if folder := blockingPath(daemon, path); folder != path {
 			r.fail(installFix, "%s: the user %s cannot run %s, because it may not enter %s", key, daemon.Name, path, folder)
 		} else {

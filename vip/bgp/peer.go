@@ -27,6 +27,9 @@ const (
 const routerPenaltyTime = 5 * time.Minute
 
 // peer maintains the BGP session with one router. It reconnects after each failure, and runs BFD (fast failure detection) if configured.
+//
+// A router can turn this host away in two ways. It can refuse the OPEN message and give a reason, such as a wrong AS number. Or it can
+// reject the connection without a reason, which often follows the first case. The status then keeps showing the earlier reason.
 type peer struct {
 	bgpconfig.Peer
 	speaker        *Speaker
@@ -39,7 +42,7 @@ type peer struct {
 	openRefusedAt  time.Time     // when the last OPEN was refused
 	refusalMessage string        // explains rejected connections until a session is established
 	openOptions    openOptions   // adjusted if the router rejects this host's OPEN
-	link           linkState     // router advertisements for unnumbered BGP
+	link           linkState     // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
 
 	mu             sync.Mutex         // guards the fields below
 	state          bgpconfig.Session  // the status that operators see
@@ -105,7 +108,7 @@ func (p *peer) runSession(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		path, err := findPeerPath(router)
+		path, err := findPeerPath(router) // how this host reaches the router, including its own source address
 		if err != nil {
 			return err
 		}
@@ -130,7 +133,7 @@ func (p *peer) runSession(ctx context.Context) error {
 }
 
 // ensureBFD starts BFD if it is configured, and restarts it if either address has changed. BFD keeps running between BGP sessions,
-// because some routers accept a session only while BFD is up.
+// because some routers accept a session only while BFD is up. With or without BFD, ensureBFD records both addresses in the status.
 //
 // BFD also ignores the cancellation of ctx, and stops only when run returns. Otherwise FRR would treat the end of BFD as a failure,
 // and drop the routes before the BGP session has been closed properly.
@@ -196,7 +199,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	previous := p.status()
 	// A bare rejection says nothing about its cause. If the router has given a reason earlier, such as a prefix limit, keep showing it.
 	switch {
-	case f.refusalMessage != "":
+	case f.refusalMessage != "": // The router will reject later connections for the same reason.
 		p.refusalMessage = f.refusalMessage
 	case f.kind == bgpconfig.Rejected && p.refusalMessage != "":
 		f = &fault{kind: bgpconfig.Rejected, message: p.refusalMessage}

@@ -11,7 +11,10 @@ import (
 )
 
 // member is this host's view of another host in the group that shares the virtual IPs (VIPs). Each member publishes its state in a
-// message, with one entry per VIP.
+// message, with one entry per VIP. The message can also carry move requests, which ask a VIP's owner to hand it to another host.
+//
+// After a VIP has moved, its previous owner may go on serving (draining) the connections that it already has. For that, the hosts
+// form a ring, in which each host passes the packets of other hosts' connections on to the next host.
 type member struct {
 	host           election.Host
 	id             uint32 // identifies the host in messages
@@ -27,8 +30,8 @@ type member struct {
 
 	ableSince        map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
 	claimingSince    map[uint32]time.Time // by VIP ID: when the member began trying to take the VIP
-	lacksRingSupport bool                 // its release cannot forward other hosts' connections; markDead keeps this
-	drainingSince    map[uint32]time.Time // by VIP ID: when it began draining old connections; markDead keeps this
+	lacksRingSupport bool                 // its version of headgate cannot take part in the ring; not reset when it dies
+	drainingSince    map[uint32]time.Time // by VIP ID: when it began draining old connections; not reset when it dies
 	handledNonces    []uint32             // the IDs of its move requests that have been handled
 }
 

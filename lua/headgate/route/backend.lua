@@ -54,7 +54,7 @@ function _M.new(context, deps)
     local get = context.variables.get
     local body_length = context.variables.body
     local config = context.config
-    local own_headers = config.own_headers
+    local own_headers = config.own_headers -- the set of profiles in which Lua, not nginx.conf, clears the client's forwarding headers
     local state = context.state
     local handover = context.handover
     local metrics = context.metrics
@@ -64,7 +64,7 @@ function _M.new(context, deps)
     local reject_unavailable = context.responses.reject_unavailable
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
-    local write_head = context.headers.write
+    local write_head = context.headers.write -- function(has_plain_headers) builds the headers for the backend, such as X-Real-IP
     -- has_room(upstream_id) reports whether load shedding lets the request through. has_room is nil if load shedding is off.
     local has_room = context.shedding and context.shedding.admit_to_backend
     local upstreams = deps.upstreams
