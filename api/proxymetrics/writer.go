@@ -27,6 +27,7 @@ func (w *Writer) Family(name, kind, help string) {
 }
 
 // Sample writes one line. The pieces of the labels are joined as they are, so they must include their commas.
+// For example, Sample("up", 1, `a="x"`, `,b="y"`) writes up{a="x",b="y"} 1.
 func (w *Writer) Sample(name string, value float64, labels ...string) {
 	text := append(w.buffer, w.heading...)
 	w.heading = ""

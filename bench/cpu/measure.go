@@ -26,6 +26,8 @@ type rowResult struct {
 }
 
 // measure runs the selected rows one at a time, so that the proxies of other rows cannot disturb a measurement.
+// It starts each row's proxies several times (opts.starts), because a process can be up to 3% faster or slower for its whole lifetime.
+// After each start, it either takes opts.pairs samples of CPU time, or counts instructions with callgrind.
 func measure(ctx context.Context, opts options) ([]rowResult, error) {
 	if opts.starts < 1 || opts.pairs < 1 || opts.seconds < 1 {
 		return nil, errors.New("-starts, -pairs and -seconds must be at least 1")
@@ -42,7 +44,8 @@ func measure(ctx context.Context, opts options) ([]rowResult, error) {
 			if err != nil {
 				return nil, err
 			}
-			if err := errors.Join(results[i].startAndMeasure(ctx, s, opts), s.Close()); err != nil {
+			measureErr := results[i].startAndMeasure(ctx, s, opts)
+			if err := errors.Join(measureErr, s.Close()); err != nil {
 				return nil, fmt.Errorf("%s: %w", r.title, err)
 			}
 		}
@@ -69,7 +72,7 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 	if opts.countsInstructions(r.row) {
 		return r.addInstructionCounts(ctx, sides)
 	}
-	if r.site.workers > 1 { // The single connection above has only warmed up one worker.
+	if r.site.workers > 1 { // The warm-up above used one connection, and so one worker. Warm up the others with a discarded sample.
 		if _, err := measurePair(ctx, r.row, sides); err != nil {
 			return err
 		}
@@ -128,8 +131,8 @@ func (r *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCoun
 	if f := r.site.feature; f == nil || !f.makesSubrequest {
 		return nil
 	}
-	// The backend should have received two requests for each client request. Static nginx never drops a subrequest, so any missing
-	// requests were dropped by the candidate.
+	// The backend should have received two requests for each client request. The base, a static nginx, never drops a subrequest,
+	// so any missing requests were dropped by the candidate.
 	after, err := backendRequests(ctx)
 	expected := 2 * (baseRequests + candidateRequests)
 	missing := expected - (after - before)

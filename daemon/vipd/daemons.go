@@ -24,7 +24,8 @@ const (
 )
 
 // serveMessage relays a message from the local daemon to the daemon of another host, over the gossip connection between the two hosts'
-// VIP processes.
+// VIP processes. Process is the VIP process, which manages the virtual IPs. A message travels from daemon A to serveMessage on host A,
+// then to queryHandler on host B, and from there to daemon B.
 func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	var message vipclient.Message
 	// The limit leaves room for the JSON encoding of the payload.
@@ -52,9 +53,9 @@ func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 			return p.handleHolderQuery(ctx, request)
 		case gossip.Direct: // about direct server return
 			return p.services.direct.HandleRequest(request)
-		case gossip.Floating: // the state of the program vip.hook
+		case gossip.Floating: // asks whether the script vip.hook has moved the cloud's floating IPs to this host
 			return p.handleFloatingQuery()
-		case gossip.Connect:
+		case gossip.Connect: // the port test of `headgate doctor`
 			return p.handleConnectQuery(ctx, request)
 		}
 		select {

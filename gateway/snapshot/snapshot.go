@@ -55,7 +55,8 @@ type Snapshot struct {
 	Secrets        []*Secret                   `json:"Secrets"`
 	// ConfigMaps includes at least the ConfigMaps that objects referenced in the last build.
 	ConfigMaps []*ConfigMap `json:"ConfigMaps"`
-	// Nodes, BlockAffinities and CiliumNodes say which pod addresses are behind which node.
+	// Nodes, BlockAffinities and CiliumNodes say which pod addresses are behind which node. BlockAffinities are Calico's, and
+	// BlockAffinitiesV3 holds the same kind from Calico's v3 CRDs.
 	Nodes             []*Node          `json:"Nodes"`
 	BlockAffinities   []*BlockAffinity `json:"BlockAffinities"`
 	BlockAffinitiesV3 []*BlockAffinity `json:"BlockAffinitiesV3,omitempty"`
@@ -82,8 +83,9 @@ type Snapshot struct {
 	BackendTLSPolicies []*BackendTLSPolicy `json:"BackendTLSPolicies"`
 	// EdgePolicies are headgate's custom resources for authentication, rate limits and similar features.
 	EdgePolicies []*EdgePolicy `json:"EdgePolicies,omitempty"`
-	// ForeignPolicies holds the policies and filters of other gateway products, by Kind.Name. Policies are read along with Gateway API,
-	// and filters with the feature ForeignFilters.
+	// ForeignPolicies holds the policies and filters of other gateway products, by Kind.Name.
+	// Examples are Envoy Gateway's SecurityPolicy and Traefik's Middleware. The policies are read whenever Gateway API is read, and the
+	// filters only if the feature ForeignFilters is on.
 	ForeignPolicies map[string][]*ForeignPolicy `json:"ForeignPolicies,omitempty"`
 	// Plugins are sorted by name.
 	Plugins []*Plugin `json:"Plugins,omitempty"`
@@ -99,7 +101,7 @@ type Snapshot struct {
 	Verdicts []Verdict `json:"Verdicts"`
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault `json:"Faults"`
-	// Classless is the hosts' shared record of the served Ingresses that have no class, or nil.
+	// Classless records which Ingresses without a class are served. The gateway hosts share this record. It may be nil.
 	Classless *Classless `json:"Classless"`
 	// FreedAddresses records the previous owners of released load balancer addresses (FreedAddressesAnnotation).
 	FreedAddresses string `json:"FreedAddresses,omitempty"`

@@ -33,7 +33,8 @@ type Class struct {
 	Defaults *Source `json:"Defaults,omitempty"`
 }
 
-// listedClass pairs a Class with the reader that applies its defaults.
+// listedClass pairs a Class with the reader that applies its defaults. A reader parses Ingresses, using the settings of a Source, into
+// claims: the hosts and paths that each Ingress asks for.
 type listedClass struct {
 	Class
 	reader *reader
@@ -67,7 +68,7 @@ func (r *reader) findListedClass(name string) *listedClass {
 	return nil
 }
 
-// listedClassOf returns the listed class of an Ingress, or nil. Like Owns, it prefers spec.ingressClassName to the annotation.
+// listedClassOf returns the listed class of an Ingress, or nil. spec.ingressClassName takes precedence over the annotation.
 func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
 	if len(r.listed) == 0 {
 		return nil
@@ -123,6 +124,7 @@ func (in *parser) requireClientIP() {
 	snippetChecksIP := in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString)
 	if hasIPAllowList || snippetChecksIP {
 		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
-		in.addProblem(in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP()).Until(problem.PathsClosed))
+		p := in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP())
+		in.addProblem(p.Until(problem.PathsClosed)) // Until adds to the message what happens until the problem is fixed.
 	}
 }

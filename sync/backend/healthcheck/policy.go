@@ -39,8 +39,13 @@ var errPolicy = errors.New("the health check cannot be run")
 // request.
 func newPolicy(c model.HealthCheck) (*policy, error) {
 	c.Path = cmp.Or(c.Path, defaultPath)
-	c.Interval = cmp.Or(max(c.Interval, 0), defaultInterval)
-	c.Timeout = min(cmp.Or(max(c.Timeout, 0), defaultTimeout), c.Interval)
+	if c.Interval <= 0 {
+		c.Interval = defaultInterval
+	}
+	if c.Timeout <= 0 {
+		c.Timeout = defaultTimeout
+	}
+	c.Timeout = min(c.Timeout, c.Interval)
 	c.Rise = cmp.Or(c.Rise, defaultRise)
 	c.Fall = cmp.Or(c.Fall, defaultFall)
 	if len(c.Statuses) == 0 {

@@ -38,7 +38,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	}
 	err := p.retireWorkers(ctx, oldMaster)
 	if errors.Is(err, os.ErrPermission) {
-		return false, nil // nginx runs as another user, so Upgrade has to stop the old workers
+		return false, nil // nginx runs as another user, so the process that started the upgrade has to stop the old workers
 	}
 	if err != nil {
 		return false, fmt.Errorf("hand over from master %d to %d: %w", oldMaster.pid, newMaster.pid, err)

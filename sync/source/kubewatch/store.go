@@ -25,7 +25,7 @@ const (
 // knownState holds the objects that a session (one connection to the cluster) passes on to its successor, directly or through disk.
 type knownState struct {
 	lists *snapshot.Snapshot
-	known map[string]bool // the optional kinds for which lists is complete
+	known map[string]bool // the optional kinds, such as HTTPRoute, of which the snapshot has all objects
 }
 
 // store saves the Gateway API objects on disk, in one file per kind. If the daemon restarts and cannot read a kind from the cluster,
@@ -73,6 +73,7 @@ func (st *store) load(host string, wanted func(kind string) bool) knownState {
 	return state
 }
 
+// copyKind adds all objects of one kind from one snapshot to another.
 func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
 	objects := map[snapshot.Key]snapshot.Object{}
 	for o := range kind.All(from) {
@@ -90,10 +91,11 @@ func (st *store) run(ctx context.Context, current func() *session) {
 	if st.dir == "" {
 		return
 	}
-	for last := false; !last; {
+	stopping := false
+	for !stopping {
 		select {
 		case <-ctx.Done():
-			last = true
+			stopping = true
 		case <-time.After(pause):
 		}
 		began := time.Now()

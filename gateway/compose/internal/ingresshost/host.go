@@ -17,21 +17,28 @@ import (
 )
 
 // ingressBuild builds one virtual host from all Ingresses with its hostname. As in ingress-nginx, each Ingress can affect the paths of
-// the others.
+// the others. This file uses these terms:
+//
+//   - A candidate is one path of one Ingress. If several Ingresses have the same path, the oldest wins.
+//   - An alias is an additional hostname from the annotation server-alias or from-to-www-redirect.
+//   - A canary is an Ingress that takes part of the traffic of another Ingress's path.
+//   - A route is protected if it has access control. Its Checks are a fingerprint of that access control, or "" if it has none.
+//
+// The embedded Builder makes the routes, and calls back the methods ServedName, HasName and Finish.
 type ingressBuild struct {
 	routing.Builder
 	stage              *Stage
 	key                model.HostKey
-	current            *candidate      // the path whose route is being made
-	entries            []*core.Entry   // the host's Ingresses, oldest first
-	alias              model.HostName  // set while building a copy of the host under an alias
-	aliasWithdrawn     bool            // only the last good version of an invalid Ingress has that alias
-	losses             []loss          // paths that have lost a conflict
-	hasRegexes         bool            // some paths are regexes
-	hasUnaffectedPaths bool            // some paths keep their normal matching despite those regexes
-	tls                hostWideSetting // the Ingresses that configure TLS
-	acmeOrder          *claim.Order    // nil if no certificate is ordered
-	handshake          handshake
+	current            *candidate                // the path whose route is being made
+	entries            []*core.Entry             // the host's Ingresses, oldest first
+	alias              model.HostName            // set while building a copy of the host under an alias
+	aliasWithdrawn     bool                      // only the last good version of an invalid Ingress has that alias
+	losses             []loss                    // paths that have lost a conflict
+	hasRegexes         bool                      // some paths are regexes
+	hasUnaffectedPaths bool                      // some paths keep their normal matching despite those regexes
+	tls                hostWideSetting           // the Ingresses that configure TLS
+	acmeOrder          *claim.Order              // nil if no certificate is ordered
+	handshake          handshake                 // the host's client CA and ciphers, if they differ from the default
 	canaries           map[canaryKey][]candidate // the oldest first
 }
 
@@ -45,15 +52,15 @@ func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCach
 func (st *Stage) Build(backends routing.BackendCache) {
 	st.markBorrowers() // Also rebuild the hosts that use the certificate of a changed wildcard host.
 	st.Inputs.MarkAliases()
-	copies := aliasRoutes{}
+	copies := aliasRoutes{} // caches the routes that were built for the aliases of each host
 	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
 	// inserting 10,000 hosts in random order would take quadratic time.
 	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
 		h := st.newIngressBuild(key, backends)
-		alias := st.chooseAlias(key, h.entries)
+		alias := st.chooseAlias(key, h.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			h.matchCanaries(nil) // Canaries for the alias itself are reported as unmatched.
+			h.matchCanaries(nil) // An alias has no paths of its own, so all canaries for this hostname are reported as unmatched.
 			original := st.newIngressBuild(alias.OriginalHost, backends)
 			st.replaceHost(key, new(original.buildAlias(alias, copies)))
 			h.Problems = append(original.Problems, h.Problems...)
@@ -84,14 +91,16 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	st.recordPassthrough(key, next)
 	st.recordSolvers(key)
 	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that. It can happen
-	// if a protected path is not served (Lost), if a route exists only in a last good version (Withdrawn), or if the previous gateway
-	// matched a protected prefix more widely.
+	// in three cases:
+	//   - A protected path is not served.
+	//   - A route exists only in the last good version of an invalid Ingress (Withdrawn).
+	//   - The previous gateway matched a protected prefix more widely. For example, Traefik's prefix /admin also protects /admin.php.
 	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
 	mayBypassChecks := false
 	if next != nil {
 		mayBypassChecks = next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)
 	}
-	collection.Mark(st.Gaps.Suspects, key, mayBypassChecks)
+	collection.Mark(st.Gaps.Suspects, key, mayBypassChecks) // adds the key to the set, or removes it
 	last := st.Hosts[key]
 	if next != nil {
 		if last != nil && reflect.DeepEqual(last.Host, next.Host) {
@@ -146,7 +155,7 @@ func (ib *ingressBuild) build() Built {
 		host.Passthrough = true
 		ib.Problems = slices.Delete(ib.Problems, beforeCertificate, afterCertificate)
 	}
-	ib.enforceQuota(host, candidates)
+	ib.enforceQuota(host, candidates) // limits the size of each namespace's routes, so that the host fits into the proxy's state
 	host.Rest = ib.routeForUnmatched(host, candidates)
 	out := Built{Output: ib.Done(host)}
 	out.order = ib.acmeOrder
@@ -156,7 +165,8 @@ func (ib *ingressBuild) build() Built {
 	if lost := slices.Concat(ib.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
 		out.Lost = &model.Host{Routes: lost}
 	}
-	out.Protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() })
+	hasOwnAccessControl := func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() }
+	out.Protected = slices.ContainsFunc(host.Routes, hasOwnAccessControl)
 	return out
 }
 

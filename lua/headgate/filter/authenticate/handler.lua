@@ -27,6 +27,7 @@ local METHODS = {
 local EMPTY, WEAK_KEYS = {}, { __mode = "k" }
 
 --- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks.
+-- describe(entry) turns a configuration into such a string. The unused second argument is the route.
 function _M.checks(conf, _, describe)
     local fingerprints = {}
     for i, entry in ipairs(conf.list) do
@@ -66,7 +67,8 @@ local function chain(previous, step)
 end
 
 --- Build a string that identifies the client by policy, method, issuer and subject. Issuer and subject are prefixed with their lengths,
--- so that a crafted subject cannot produce the key of another client.
+-- so that a crafted subject cannot produce the key of another client. For example, the issuer "idp" and the subject "alice" give
+-- "shop/login jwt 3:idp5:alice" for the JWT method of the policy shop/login.
 -- @treturn string|nil nil if the claims have no subject
 local function identity_key(authenticator, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
@@ -232,8 +234,8 @@ local function explain(conf, r)
     end
 end
 
---- Merge a method's optional hooks into the route's configuration. `early` selects a fast path in which the router runs the filter
--- itself; it stays true only if every method supports that.
+--- Merge a method's optional hooks into the route's configuration. `header` runs when the response headers are sent.
+-- `early` selects a fast path in which the router runs the filter itself; it stays true only if every method supports that.
 local function add_optional_hooks(conf, authenticator)
     local hooks, method_conf = authenticator.hooks, authenticator.conf
     if conf.early then
@@ -327,7 +329,7 @@ function _M.new(pdk)
         for _, route in ipairs(r:routes_with_paths("authenticate")) do
             append_oidc_configs(oidc_configs, route.steps.authenticate)
         end
-        return oidc_configs[1] and methods.oidc.serve(oidc_configs, r)
+        return oidc_configs[1] and methods.oidc.serve(oidc_configs, r) -- nil if no route of this host has a login
     end
 
     function hooks.early(conf)
