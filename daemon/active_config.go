@@ -46,7 +46,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	active.layout.Includes = includeFiles.Files
 	if ct.env.opensListeners { // `headgate plugin test` needs real ports on its temporary gateway.
 		active.layout.Private = false
-		active.layout.ErrorQueue = ""
+		active.layout.ErrorQueue = "" // nginx writes directly to its error log, without the queue that removes query strings
 		active.layout.Includes = nil
 	}
 	active.options.Dashboard.Address, _ = ct.dashboard.Address() // The address is empty if the dashboard could not open its port.

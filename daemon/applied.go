@@ -36,7 +36,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 
 		// The state of nginx.
 		Revision:      inNginx.Revision,
-		Known:         inNginx.Known,
+		Known:         inNginx.Known, // false if the daemon does not know what nginx holds
 		Config:        inNginx.Config,
 		LuaBuild:      inNginx.LuaBuild,
 		Schema:        inNginx.Schema,
@@ -53,14 +53,14 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		IngressNginx:    sy.env.config.Compat.IngressNginx,
 		IngressClasses:  sy.env.config.IngressClasses,
 		StateDir:        sy.env.config.StateDir,
-		LastGood:        sy.env.paths.LastGood,
+		LastGood:        sy.env.paths.LastGood, // where the last valid version of each object is stored
 		Manifests:       sy.env.config.Manifests,
 
 		// The other inputs of the build.
 		Objects:     loopStatus.Objects,
-		Resolutions: loopState.Resolutions, // DNS results
-		Verdicts:    loopState.Verdicts,    // results of the active health checks
-		Providers:   sy.inputs.issuers.Known(),
+		Resolutions: loopState.Resolutions,     // DNS results
+		Verdicts:    loopState.Verdicts,        // results of the active health checks
+		Providers:   sy.inputs.issuers.Known(), // the discovered OpenID Connect providers
 	}
 	sy.addExtraSources(&response)
 	// Add the facts that only this host knows.

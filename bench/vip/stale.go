@@ -44,7 +44,7 @@ type staleResults struct {
 // The hosts run real daemons against a real API server.
 func (b *bench) measureStaleHost(t testing.TB) {
 	t.Helper()
-	product.Must(t, product.Use(b.opts.headgate))
+	product.Must(t, product.Use(b.opts.headgate)) // selects the headgate binary that the hosts run
 	for range b.opts.repeats {
 		b.inLab(t, b.measureStaleHostOnce)
 	}
@@ -52,11 +52,13 @@ func (b *bench) measureStaleHost(t testing.TB) {
 
 func (b *bench) measureStaleHostOnce(t testing.TB) {
 	t.Helper()
+	// The lab simulates two gateway hosts in network namespaces. This process has two IP addresses in the lab's network. It uses the
+	// first for the clients and the API server, and the second for the pods.
 	lab, cluster := hosts.New(t), apiserver.Start(t)
 	oldPod := startPod(t, lab, cluster)
 	cluster.Apply(t, product.Class("edge")+"---\n"+staleIngress)
 	pair := lab.Start(2, "manifests: []\nkubeconfig: "+writeKubeconfig(t, lab, cluster))
-	lab.AwaitGroup()
+	lab.AwaitGroup() // waits until the hosts have discovered each other
 	owner := pair[0]
 	lab.MoveVIP(owner)
 
@@ -92,7 +94,7 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 // startPod starts a pod, and makes it the only endpoint of the Service.
 func startPod(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) io.Closer {
 	t.Helper()
-	listener := lab.Listen(hosts.Second, 0)
+	listener := lab.Listen(hosts.Second, 0) // any free port on this process's second IP address
 	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = pod.Serve(listener) }() // until it is closed
 	cluster.Apply(t, product.Service{Name: "app"}.At(listener.Addr().String()))
@@ -120,13 +122,14 @@ func awaitRecovery(t testing.TB, clients *requests.Generator) (failures []reques
 	t.Helper()
 	for began := time.Now(); time.Since(began) < staleTimeout; {
 		pause(t, 2*time.Second)
-		segment := clients.Cut()
+		segment := clients.Cut() // the results since the previous call
 		if segment.Failed == 0 && segment.Requests > 0 {
 			return failures
 		}
 		failures = append(failures, segment.Failures...)
 	}
-	t.Fatalf("stale_host: requests still fail after %s: %v", staleTimeout, failures[max(0, len(failures)-1):])
+	lastFailureIfAny := failures[max(0, len(failures)-1):]
+	t.Fatalf("stale_host: requests still fail after %s: %v", staleTimeout, lastFailureIfAny)
 	return nil
 }
 

@@ -4,6 +4,8 @@ import "time"
 
 // rateLimit is a token bucket, which is how Let's Encrypt counts (https://letsencrypt.org/docs/rate-limits/). The state of a bucket is a
 // single time, fullAt, at which all its tokens are back. The zero time is a full bucket.
+//
+// For example, if one token comes back every 12 minutes and fullAt is 24 minutes from now, two tokens are missing.
 type rateLimit struct {
 	tokens int
 	refill time.Duration // the time in which one token comes back
@@ -28,7 +30,8 @@ func (l rateLimit) nextToken(fullAt time.Time) time.Time {
 
 // spent returns how many tokens are missing from the bucket, rounded up.
 func (l rateLimit) spent(fullAt, now time.Time) int {
-	return int((max(fullAt.Sub(now), 0) + l.refill - 1) / l.refill)
+	untilFull := max(fullAt.Sub(now), 0)
+	return int((untilFull + l.refill - 1) / l.refill)
 }
 
 func later(a, b time.Time) time.Time {

@@ -20,7 +20,7 @@ import (
 // after its traffic was shifted to other clusters.
 func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	h := HostDrain{Name: m.host.Name}
-	applied, c := m.servedCluster(name)
+	applied, c := m.servedCluster(name) // applied is the configuration that the proxy runs, and the objects that it was built from
 	if c == nil {
 		h.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
 		return h
@@ -58,6 +58,7 @@ func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.Ad
 	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
 	usedServices := map[snapshot.Key]bool{}
 	nodePorts := map[uint16]bool{0: true}
+	// A backend identifies its cluster by the cluster's qualifier, which is "" for the main cluster.
 	for b := range applied.Result.Backends.All() {
 		if b.Cluster == c.Qualifier() {
 			usedServices[b.Service] = true
@@ -82,6 +83,7 @@ func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.Ad
 		}
 	}
 	// The pod networks of two clusters may overlap. If the proxy's configuration assigns an address only to other clusters, exclude it.
+	// Such an address ends up as false in the map. It is true if at least one upstream has it as an endpoint (peer) in this cluster.
 	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {

@@ -9,7 +9,7 @@ func sslRedirect() Annotation {
 		Values:           `"true" or "false"`,
 		Default:          "the setting sslRedirect (true)",
 		Example:          "false",
-		Risk:             Low,
+		Risk:             Low, // how much harm the annotation's author could do to other tenants
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse: func(value string, into *Values) error {

@@ -16,7 +16,7 @@ const (
 	OpBody Op = 'B'
 	// OpPointer points a pointer (the key) to a hash (the value).
 	OpPointer Op = 'P'
-	// OpRevision commits: the revision becomes the decimal value. The key is empty.
+	// OpRevision commits the push. The value is the new revision number as decimal text, such as "42". The key is empty.
 	OpRevision Op = 'R'
 	// OpDeletePointer removes a pointer. The value is empty.
 	OpDeletePointer Op = 'D'
@@ -32,8 +32,8 @@ const (
 	RecordHeaderBytes = 1 + 2 + 4
 )
 
-// SchemaKey is the key of the OpBody record that starts each push in the state log; its value is
-// the decimal Schema.
+// SchemaKey is the key of the OpBody record that starts each push in the state log, the file that stores the pushes on disk.
+// The record's value is Schema, the version number of the format, as decimal text.
 const SchemaKey = "schema"
 
 var (
@@ -97,6 +97,7 @@ func ParseRecord(b []byte) (r Record, rest []byte, err error) {
 	if len(b) < RecordHeaderBytes {
 		return Record{}, b, ErrShortRecord
 	}
+	// Byte 0 of the header is the operation, bytes 1 and 2 are the key length, and bytes 3 to 6 are the value length.
 	keyLen := int(binary.BigEndian.Uint16(b[1:]))
 	valueLen := binary.BigEndian.Uint32(b[3:])
 	if valueLen > MaxValueBytes {
@@ -107,5 +108,7 @@ func ParseRecord(b []byte) (r Record, rest []byte, err error) {
 		return Record{}, b, ErrShortRecord
 	}
 	key := b[RecordHeaderBytes : RecordHeaderBytes+keyLen]
-	return Record{Op: Op(b[0]), Key: string(key), Value: b[RecordHeaderBytes+keyLen : end : end]}, b[end:], nil
+	// Limit the capacity, so that appending to the value cannot overwrite the next record.
+	value := b[RecordHeaderBytes+keyLen : end : end]
+	return Record{Op: Op(b[0]), Key: string(key), Value: value}, b[end:], nil
 }

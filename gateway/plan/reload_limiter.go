@@ -19,8 +19,10 @@ const (
 // ReloadLimiter rate-limits the nginx reloads that namespaces cause by using new profiles (sets of proxy settings).
 //
 // Each reload leaves a generation of old workers, which drains until its last connection, such as a WebSocket, has closed. The number of
-// generations is limited, and beyond that limit the oldest connections are cut. A namespace may reload at once as long as it has caused
-// fewer reloads in the last hour than there are free slots. So one namespace alone can fill half of the slots, and then has to wait.
+// generations is limited: each takes one slot, and if no slot is free, the oldest connections are cut.
+//
+// A namespace may reload at once as long as it has caused fewer reloads in the last hour than there are free slots. For example, with
+// 8 slots a single namespace can reload 4 times. It then occupies as many slots as are free, and has to wait.
 // Without long-lived connections, nothing waits. The zero value is ready to use.
 type ReloadLimiter struct{ recentReloads []reloadRecord }
 
@@ -36,6 +38,7 @@ func (l *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now
 	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
 	freeSlots := maxDraining - draining
 	for _, namespace := range namespaces {
+		// Some of the namespace's generations may have finished, so it cannot occupy more slots than are in use.
 		occupiedSlots := min(l.countRecentReloads(namespace), draining)
 		if occupiedSlots < freeSlots {
 			return 0

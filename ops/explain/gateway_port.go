@@ -12,6 +12,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file finds the listener that receives the request of `headgate explain URL`. The entry point is findListener.
+// In the explainer, e.input is the user's request, e.Result is the built configuration (nil before the first build), and e.Listeners
+// are the listeners from the host's configuration, which serve Ingresses. e.hint adds a line of advice to the output.
+
 // hostMatch ranks how specifically a port serves a hostname, from worst to best. A port is an IP address and port number on which
 // Gateways listen. It is "shared" if Ingresses are served there too.
 //
@@ -42,8 +46,10 @@ func hostPatterns(name string) iter.Seq[model.HostName] {
 	}
 }
 
-// pinnedListener returns the listener to which port.Kept pins the hostname, and the pattern that matched. A pin protects a route's
-// hostname from Ingresses and other listeners, unless they have a more specific pattern. id is "" if no pin applies.
+// pinnedListener returns the listener to which the hostname is pinned, and the pattern that matched. id is "" if no pin applies.
+//
+// port.Kept holds the pins. A pin reserves a hostname for the listener whose route had it first. For example, an HTTPRoute keeps
+// shop.example.com when an Ingress for that name is created later. Only a more specific pattern beats a pin.
 func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
 	// The most specific pattern that anything uses decides. If that pattern has no pin, the returned ID is "".
 	for host := range hostPatterns(name) {
@@ -115,11 +121,12 @@ func (e *explainer) ingressHostMatch(port *model.Port, name string) hostMatch {
 		return noHostMatch
 	}
 	hosts := e.Result.Model.Hosts
-	_, parent, _ := strings.Cut(name, ".")
+	_, parent, _ := strings.Cut(name, ".") // "example.com" for "shop.example.com"
 	switch {
 	case name != "" && cmp.Or(findIngressHost(hosts, name), findIngressHost(hosts, "*."+parent)) != nil:
 		return routeNamesHost
 	case findIngressHost(hosts, "") != nil, len(e.ingressesOfHost()) > 0:
+		// The host "" holds the Ingress rules without a hostname.
 		// An Ingress that names the host but is not served counts too, so that the explanation shows its problems.
 		return catchAllRoute
 	}
@@ -179,7 +186,9 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	rank := func(port *model.Port) hostMatch {
 		match := e.gatewayHostMatch(port, name)
 		if port.Address.Port() == wantedPort && match > catchAllListener {
-			return match + routeNamesHost // a bonus, so that the URL's port number beats all other numbers
+			// The bonus equals the highest rank, so this port beats every port with another number.
+			const wantedPortBonus = routeNamesHost
+			return match + wantedPortBonus
 		}
 		return match
 	}
@@ -219,6 +228,7 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 
 // findListener finds the listening socket that receives the request. port is nil if no Gateway listens on that socket.
 func (e *explainer) findListener() (l model.Listener, port *model.Port, ok bool) {
+	// An Ingress class can have dedicated IP addresses, which have listeners of their own.
 	if class, dedicated := e.chooseClass(); dedicated {
 		l, ok = e.findClassListener(class)
 		return l, nil, ok

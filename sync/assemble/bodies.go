@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// PlaceBodies makes nginx store large bodies and cached responses on disk. nginx.conf names folders in the runtime directory, which is
-// in memory, so PlaceBodies replaces these folders with symlinks into p.Bodies.
+// PlaceBodies makes nginx store large bodies and cached responses on disk. nginx.conf names folders in p.Temp, which is in memory.
+// PlaceBodies replaces these folders with symlinks into p.Bodies, a folder on disk in the state directory.
 //
 // Call it before starting nginx. An nginx that is already running may lack write access to p.Bodies, so it keeps its folders until it
 // restarts. If the workers cannot access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.

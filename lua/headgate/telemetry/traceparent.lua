@@ -3,6 +3,7 @@
 local bit = require "bit"
 local ffi = require "ffi"
 
+-- mix(n) scrambles a 64-bit counter into a pseudo-random number.
 local mix = require("headgate.telemetry.request_id").mix
 local new_array = require "headgate.ffi.array"
 
@@ -11,6 +12,7 @@ local C, cast = ffi.C, ffi.cast
 
 local _M = {}
 
+-- strspn counts the leading characters of text that occur in accepted. For example, strspn("4b-", HEX) is 2.
 pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
 
 -- The length of a version 00 header, and the zero-based offsets of its fields.
@@ -18,6 +20,9 @@ local HEADER_BYTES = 55
 local TRACE_AT = 3
 local SPAN_AT = 36
 local FLAGS_AT = 53
+
+local TRACE_ID_DIGITS = 32
+local SPAN_ID_DIGITS = 16
 
 local FLAG_SAMPLED = 1
 local FLAG_RANDOM_TRACE_ID = 2
@@ -50,7 +55,7 @@ function _M.valid(header)
         local flags_are_terminated = #header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH
         version_ok = C.strspn(pointer, HEX) == 2 and not is_ff and flags_are_terminated
     end
-    if not version_ok or not is_id(pointer + TRACE_AT, 32) or not is_id(pointer + SPAN_AT, 16) then
+    if not version_ok or not is_id(pointer + TRACE_AT, TRACE_ID_DIGITS) or not is_id(pointer + SPAN_AT, SPAN_ID_DIGITS) then
         return false
     end
     return pointer[FLAGS_AT - 1] == DASH and C.strspn(pointer + FLAGS_AT, HEX) == 2
@@ -58,8 +63,10 @@ end
 
 --- Return the flags of a valid header, without the bits that the standard does not define.
 local function flags(header)
+    -- Both defined flags are in the last hex digit.
     local digit = byte(header, HEADER_BYTES)
-    -- The low four bits of "0" to "9" are their values. For "a" to "f", that is true after adding 9.
+    -- In ASCII, the low four bits of "0" to "9" are the digit's value. For "a" to "f", that is true after adding 9:
+    -- "a" is 0x61, and 0x61 + 9 is 0x6a.
     if digit > ZERO + 9 then
         digit = digit + 9
     end
@@ -72,10 +79,12 @@ function _M.sampled(header)
 end
 
 --- Convert the low four bits of each of the eight bytes in n to an ASCII hex digit, all at once.
--- Adding 6 carries into bit 4 for the values 10 to 15. Those bytes get another 39, the gap between "9" + 1 and "a".
+-- For example, a byte 0x03 becomes "3", and a byte 0x0b becomes "b".
 local function to_hex_digits(n)
     n = band(n, 0x0f0f0f0f0f0f0f0fULL)
+    -- Each byte of letters is 1 if the same byte of n is 10 to 15, and 0 otherwise: only those values carry into bit 4 when 6 is added.
     local letters = band(rshift(n + 0x0606060606060606ULL, 4), 0x0101010101010101ULL)
+    -- Add "0" (0x30) to every byte. Letters get another 39, which skips the ASCII characters between "9" and "a".
     return n + 0x3030303030303030ULL + letters * 39
 end
 
@@ -88,7 +97,8 @@ function _M.generator()
     local states = ffi.new("uint64_t[3]")
     -- A reusable header, whose IDs are overwritten in place.
     local text = new_array("unsigned char[?]", HEADER_BYTES + 1)
-    ffi.copy(text, "00-" .. ("0"):rep(32) .. "-" .. ("0"):rep(16) .. "-00")
+    ffi.copy(text, "00-" .. ("0"):rep(TRACE_ID_DIGITS) .. "-" .. ("0"):rep(SPAN_ID_DIGITS) .. "-00")
+    -- These pointers view the two IDs as arrays of 64-bit words. Each word holds eight hex digits.
     local trace, span = cast("uint64_t *", text + TRACE_AT), cast("uint64_t *", text + SPAN_AT)
     local self = {}
 
@@ -104,9 +114,9 @@ function _M.generator()
     end
 
     function self.make(parent, sampled)
-        write_random_hex(trace, 0, 0)
-        write_random_hex(trace, 2, 1)
-        write_random_hex(span, 0, 2)
+        write_random_hex(trace, 0, 0) -- the first half of the trace ID, from generator 0
+        write_random_hex(trace, 2, 1) -- the second half, from generator 1
+        write_random_hex(span, 0, 2) -- the span ID, from generator 2
         -- Leave out the last digit, which holds the flags.
         local new = ffi.string(text, HEADER_BYTES - 1)
         if not parent then
@@ -114,6 +124,7 @@ function _M.generator()
         end
         -- Combine the parent's trace ID with the new span ID. Keep the parent's flag "random trace ID".
         local new_flags = band(flags(parent), FLAG_RANDOM_TRACE_ID) + (sampled and FLAG_SAMPLED or 0)
+        -- sub counts from 1, so the two pieces are "-<trace ID>-" and "<span ID>-0".
         return "00" .. sub(parent, TRACE_AT, SPAN_AT) .. sub(new, SPAN_AT + 1) .. new_flags
     end
 

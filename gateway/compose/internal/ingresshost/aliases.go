@@ -16,8 +16,11 @@ import (
 )
 
 // An alias is an additional hostname from the server-alias or from-to-www-redirect annotation. It either serves a copy of the original
-// host or redirects to it.
+// host or redirects to it. For example, www.example.com may be an alias of the original host example.com.
 //
+// A core.Entry is the build state of one Ingress. Its field Served is the version in use: the newest one, or the last good version
+// while the newest is invalid. An AliasClaim is the request of one Ingress for one alias.
+
 // chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests.
 // ingressesWithRule have a rule for that hostname, which always wins over an alias.
 func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry) *core.AliasClaim {
@@ -47,8 +50,9 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 			continue
 		}
 		problems = append(problems, aliasConflict(alias, why))
-		// If an Ingress with access checks loses its alias, the winner must be checked for bypassing them. That is unnecessary if the alias
-		// only redirects, or if the newest version of the Ingress has withdrawn it.
+		// If an Ingress with access checks, such as a login, loses its alias, the winner might serve those requests without the checks.
+		// Record the conflict in st.Gaps, so that a later stage looks for such a protection gap. That is unnecessary if the alias only
+		// redirects, or if the newest version of the Ingress no longer has the alias.
 		if !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, By: alias.Entry.Served.Key()})
 		}
@@ -82,7 +86,8 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	var bytesOfOtherIngresses int64
 	for _, e := range entries {
 		if e != alias.Entry {
-			hostBytes := core.HostSize(e.Served, e.Served.Host(alias.OriginalHost)).Served
+			ingress := e.Served
+			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).Served // the size when all paths are served normally
 			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
 		}
 	}
@@ -107,10 +112,10 @@ func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Rou
 		r[originalHost] = routes
 		return routes
 	}
-	return other
+	return other // All routes are equal, so the aliases can share the slice too.
 }
 
-// buildAlias builds the host of ib under another name.
+// buildAlias builds the virtual host of an alias. ib is a build of the original host, and ib.entries are that host's Ingresses.
 func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, copies aliasRoutes) Built {
 	var out Built
 	if alias.Redirect {
@@ -137,7 +142,7 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, copies aliasRoutes) B
 	return out
 }
 
-// buildRedirectHost makes a host that redirects everything to the host of ib.
+// buildRedirectHost makes a host that redirects everything to the original host, ib.Name.
 func (ib *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
 	route := &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},

@@ -11,12 +11,16 @@ import (
 
 // LimitMemory makes all objects fit into the proxy's memory, because a full proxy would reject every further change. If a namespace
 // needs more than its fair share, the paths of its youngest objects return 503.
+//
+// An entry is the build state of one object, such as an Ingress. st.StateBytes is the shared memory in which the proxy keeps its
+// configuration. Each object gets one of three verdicts: it is served, it is closed (its paths return 503), or it is omitted because
+// not even the closed form fits.
 func (st *Stage) LimitMemory() {
 	in := &st.Inputs
 	if !in.SizeChanged {
 		return
 	}
-	// There is nothing to do if all objects together fit into the share of one namespace, and none is still blocked from before.
+	// There is nothing to do if all objects together fit into the share of one namespace, and none is still over quota from before.
 	if in.TotalSize <= fairshare.MaxPerOwner(st.StateBytes) && in.OverQuota == 0 {
 		return
 	}
@@ -47,14 +51,15 @@ func (st *Stage) LimitMemory() {
 	}
 }
 
-// applyQuotaDecision serves, blocks or drops an object according to the quota decision, and updates its indexes and its problem.
+// applyQuotaDecision serves, closes or omits an object according to the quota decision, and updates its indexes and its problem.
 func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
 	if decision == e.Share {
 		return
 	}
+	// Take the object out of the indexes while it changes. Unlink and Link also mark its hosts for rebuilding.
 	st.Inputs.Unlink(e)
 	e.Share = decision
-	// Closed holds the reason why the object's paths return 503. Clear a reason that came from the previous decision.
+	// Reopen the object if the previous decision has closed it. ReapplyQuota closes it again if the new decision requires that.
 	if e.Closed == core.NoRoomInState {
 		e.Closed = ""
 	}
@@ -66,5 +71,6 @@ func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
 			"the %s of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
 				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.Parsed.Object.Plural(), e.Parsed.Meta.Namespace))}
 	}
+	// Replace the object's problems in the category "state". An empty list clears the earlier report.
 	st.AllProblems.Set("state", e.Parsed.Key().String(), problems)
 }

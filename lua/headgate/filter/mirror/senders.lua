@@ -13,9 +13,10 @@ local MAX_JOBS_PER_SENDER = 200
 --   timer(delay, f, ...): starts a timer, like an nginx timer
 --   semaphore: the module ngx.semaphore
 function _M.new(deps)
-    -- The queue is a linked list from self.first to self.last. It never holds more jobs (queued) than there are idle senders (waiting).
+    -- The queue is a linked list from self.first to self.last. It never holds more jobs than there are idle senders.
+    -- Idle senders wait on the semaphore self.wake, which is created on first use.
     return setmetatable({
-        run = deps.run, timer = deps.timer, semaphore = deps.semaphore, waiting = 0, queued = 0,
+        run = deps.run, timer = deps.timer, semaphore = deps.semaphore, idle_senders = 0, queued_jobs = 0,
     }, mt)
 end
 
@@ -24,15 +25,15 @@ end
 local function next_job(self)
     self.wake = self.wake or self.semaphore.new()
     repeat
-        self.waiting = self.waiting + 1
+        self.idle_senders = self.idle_senders + 1
         local woken = self.wake:wait(IDLE_SECONDS)
-        self.waiting = self.waiting - 1
+        self.idle_senders = self.idle_senders - 1
     until self.first or not woken
     local job = self.first
     if job then
         -- Remove the job from the front of the queue.
         self.first, job.next = job.next, nil
-        self.queued = self.queued - 1
+        self.queued_jobs = self.queued_jobs - 1
         if not self.first then
             self.last = nil
         end
@@ -55,14 +56,16 @@ end
 -- @tparam table job its field "next" is used for the queue
 -- @return true, or nil and an error
 function _M:start(job)
-    if self.queued >= self.waiting then -- every idle sender already has a job
+    if self.queued_jobs >= self.idle_senders then -- every idle sender already has a job
         return self.timer(0, run_sender, self, job)
     end
     -- Append the job to the queue, and wake up one sender.
     if self.last then
         self.last.next = job
     end
-    self.first, self.last, self.queued = self.first or job, job, self.queued + 1
+    self.first = self.first or job
+    self.last = job
+    self.queued_jobs = self.queued_jobs + 1
     self.wake:post(1)
     return true
 end
