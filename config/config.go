@@ -18,13 +18,15 @@ const DefaultFile = "/etc/headgate/headgate.yaml"
 // EnvPrefix is the prefix of all environment variables that set a key. For example, HEADGATE_PROXY_MODE sets proxy.mode.
 const EnvPrefix = "HEADGATE"
 
-// Config is the complete, validated configuration of one edge host. Each field declares a key or a section of headgate.yaml.
+// Config is the complete, validated configuration of one edge host, which is a machine that runs headgate. Each field declares a key or
+// a section of headgate.yaml.
 //
 // The field comments are published as the configuration reference, so they use Markdown and the YAML names of keys. Where they say
 // that a route is "closed", it fails closed and rejects all requests. The main tags, which [Key] describes in full, are:
 //   - default, range and enum: the default value and the allowed values
 //   - change: the restart that a change needs; without the tag, a reload is enough
 //   - show: how the value may be printed; without the tag, a text is hidden because it may be a secret
+//   - path: the value is a file or folder, which matters to `headgate backup`
 //   - perHost: the value may differ between the edge hosts of a group
 type Config struct {
 	// Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone

@@ -38,8 +38,9 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 	target, mustSwitch = account.Owner(folders...) // the owner of the first folder that is not root's
 	switch target.Name {
 	case account.Daemon, account.Proxy:
-		// In a packaged installation, use the unit's own user if it has one.
-		if unitAccount, found := account.Find("", u.user); found {
+		// The owner is one of the users that headgate's package creates. Use the unit's own user if it has one.
+		const noRootPrefix = ""
+		if unitAccount, found := account.Find(noRootPrefix, u.user); found {
 			target = unitAccount
 		}
 	default:

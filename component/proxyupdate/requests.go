@@ -23,10 +23,12 @@ import (
 //   - In external mode, nginx has its own systemd unit, so the daemon asks that unit.
 //   - In managed mode, nginx is a child of the daemon, so `headgate proxy upgrade` asks the daemon.
 
+// managedUpgrade returns the Upgrade for an nginx that is the daemon's child. h gives access to the daemon's configuration and its nginx.
 func managedUpgrade(h *component.Host) Upgrade {
 	return Upgrade{Config: h.Config, Proxy: h.ProxyProcess(), Control: h.Proxy}
 }
 
+// upgradeFromDaemon performs an upgrade that the daemon itself has decided on, in either mode.
 func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
 	if h.Config.Proxy.Mode == config.Managed {
 		_, err := managedUpgrade(h).Run(ctx)
@@ -81,7 +83,8 @@ func upgradeHandler(h *component.Host) http.Handler {
 		upgrade := managedUpgrade(h)
 		upgrade.Force = r.URL.Query().Get("force") == "true"
 		result, err := upgrade.Run(context.WithoutCancel(r.Context())) // Ctrl-C must not stop the switch halfway
-		response := upgradeResponse{Result: result, Rejected: errors.As(err, new(*RejectedError))}
+		_, rejected := errors.AsType[*RejectedError](err)
+		response := upgradeResponse{Result: result, Rejected: rejected}
 		if err != nil {
 			response.Error = err.Error()
 		}
@@ -89,7 +92,7 @@ func upgradeHandler(h *component.Host) http.Handler {
 	})
 }
 
-// RunInDaemon is Run for a managed proxy. It uses only Config and Force.
+// RunInDaemon asks the daemon, through its admin socket, to upgrade its managed nginx. It uses only the fields Config and Force.
 func (u Upgrade) RunInDaemon(ctx context.Context) (Result, error) {
 	request := admin.Request{Method: http.MethodPost, Path: upgradePath + "?force=" + strconv.FormatBool(u.Force)}
 	body, err := admin.Send(ctx, u.Config.RuntimeDir, request)

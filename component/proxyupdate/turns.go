@@ -40,6 +40,7 @@ type turnResponse struct {
 	Claimed bool `json:"claimed"`
 }
 
+// handler tells another host whether this host currently claims the turn. A message's Head is its payload.
 func (t *turns) handler() http.Handler {
 	return group.Handler(func(context.Context, group.Message[struct{}]) group.Message[turnResponse] {
 		until := t.claimedUntil.Load()
@@ -87,16 +88,19 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 }
 
 // release ends this host's turn after settleTime.
-func (t *turns) release() { t.claimedUntil.Store(new(time.Now().Add(settleTime))) }
+func (t *turns) release() {
+	turnEnd := time.Now().Add(settleTime)
+	t.claimedUntil.Store(&turnEnd)
+}
 
 // stopWaiting resets the timer for maxSilence.
 func (t *turns) stopWaiting() { t.silentSince = time.Time{} }
 
-// pollResult is the result of asking other hosts for their claims. claim is a message about a host that has the turn, and silence is a
-// message about a host that did not respond. Each is "" if there is no such host.
+// pollResult is the result of asking other hosts for their claims.
 type pollResult struct {
-	responsive     []string
-	claim, silence string
+	responsive []string // the hosts that responded without a claim
+	claim      string   // names a host that has the turn; "" if there is none
+	silence    string   // names a host that did not respond; "" if there is none
 }
 
 func (t *turns) poll(ctx context.Context, hosts []string) pollResult {

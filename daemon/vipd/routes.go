@@ -39,10 +39,12 @@ func (p *Process) openRoutes() error {
 }
 
 // proxyUsers returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this process's
-// user in managed mode. If this process is root, any ID is possible, because nginx then chooses its own user.
+// user if the daemon starts nginx itself.
+// If this process is root, any ID is possible, because nginx then chooses its own user.
 func proxyUsers() func(uid int) bool {
 	self := os.Geteuid()
-	proxy, found := users.Find("", users.Proxy)
+	const noRootPrefix = ""
+	proxy, found := users.Find(noRootPrefix, users.Proxy)
 	isRoot := self == 0
 	return func(uid int) bool {
 		isProxyUser := found && uid == proxy.UID
@@ -95,7 +97,7 @@ func RemoveAll(c config.Config) (string, error) {
 	lock, err := lockRuntimeDir(paths)
 	if err == nil {
 		defer func() { _ = lock.Close() }() // nothing was written
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	} else if !errors.Is(err, fs.ErrNotExist) { // Without the runtime folder, there is nothing to lock.
 		return "", err
 	}
 	// Remove the addresses first, because a service address without its rules would expose all ports of the host.

@@ -12,6 +12,7 @@ import (
 // endpointSliceList implements List, the accessors for one kind of object in a Snapshot, for EndpointSlices. They change far more
 // often than other kinds. So they are stored in a sorted.List, which can be updated without copying the whole list.
 type endpointSliceList struct {
+	// converter provides the methods that turn the Kubernetes type into headgate's trimmed EndpointSlice.
 	converter[discoveryv1.EndpointSlice, EndpointSlice, *EndpointSlice]
 }
 
@@ -44,6 +45,8 @@ func (endpointSliceList) Patch(s *Snapshot, changes map[Key]Object) {
 	s.EndpointSlices = s.EndpointSlices.Patch(typed)
 }
 
+// EachChange calls change with the key, the old object and the new object of each slice that differs between two snapshots. The old
+// object is nil for an addition, and the new object is nil for a deletion.
 func (l endpointSliceList) EachChange(old, next *Snapshot, change func(Key, Object, Object)) {
 	for before, after := range old.EndpointSlices.Changes(next.EndpointSlices) {
 		change(cmp.Or(after, before).Key, l.object(before), l.object(after))

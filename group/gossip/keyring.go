@@ -26,8 +26,8 @@ const (
 type keyring struct {
 	Secrets []Secret // the first is used for sending, and all are accepted
 	Retired []retiredKey
-	Seed    string
-	Turn    uint64
+	Seed    string // shows whether the configured secrets have changed since the keyring was created
+	Turn    uint64 // the version
 }
 
 type retiredKey struct {
@@ -81,7 +81,7 @@ func parseKeyring(text string) (keyring, error) {
 func (k *keyring) parseLine(words []string) error {
 	switch {
 	case words[0] == "turn" && len(words) == 2:
-		turn, err := strconv.ParseUint(words[1], 10, 63) // 63 bits leave room to count on
+		turn, err := strconv.ParseUint(words[1], 10, 63) // at most 63 bits, so that incrementing it cannot overflow
 		if err != nil {
 			return errors.New("no number after turn")
 		}

@@ -14,6 +14,10 @@ import (
 	"headgate/internal/textfile"
 )
 
+// A search looks for certificates to import in the files that the user names. A certificate, its key and its intermediates may be in
+// different files. So readPEM first collects them in s.chains, s.keys and s.bundles. pairChainsWithKeys then combines them, and puts
+// the complete results into s.found and the errors into s.failed.
+
 // keyFile is a private key from a PEM file.
 type keyFile struct {
 	source string
@@ -22,6 +26,7 @@ type keyFile struct {
 }
 
 func (k keyFile) belongsTo(c *x509.Certificate) bool {
+	// crypto.PublicKey declares no methods, but the RSA, ECDSA and Ed25519 keys all have Equal.
 	public, ok := k.public.(interface{ Equal(crypto.PublicKey) bool })
 	return ok && public.Equal(c.PublicKey)
 }

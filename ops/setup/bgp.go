@@ -25,9 +25,11 @@ func (r Routers) ApplyTo(bgp config.BGP) (config.BGP, error) {
 		bgp.ASN = r.ASN
 	}
 	noRouterOptions := len(r.Addresses) == 0 && r.PeerASN == 0
+	noOptions := noRouterOptions && r.ASN == 0
+	keepsExistingPeers := noRouterOptions && len(bgp.Peers) > 0 // at most the local ASN changes
 	switch {
-	case noRouterOptions && r.ASN == 0, noRouterOptions && len(bgp.Peers) > 0:
-		return bgp, nil // no option was given, or only a new local ASN for the existing peers
+	case noOptions || keepsExistingPeers:
+		return bgp, nil
 	case len(r.Addresses) == 0 || r.PeerASN == 0 || bgp.ASN == 0:
 		return bgp, errors.New("--bgp-peer, --bgp-peer-asn and --bgp-asn belong together: give all three")
 	}

@@ -22,7 +22,8 @@ const (
 
 var errNotOwned = errors.New("an object of this name exists and does not belong to the Gateway: delete it, or rename the Gateway")
 
-// apiObject is a pointer to a Kubernetes object of type T.
+// apiObject is a pointer to a Kubernetes object of type T, such as *corev1.Service. In generic code, a plain *T has no methods. The
+// functions below therefore convert it to a type parameter with this constraint, as in P(have).SetName(name).
 type apiObject[T any] interface {
 	*T
 	metav1.Object
@@ -43,6 +44,7 @@ func ownedBy(o metav1.Object, owner types.UID) bool {
 }
 
 // ensureOwned creates or updates an object that belongs to a Gateway. setSpec sets the fields that are specific to the object's kind.
+// want supplies the owner reference to the Gateway, and the labels and annotations to copy.
 // It returns errNotOwned if an object of that name has a different owner.
 func ensureOwned[T any, P apiObject[T]](
 	ctx context.Context, api objectClient[T], name string, want *gatewayService, setSpec func(*T),
@@ -98,5 +100,6 @@ func removeOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T]
 	if err != nil || !ownedBy(P(have), owner) {
 		return err
 	}
-	return api.Delete(ctx, name, *metav1.NewRVDeletionPrecondition(P(have).GetResourceVersion()))
+	onlyIfUnchanged := metav1.NewRVDeletionPrecondition(P(have).GetResourceVersion())
+	return api.Delete(ctx, name, *onlyIfUnchanged)
 }
