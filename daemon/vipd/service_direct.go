@@ -17,14 +17,22 @@ import (
 )
 
 // openDirect sets up direct server return (DSR), in which this host passes packets unchanged to a Kubernetes node, and the node
-// responds directly to the client.
+// responds directly to the client. In the names of this file, "direct" always means DSR.
+//
+// The dsr.Manager decides together with the other edge hosts which service ports use DSR. This file connects the manager to the rest of
+// the VIP process: to gossip, to ARP and NDP, and to the nftables rules.
 func (s *services) openDirect() {
 	p := s.p
 	s.dupSupportErrors = map[bool]error{} // The key is true for IPv4, and false for IPv6.
 	s.direct = dsr.New(dsr.Config{
-		Host: p.host, PathProber: pathprobe.Prober{},
-		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Yield: p.throttle.yield, Log: s.log,
-		Flows: func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
+		Host:       p.host,
+		PathProber: pathprobe.Prober{}, // tests whether DSR works through each node
+		Members:    p.othersMetadata,
+		Probe:      p.probeLink,
+		Changed:    s.reapply,
+		Yield:      p.throttle.yield, // lets more urgent goroutines run during bulk work
+		Log:        s.log,
+		Flows:      func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
 		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
 			return p.gossip.Query(ctx, host, gossip.Direct, request)
 		},
@@ -34,6 +42,7 @@ func (s *services) openDirect() {
 			}
 		},
 	})
+	// p.members publishes this host's gossip metadata, to which the manager contributes.
 	if p.members != nil {
 		p.members.direct = s.direct
 	}
@@ -51,7 +60,7 @@ func (p *Process) othersMetadata() map[string]string {
 	return all
 }
 
-// probeLink finds out by ARP or NDP whether a device on the link has the address.
+// probeLink finds out by ARP or NDP whether a device on the link has the address. If so, it returns the device's MAC address and true.
 func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error) {
 	if p.wire == nil {
 		return nil, false, errors.New("this process shares no addresses")
@@ -73,7 +82,7 @@ func (s *services) reapply(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.desired != nil {
-		s.reconcile(ctx, nil)
+		s.reconcile(ctx, nil) // With nil, reconcile itself decides on which interfaces the addresses belong.
 	}
 }
 
@@ -102,7 +111,7 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 	if err := s.dupSupportErrors[isIPv4]; err != nil {
 		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.p.host, err)
 	}
-	if state.vipOf[address] == "" {
+	if vipName := state.vipOf[address]; vipName == "" {
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
 	}
 	// subnetIndexOf returns the index of this host's subnet that contains the address, or -1.
@@ -145,7 +154,7 @@ func (s *services) countDirect(state *serviceState, all map[forward.Key]forward.
 			}
 			for _, flow := range flows {
 				if nat.IsOpen(key, flow) {
-					stats.AddActive(netip.AddrPortFrom(flow.Node, 0))
+					stats.AddActive(netip.AddrPortFrom(flow.Node, 0)) // DSR connections are counted by node, without a port.
 				}
 			}
 		}

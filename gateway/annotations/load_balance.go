@@ -14,6 +14,7 @@ func algorithms() []string {
 }
 
 // loadBalance declares the Ingress annotation that selects the load-balancing algorithm.
+// Word builds a parser that accepts only the listed words, and passes the word to the callback, which stores it.
 func loadBalance() Annotation {
 	return Annotation{
 		Name: "load-balance",

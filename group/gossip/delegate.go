@@ -13,6 +13,9 @@ import (
 
 // delegate receives the callbacks of hashicorp/memberlist. memberlist often holds its own lock during a callback, so the methods must
 // not block, and must copy any data that they keep.
+//
+// The callbacks keep three parts of Gossip up to date: members (the live edge hosts), their links (the connections for requests to each
+// host), and conditions (the current faults, such as a host with the wrong key).
 type delegate struct{ g *Gossip }
 
 // A node's metadata consists of metaVersion (1 byte), the process's random instance number (8 bytes), the bytes given to SetMeta, and
@@ -20,7 +23,8 @@ type delegate struct{ g *Gossip }
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
-	// supportsTLS is not sent by release 0.3 and older. Those releases split the metadata into words, and ignore unknown words.
+	// supportsTLS announces that this process accepts requests over TLS. Release 0.3 and older do not send it, and need the legacy
+	// protocol. The suffix starts with a space, because those releases split the metadata into words, and ignore unknown words.
 	supportsTLS = " tls"
 )
 
@@ -82,7 +86,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.updateMember(n) }
 // NotifyLeave implements memberlist.EventDelegate.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	name := n.Name
-	left := n.State == memberlist.StateLeft
+	left := n.State == memberlist.StateLeft // false if the host has stopped responding without notice
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.removeLink(name) // closes the connections for requests to that host
@@ -110,13 +114,14 @@ func addressOf(n *memberlist.Node) netip.AddrPort {
 	return netip.AddrPortFrom(ip.Unmap(), n.Port)
 }
 
-// NotifyConflict implements memberlist.ConflictDelegate.
+// NotifyConflict implements memberlist.ConflictDelegate. memberlist calls it when two addresses use the same host name.
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	name, existingAddress, otherAddress := existing.Name, addressOf(existing), addressOf(other)
 	if name == d.g.cfg.Host {
 		d.g.suspectClash(otherAddress) // another process may have this host's own name
 		return
 	}
+	// Two other hosts share a name. The fault is recorded for otherAddress, which is the "this host" of the message.
 	d.g.conditions.record(NameClash, otherAddress.String(), "this host and the one at "+existingAddress.String()+" are both called "+name+
 		": give each a name of its own; the one at "+existingAddress.String()+" keeps it")
 }

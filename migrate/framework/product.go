@@ -34,7 +34,8 @@ type Product struct {
 	Classes []string
 	// Images are substrings of its container image names. Charts are the names of its Helm charts.
 	Images, Charts []string
-	// Wrappers are charts that include one of Charts, each with the key that holds its values.
+	// Wrappers maps each Helm chart that includes one of Charts as a subchart to the key that holds the subchart's values.
+	// For example, Kong's chart "ingress" has the values of the chart "kong" under the key "gateway".
 	Wrappers map[string]string
 	// GuardingValues are the prefixes of the chart values that can restrict access.
 	GuardingValues []string
@@ -51,7 +52,7 @@ type Product struct {
 	Table []Row
 }
 
-// Row is a line of the documentation, in Markdown.
+// Row is a row of the documentation's feature table, in Markdown. From is a feature of the product, and To is its equivalent in headgate.
 type Row struct{ From, To, Note string }
 
 // Kind is a kind of object, in any version.
@@ -102,7 +103,8 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},
 	)
 	all = append(all, NetworkPolicyKinds()...)
-	// From the kinds that the daemon reads, add these, all of Gateway API, and the policies of other products.
+	// snapshot.Kinds lists the kinds that the daemon reads. A conversion needs three groups of them: the kinds named in the next line,
+	// all kinds of Gateway API, and the policies of other products. BareName is the name of a kind without its API group.
 	names := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
 		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })

@@ -21,8 +21,10 @@ import (
 // connections as long as any table has a NAT chain. Without one, the host would reset them.
 //
 // The type table represents both the main table and its anchor. In all methods of this file, the receiver is the anchor.
-// anchorName deliberately ends with a space, which nft prints but drops when it reads the name. Loading a saved rule set therefore
-// creates a separate table, which disappears when nft exits. If the names were equal, the kernel would reject the whole file.
+
+// anchorName deliberately ends with a space, so that an administrator can save the output of "nft list ruleset" and load it again.
+// That output includes the anchor, which only this process may change, so the kernel would reject the whole file. But nft drops the
+// space when it reads the name. It therefore creates a separate table, which disappears when nft exits.
 const anchorName = "headgate_anchor "
 
 // vipSet names the anchor's set of this host's configured virtual IP addresses.
@@ -34,6 +36,7 @@ const anchorWildcardSet = kernelSet + anyAddress
 
 // newAnchor returns the anchor for the address family of a main table. It is created in the kernel by the first updateAnchor.
 func newAnchor(mainTable *table) *table {
+	// A family holds the IPv4 or IPv6 parameters and the identity of the nftables table. Copy it, and replace only that identity.
 	anchorFamily := mainTable.family
 	anchorFamily.table = &nftables.Table{Family: mainTable.table.Family, Name: anchorName}
 	return &table{family: anchorFamily, yieldCPU: mainTable.yieldCPU}
@@ -47,7 +50,7 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 			return err
 		}
 	}
-	// Collect the keys of each set. t.includes tests for the table's address family.
+	// Collect the keys of each set, as raw bytes in strings. Addresses of the other IP family are skipped.
 	sets := map[string]map[string]bool{kernelSet: {}, anchorWildcardSet: {}, vipSet: {}}
 	isVirtual := map[netip.Addr]bool{}
 	for _, address := range n.VIPs {
@@ -109,6 +112,7 @@ func (t *table) openAnchor() (err error) {
 func (t *table) addOwnedTable() error {
 	const owner = 2 // NFT_TABLE_F_OWNER
 	// nftables accepts changes only between the begin and end messages of a batch. Data starts with a struct nfgenmsg.
+	// Its four bytes are the address family, the version, and a big-endian 16-bit resource ID. For a batch, that ID is the subsystem.
 	batch := func(kind netlink.HeaderType) netlink.Message {
 		return netlink.Message{
 			Header: netlink.Header{Type: kind, Flags: netlink.Request},
@@ -118,9 +122,10 @@ func (t *table) addOwnedTable() error {
 	nfgenmsg := []byte{byte(t.table.Family), unix.NFNETLINK_V0, 0, 0}
 	name := nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)
 	flags := nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, owner)...)
+	const newTableType = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE // The high byte is the subsystem, the low byte the command.
 	add := netlink.Message{
 		Header: netlink.Header{
-			Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE, Flags: netlink.Request | netlink.Acknowledge | netlink.Create,
+			Type: newTableType, Flags: netlink.Request | netlink.Acknowledge | netlink.Create,
 		},
 		Data: slices.Concat(nfgenmsg, []byte(name), []byte(flags)),
 	}
@@ -128,6 +133,6 @@ func (t *table) addOwnedTable() error {
 		return err
 	}
 	deadlineErr := t.socket.SetDeadline(time.Now().Add(responseTimeout))
-	_, err := t.socket.Receive()
+	_, err := t.socket.Receive() // Wait for the kernel's acknowledgement.
 	return errors.Join(deadlineErr, err)
 }

@@ -1,6 +1,7 @@
 --- Applies the administrator's rules for all hosts (model.GlobalRules in Go), such as blocked client IPs and extra response headers.
 -- Each feature wraps the request handler only if nginx.conf enables it, so unused features cost nothing.
-local clients = require "headgate.http.address_list"
+-- The parameter `deps`, which most functions take, is described at _M.around().
+local address_list = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
 local reasons = require "headgate.telemetry.reason"
@@ -15,6 +16,7 @@ local NONE = {}
 
 -- Parse patterns in the syntax of nginx's map: "~regex", "~*case-insensitive regex", or plain text. The result lists
 -- { regex, options } pairs, and has the set of lower-case plain texts in its field `texts`.
+-- For example, { "~*bot", "Curl" } becomes { { "bot", "ijo" }, texts = { curl = true }, has_texts = true }.
 local function parse_patterns(list)
     if not list then
         return nil
@@ -27,13 +29,14 @@ local function parse_patterns(list)
             built[#built + 1] = { regex, star == "" and "jo" or "ijo" }
         else
             built.texts[lower(pattern)] = true
-            built.any_text = true
+            built.has_texts = true
         end
     end
     return built
 end
 
 -- Resolves every placeholder of a header template, such as $host, as an nginx variable.
+-- template.compile() looks up each placeholder's name in this table, and gets a function that reads the value for the current request.
 local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
@@ -42,23 +45,25 @@ end })
 function _M.build(decoded)
     local headers = {}
     for i, line in ipairs(decoded.setHeaders or NONE) do
-        local name, value = match(line, "^(.-): (.*)$")
+        local name, value = match(line, "^(.-): (.*)$") -- for example "X-Served-For: $host"
         local hsts = lower(name) == "strict-transport-security"
         headers[i] = { name = name, fill = template.compile(value, NGINX_VARIABLES), hsts = hsts }
     end
     return {
         -- `admitted` is the list of allowed client IPs. `unlogged` has the patterns of URLs that are left out of the access log.
-        admitted = decoded.admitted and clients.build(decoded.admitted),
+        admitted = decoded.admitted and address_list.build(decoded.admitted),
         user_agents = parse_patterns(decoded.userAgents), referers = parse_patterns(decoded.referers),
         unlogged = parse_patterns(decoded.unlogged),
         headers = headers, hidden = decoded.hiddenHeaders or NONE,
     }
 end
 
+-- Wrap the handler so that blocked client IPs, user agents and referers get 403, and unlogged URLs stay out of the access log.
 local function with_request_rules(handler, deps, on_blocked)
     local ngx, get = deps.ngx, deps.get
 
-    --- @return true for a match; an error message if a regex fails, which also blocks the request (fail closed)
+    --- Test an nginx variable, such as "http_referer", against a result of parse_patterns().
+    -- @return true for a match; an error message if a regex fails, which also blocks the request (fail closed)
     local function matches(list, variable)
         if not list then
             return false
@@ -76,11 +81,11 @@ local function with_request_rules(handler, deps, on_blocked)
                 return err or true
             end
         end
-        return list.any_text and span.look_up(list.texts, text:lower())
+        return list.has_texts and span.look_up(list.texts, text:lower())
     end
 
     local function block_reason(rules)
-        if rules.admitted and not clients.admits(rules.admitted, get("binary_remote_addr")) then
+        if rules.admitted and not address_list.admits(rules.admitted, get("binary_remote_addr")) then
             return "the client's address is blocked for all hosts (block.cidrs, block-cidrs)"
         elseif matches(rules.user_agents, "http_user_agent") then
             return "the User-Agent is blocked for all hosts (block.userAgents, block-user-agents)"
@@ -131,7 +136,7 @@ local function with_route_variables(handler, deps)
     end
 end
 
--- Remove alternative spellings of trusted headers, such as X_Real_IP.
+-- Remove alternative spellings of trusted headers, such as X_Real_IP, which a backend could mistake for X-Real-IP.
 local function without_lookalikes(handler, deps)
     local names = { "cdn-loop", "headgate-cluster", "x-headgate-call" }
     for _, list in ipairs({ deps.config.forwarding, deps.config.configured_headers }) do
@@ -183,7 +188,8 @@ function _M.header_filter(deps)
             return
         end
         -- Hide headers only in the responses of backends. The exception is Server, which nginx also adds to its own responses.
-        local is_proxied = rules.hidden[1] and get("upstream_addr")
+        local has_hidden_headers = rules.hidden[1] ~= nil
+        local is_proxied = has_hidden_headers and get("upstream_addr")
         for _, name in ipairs(rules.hidden) do
             if is_proxied or lower(name) == "server" then
                 ngx.header[name] = nil
@@ -192,6 +198,7 @@ function _M.header_filter(deps)
         for _, header in ipairs(rules.headers) do
             local value = header.fill(get)
             ngx.header[header.name] = value ~= "" and value or nil
+            -- nginx.conf adds its default Strict-Transport-Security header while $headgate_secure is "1".
             if header.hsts and get("headgate_secure") == "1" then
                 ngx.var.headgate_secure = "" -- otherwise nginx would add a second HSTS header
             end

@@ -19,6 +19,10 @@ const (
 	busyWait = 20 * time.Millisecond
 	// maxMessage is large enough for any datagram, and for any ClientHello that OpenSSL accepts.
 	maxMessage = 160 << 10
+	// maxEventsPerWait is how many events one epoll call can return.
+	maxEventsPerWait = 256
+	// noEpollTimeout makes epoll wait until an event arrives.
+	noEpollTimeout = -1
 )
 
 // watcher handles the epoll events of a file descriptor.
@@ -62,13 +66,14 @@ func newLoop(r *relay) (*loop, error) {
 	}
 	// Enlarge the pipe, because each packet fragment occupies a whole page of it. If that fails, splicing only needs more calls.
 	_, _ = unix.FcntlInt(uintptr(l.pipe[0]), unix.F_SETPIPE_SZ, 4*spliceSize)
-	// r.stop is an eventfd that only wakes the loop at shutdown, so it needs no handler.
+	// r.stopEventFD only wakes the loop at shutdown, so it needs no handler.
 	return l, l.watch(r.stopEventFD, unix.EPOLLIN, nil)
 }
 
+// watch registers a descriptor with epoll. The loop calls w whenever one of the events, such as unix.EPOLLIN, occurs.
 func (l *loop) watch(fd int, events uint32, w watcher) error {
 	l.serial++
-	l.watched[fd] = registration{w, l.serial}
+	l.watched[fd] = registration{watcher: w, serial: l.serial}
 	return l.epollCtl(unix.EPOLL_CTL_ADD, fd, events)
 }
 
@@ -81,7 +86,7 @@ func (l *loop) unwatch(fd int) {
 	delete(l.watched, fd)
 }
 
-// close closes a descriptor, unless it is noFD.
+// close closes a descriptor, unless it is noFD. The kernel removes a closed descriptor from epoll by itself.
 func (l *loop) close(fd int) {
 	if fd != noFD {
 		delete(l.watched, fd)
@@ -91,19 +96,21 @@ func (l *loop) close(fd int) {
 
 // run handles events until the relay stops.
 func (l *loop) run() error {
-	events := make([]unix.EpollEvent, 256)
-	for timeout := 0; !l.relay.stopped.Load(); {
+	events := make([]unix.EpollEvent, maxEventsPerWait)
+	timeout := 0
+	for !l.relay.stopped.Load() {
 		n, err := l.wait(events, timeout)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("wait for events: %w", err)
 		}
-		timeout = l.handleEvents(events[:max(n, 0)])
+		timeout = l.handleEvents(events[:max(n, 0)]) // n is -1 after EINTR
 	}
 	return nil
 }
 
 // wait first waits for busyWait in a raw system call. If nothing happens, it blocks normally for timeout milliseconds.
 func (l *loop) wait(events []unix.EpollEvent, timeout int) (int, error) {
+	// The call is epoll_pwait(epfd, events, maxevents, timeout, sigmask, sigsetsize), without a signal mask.
 	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(l.epoll), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)),
 		uintptr(busyWait.Milliseconds()), 0, 0)
 	if errno == 0 && n > 0 {
@@ -113,7 +120,7 @@ func (l *loop) wait(events []unix.EpollEvent, timeout int) (int, error) {
 }
 
 // handleEvents dispatches the events, and checks the deadlines if that is due. It returns the next epoll timeout in milliseconds, or
-// -1 for none.
+// noEpollTimeout if there is no deadline to check.
 func (l *loop) handleEvents(events []unix.EpollEvent) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,12 +132,12 @@ func (l *loop) handleEvents(events []unix.EpollEvent) int {
 	}
 	if l.now.Sub(l.lastSweep) >= sweepInterval {
 		l.lastSweep = l.now
-		for t := range l.sweepers {
-			t.sweep(l)
+		for s := range l.sweepers {
+			s.sweep(l)
 		}
 	}
 	if len(l.sweepers) == 0 {
-		return -1
+		return noEpollTimeout
 	}
 	return int(sweepInterval.Milliseconds())
 }

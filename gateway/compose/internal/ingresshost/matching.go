@@ -13,6 +13,15 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file decides how, and in which order, the Ingress paths of one hostname are matched. Each path is a candidate, with these fields:
+//
+//   - Path is the path as the user wrote it. Value is its text, without the trailing slash of a Prefix.
+//   - Entry is the build state of the path's Ingress. If the entry has a reason to be "closed", all of its paths return 503.
+//   - Version is the version of the Ingress that is served. While the newest version is invalid, that is the last good version.
+//   - matching, pattern (the regex that is run), sortKey and duplicate are the results, which orderPaths sets.
+//
+// Where two paths conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress.
+
 // matching says how an Ingress path is compared with the path of a request.
 type matching string
 
@@ -25,6 +34,7 @@ const (
 	// has any regex.
 	byText matching = "text"
 	// byLiteralPrefix stands in for a regex that cannot be run. It rejects all requests that start with the regex's literal prefix.
+	// For example, the stand-in for the invalid regex "/shop/(" rejects the requests below /shop/.
 	byLiteralPrefix matching = "beginning"
 )
 
@@ -35,7 +45,7 @@ const endOfSegment = `(?:/|\z)`
 //
 // Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats
 // every path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal
-// matching. A path that must match in two ways is added a second time, as a duplicate. A "closed" path returns 503.
+// matching. A path that must match in two ways is added a second time, as a duplicate.
 //
 // For example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
 // /about now also matches /ABOUT-us, whereas /cart is unaffected.
@@ -100,8 +110,8 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	return slices.Concat(unaffected[:exactCount], regexPaths, unaffected[exactCount:])
 }
 
-// enablesRegexMode reports whether a path switches the host's other paths to regex mode. It must be a valid regex that is served, or
-// that is closed but has access control, which ingress-nginx would have served.
+// enablesRegexMode reports whether a path switches the host's other paths to regex mode. The path must be a valid regex.
+// The regex of a closed Ingress counts only if that Ingress has access control, because ingress-nginx would have served such an Ingress.
 func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if !c.Path.Regex {
 		return false
@@ -113,7 +123,8 @@ func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 }
 
 // hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
-// must not widen the paths of other Ingresses any longer: an open /admin/pub would get /admin/publish from a protected /admin.
+// must no longer enable regex mode, which makes the paths of other Ingresses match more requests. For example, a request for
+// /admin/publish normally goes to the protected Prefix /admin. In regex mode, it would go to the public Prefix /admin/pub instead.
 func (ib *ingressBuild) hasGivenUpRegexes(c candidate) bool {
 	if !c.Path.Withdrawn { // The newest version still has this path.
 		return false
@@ -123,7 +134,10 @@ func (ib *ingressBuild) hasGivenUpRegexes(c candidate) bool {
 }
 
 // isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
-func (c *candidate) isProtected() bool { return c.Version.Withheld != "" || c.Version.HasGuards() }
+func (c *candidate) isProtected() bool {
+	hasUnenforceableAccessControl := c.Version.Withheld != ""
+	return hasUnenforceableAccessControl || c.Version.HasGuards() // A guard is an access check, such as a login.
+}
 
 // convertToRegex sets the pattern for a path in a host that has regexes. If none of those regexes is in effect (regexMode is false),
 // an ordinary path gets a pattern that is equivalent to its normal matching.
@@ -142,7 +156,8 @@ func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	case regexMode || c.Entry.Closed != "": // A closed path blocks all requests that it would match in ingress-nginx.
 		c.matching = byText
 		c.pattern = quoted
-		if !c.Path.Exact && quotedWithoutSlash != quoted && quotedWithoutSlash != "/" {
+		hasTrailingSlash := quotedWithoutSlash != quoted && quotedWithoutSlash != "/"
+		if !c.Path.Exact && hasTrailingSlash {
 			c.pattern = quotedWithoutSlash + endOfSegment // a Prefix /a/ serves /a, too
 		}
 	// The remaining cases imitate Kubernetes matching. The prefix MatchCase makes a pattern case-sensitive.
@@ -234,7 +249,8 @@ func anchorExactPaths(candidates []candidate) {
 		}
 		onlyExactIsProtected := c.isProtected() && !prefix.isProtected()
 		isStricter := c.Entry.Closed != "" || onlyExactIsProtected
-		// A stricter regex stays unanchored if the Prefix is invalid or younger, so that it keeps guarding everything that it matches.
+		// An Exact path is itself run as a regex if its Ingress enables regexes. An anchor would hand some of its requests to the less
+		// strict Prefix. So it stays unanchored if the Prefix is an invalid regex or belongs to a younger Ingress.
 		if isStricter && c.matching == byPattern {
 			if prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0 {
 				continue
@@ -314,9 +330,9 @@ func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 func compareRegexes(a, b candidate) int {
 	return cmp.Or(
 		cmp.Compare(len(b.sortKey), len(a.sortKey)),
-		falseFirst(a.matching == byLiteralPrefix, b.matching == byLiteralPrefix),
+		falseFirst(a.matching == byLiteralPrefix, b.matching == byLiteralPrefix), // valid paths before stand-ins
 		cmp.Compare(b.sortKey, a.sortKey),
-		falseFirst(!a.Path.Exact, !b.Path.Exact))
+		falseFirst(!a.Path.Exact, !b.Path.Exact)) // Exact before Prefix
 }
 
 // falseFirst compares two booleans so that false sorts before true.

@@ -1,4 +1,7 @@
 --- Creates the objects that parse, cache, preload and choose TLS certificates.
+-- The daemon pushes two kinds of objects into shared memory (core.dict): "sni" maps a hostname to the ID of a certificate, and "cert" is
+-- the certificate with its key. During a handshake, a worker looks up both, and keeps the certificate in an LRU cache once OpenSSL has
+-- parsed it. core.meta is a second shared dictionary, with metadata about the pushed objects.
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
 
@@ -60,7 +63,8 @@ local certificate_of_host, parsed_certificate = certificate.new({
     sni = state:kind("sni", certificate.build_sni),
     certificates = certificates, reject = reject,
     has_host = function(name, suffix)
-        -- A slash separates a hostname from the suffix of its Ingress class, so a client must not be able to send one.
+        -- `name` comes from the client. In the key of a host, a slash separates the hostname from the suffix of its Ingress class.
+        -- A name with a slash could therefore select a host of another class, and never matches.
         return not name:find("/", 1, true) and has_host(name .. suffix)
     end,
     cache = cache,
@@ -69,8 +73,10 @@ local certificate_of_host, parsed_certificate = certificate.new({
 
 -- Parses certificates before any client asks for them.
 local preloader = preload.new({
-    meta = core.meta, parsed = parsed_certificate, cache = cache, warm_key = private_key.warm,
-    later = core.timers.later, exiting = ngx.worker.exiting,
+    meta = core.meta, parsed = parsed_certificate, cache = cache,
+    warm_key = private_key.warm, -- makes a throwaway signature, which speeds up the key's first handshake
+    later = core.timers.later, -- runs a function in a timer
+    exiting = ngx.worker.exiting,
     sleep = function(seconds) ngx.sleep(seconds) end,
     now = function()
         ngx.update_time() -- nginx's cached clock stands still while Lua code runs
@@ -78,7 +84,7 @@ local preloader = preload.new({
     end,
 })
 
--- Build the list of certificates to preload, if an older release has left none.
+-- Shared memory survives a reload, so an older release may have filled it without a list of certificates to preload. Build the list then.
 preload_list.ensure(core.meta, core.dict)
 -- Parse certificates in the master only on a reload, when the old workers keep serving. At the first start, clients would have to wait.
 -- config.load is 1 at the first start, and increases with each reload.

@@ -39,8 +39,9 @@ local function load_score(self, peer, ctx)
     local load = self.load(peer)
     if peer.share then
         -- Count the new request, too. Otherwise an idle peer in slow start would always win.
+        -- Subtract it again after scaling, as the other peers do not count it. An idle peer with a share of 0.25 thus has a load of 3.
         load = (load + 1) / peer.share - 1
-        self.saw_slow_start = true -- for pick()
+        self.saw_slow_start = true -- tells pick() to make its random draw for peers in slow start
     end
     return load / peer.weight
 end
@@ -50,15 +51,18 @@ local function pick_unweighted(self, ctx, width)
     local peers, n, index = self.peers, #self.peers, self.last
     local best, min_score, best_index
     for _ = 1, width do
-        index = index % n + 1
+        index = index % n + 1 -- the next peer; after peer n comes peer 1
         local score = load_score(self, peers[index], ctx)
         if score and (not min_score or score < min_score) then
             best, min_score, best_index = peers[index], score, index
         end
     end
     if best then
-        -- With few peers, the next scan begins after the picked one; with many, after the window.
-        self.last = width == n and best_index or index
+        if width == n then
+            self.last = best_index -- All peers were scanned. Continue after the winner, so that tied peers take turns.
+        else
+            self.last = index -- Continue after the window.
+        end
     end
     return best
 end
@@ -71,7 +75,8 @@ local function pick_weighted(self, ctx, width)
     -- First pass: compute the scores, and find the lowest.
     local min_score
     for i = 1, width do
-        local score = load_score(self, peers[(from + i - 1) % n + 1], ctx) or false
+        local peer = peers[(from + i - 1) % n + 1] -- the i-th peer of the window
+        local score = load_score(self, peer, ctx) or false -- nil would leave a hole in the list
         scores[i] = score
         if score and (not min_score or score < min_score) then
             min_score = score
@@ -107,6 +112,7 @@ local function scan(self, ctx, width)
     return pick_unweighted(self, ctx, width)
 end
 
+--- Return the peer for a request, or nil if none is eligible. `ctx` is the request's state, such as the addresses that it has tried.
 function _M:pick(ctx)
     local n = #self.peers
     self.saw_slow_start = false
