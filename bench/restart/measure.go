@@ -23,10 +23,11 @@ import (
 const (
 	address       = "127.0.0.1:8000"
 	hostCount     = 100
-	endpointCount = 4
+	endpointCount = 4 // endpoints of the one Service that all hosts share
 )
 
-// eventResult holds the request statistics for one kind of event, with one segment per repetition.
+// eventResult holds the request statistics for one kind of event, with one segment per repetition. A load.Segment holds the
+// results of the requests that completed during one period of time.
 type eventResult struct {
 	key, title string
 	segments   []*load.Segment
@@ -61,6 +62,8 @@ func (t *testbed) events() []event {
 	}
 }
 
+// measure starts the backends and a gateway, and sends requests at a constant rate while it triggers each event opts.repeats times.
+// The stage s owns the temporary directory and the child processes of the benchmark.
 func measure(ctx context.Context, s *stage.Stage, opts options) ([]*eventResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -102,7 +105,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	}
 	b.gateway, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Manifests: folder, HTTP: address, HTTPS: "127.0.0.1:8443",
-		Workers: runtime.NumCPU(), KeepProxy: true,
+		Workers: runtime.NumCPU(), KeepProxy: true, // nginx keeps running when the daemon exits, as in production
 	}, b.checkAllRoutesServed)
 	return b, err
 }
@@ -129,7 +132,7 @@ func (t *testbed) writeManifest(name, text string) error {
 // measureEvent triggers an event, and returns the request statistics from shortly before it until a while after the recovery.
 func (t *testbed) measureEvent(ctx context.Context, generator *load.Generator, e event) (*load.Segment, error) {
 	const leadTime = 200 * time.Millisecond
-	generator.Cut() // Discard earlier requests.
+	generator.Cut() // Cut returns the current segment and begins a new one. This call discards the earlier requests.
 	if err := stage.Wait(ctx, leadTime); err != nil {
 		return nil, err
 	}

@@ -29,6 +29,7 @@ func hashVariables() []string {
 }
 
 // hashFamily declares the Ingress annotations for consistent hashing. The default subset size is the same as in ingress-nginx.
+// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use.
 func hashFamily() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
@@ -131,7 +132,8 @@ func ParseHashBy(s string) ([]model.HashPart, error) {
 	return parts, nil
 }
 
-// cutVariable reads the name of a variable at the start of s: name or {name}.
+// cutVariable parses the variable at the start of s, which is the text after a "$", and also returns the remaining text.
+// For example, both "host-a" and "{host}-a" give the variable host and "-a".
 func cutVariable(s string) (model.HashPart, string, error) {
 	name := s
 	rest := ""

@@ -3,7 +3,8 @@
 // in the file only if it has its own TLS settings.
 //
 // No text from a Kubernetes object is written without validation. Every value is a number, a size, an address, a validated name,
-// a constant, or a validated path from the Layout. The administrator's own directives are included from files.
+// a constant, or a validated path from the Layout, which holds the inputs that are not in the model, such as this host's directories.
+// The administrator's own directives are included from files.
 //
 // The package does no I/O. sync/nginx/nginxproc writes, tests and loads the file.
 package nginxconf
@@ -30,12 +31,14 @@ type Config struct {
 	// Profiles maps the name of each profile's location to the hash of its text. The default
 	// profile is not among them: it is inlined and part of Globals.
 	Profiles map[string]string `json:"Profiles"`
-	// ProfileList holds the profiles themselves, sorted by name (see Layout.KeepProfiles).
+	// ProfileList holds the profiles themselves, sorted by name. The next Render gets them as Layout.KeepProfiles, so that the old
+	// routes keep working between a reload and the arrival of the new routes.
 	ProfileList []model.Profile `json:"ProfileList"`
-	// Identities and FastCGI are the settings that ProfileList references, sorted by ID (see Layout.KeepIdentities).
+	// Identities (TLS settings for connections to backends) and FastCGI (parameters) are referenced by ProfileList, and sorted by ID.
 	Identities []*model.Identity `json:"Identities"`
 	FastCGI    []*model.FastCGI  `json:"FastCGI"`
-	// HostTLS is copied from the model. Its PEM files are in Files, and an invalid server appears in Refused under its ID.
+	// HostTLS, copied from the model, describes the server blocks of virtual hosts with their own TLS settings. Their PEM files are in
+	// Files, and an invalid server block appears in Refused under its ID.
 	HostTLS model.HostTLS `json:"HostTLS"`
 	// Files are the certificates and includes that Text references, sorted by path.
 	Files []File `json:"Files"`
@@ -46,12 +49,11 @@ type Config struct {
 	Listeners []string `json:"Listeners"`
 	// LogPhase reports that Lua runs at the end of each request (see Model.LogPhase).
 	LogPhase bool `json:"LogPhase"`
-	// Passthrough reports that the proxy can hand TLS connections to the stream process.
+	// Passthrough reports that the proxy can hand TLS connections to the stream process, the separate nginx for TCP and UDP.
 	Passthrough bool `json:"Passthrough"`
 	// Limited reports that the proxy has the locations and pools for upstreams with concurrency limits.
 	Limited bool `json:"Limited,omitzero"`
-	// Globals is a hash of everything that is neither a listener, a profile, the log phase, the Lua folder
-	// nor the size of the state: a change means a reload for a global setting.
+	// Globals is a hash of the global settings (see hashGlobalSettings). If it changes, nginx needs a reload.
 	Globals string `json:"Globals"`
 }
 
@@ -62,9 +64,10 @@ func ProfileName(p model.Profile) string { return p.Name() }
 // generationMark is the placeholder for the generation while the hash is computed. It has the same length.
 const generationMark = "0000000000000000"
 
-// Render writes nginx.conf. The error names a field of Layout that cannot be written safely or is
-// missing, or a setting out of its range; objects of the cluster cannot cause one.
+// Render returns nginx.conf for a model. It fails if a field of the layout is missing or unsafe to write, or if a setting is out of
+// range. Kubernetes objects cannot make it fail.
 func Render(m *model.Model, layout Layout) (Config, error) {
+	// input, of type conf, collects all validated values that go into the file.
 	input, err := layout.check(m)
 	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: %w", err)
@@ -158,6 +161,7 @@ func (c conf) hashGlobalSettings() string {
 	c.passthrough = false
 	// One listener of each scheme covers what all servers have in common.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
+	// Fixed values keep the location and version of the Lua code, and the shared memory size for the routes, out of the hash.
 	c.luaDir = path{"/lua"}
 	c.luaBuild = "0"
 	c.settings.StateMemoryBytes = minStateBytes

@@ -12,9 +12,12 @@ import (
 )
 
 // This file converts Kong's consumers and the plugins key-auth, basic-auth, acl and ip-restriction into a rule's EdgePolicy (r.spec).
-// Reading a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close
-// also makes the affected routes fail closed.
+// A rule is the Gateway API rule that replaces one Kong route, and an EdgePolicy is headgate's resource for its access control.
+// For example, key-auth becomes a new Secret with the consumers' API keys, and an `authenticate` block that references the Secret.
 //
+// A framework.Field is one field of an input manifest. Reading its value, or calling Use, marks it as converted. Note adds a remark to
+// the migration report, and Differs reports a change in behaviour. Close reports a problem and makes the affected routes fail closed.
+
 // consumer is a KongConsumer with its credentials.
 type consumer struct {
 	*framework.Object
@@ -53,7 +56,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 			object.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
 		for _, field := range object.Key("credentials").Items() {
-			// Drop the whole consumer, because the unreadable credential may put it into a denied group.
+			// An unreadable credential might put the consumer into a denied group. So the consumer loses all its means to authenticate.
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				object.Key("credentials").Use()
@@ -97,7 +100,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		user.groups = append(user.groups, data["group"])
 		return data["group"] != ""
 	default:
-		return known && kind != "" // a credential of another known type does no harm
+		return known && kind != "" // a credential of any other type can be ignored, provided that its Secret exists and states the type
 	}
 }
 
@@ -120,7 +123,8 @@ func (r *rule) aclAllows(user *consumer) bool {
 
 // convertACL only validates the acl plugin. The converters of the authentication plugins apply it.
 func (r *rule) convertACL(config framework.Field) {
-	r.aclAllows(&consumer{}) // marks allow and deny as read
+	// The result is not needed. The call reads allow and deny, which marks them as converted even if there are no consumers.
+	r.aclAllows(&consumer{})
 	if hide := config.Key("hide_groups_header"); !hide.Bool() {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
@@ -148,7 +152,8 @@ func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consume
 		return nil
 	}
 	for _, user := range r.consumersOf(r.class) {
-		r.From = append(r.From, user.Field) // findings about the consumer now affect this rule
+		// r.From lists the inputs that the rule is made from, so findings about the consumer now affect this rule.
+		r.From = append(r.From, user.Field)
 		user.Annotation(annotationPrefix + "plugins").Use()
 		if hasCredential(user) {
 			r.applyConsumerPlugins(user)
@@ -201,7 +206,8 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	if !r.prepareAuthentication(len(admitted)) {
 		return
 	}
-	// The Secret combines keys from all namespaces, so it goes into the namespace of the main Gateway.
+	// The Secret combines keys from all namespaces, so it goes into the namespace of the main Gateway, which has the label "".
+	// r.Secret adds the Secret to the output, and returns its name.
 	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
 	methods := []framework.Map{}
 	for _, header := range headers {
@@ -256,7 +262,7 @@ func (r *rule) dropUsernameHeader(config framework.Field) {
 	framework.SetHeader(r.RequestHeaders(), usernameHeader, "") // an empty value removes the header
 }
 
-// consumerClaim is the claim that has the name of the consumer.
+// consumerClaim returns the identity claim by which a policy recognizes a consumer: the issuer of a JWT, or otherwise the subject.
 func (r *rule) consumerClaim() string {
 	if r.plugins[jwt] != nil {
 		return "iss"
@@ -268,7 +274,7 @@ func (r *rule) consumerClaim() string {
 // rule fails closed. It also removes Kong's identity headers from requests, because backends trust them.
 func (r *rule) prepareAuthentication(admitted int) bool {
 	switch {
-	case r.class == "": // consumersWith has already made the rule fail closed
+	case r.class == "": // the Kong installation is unknown, so consumersWith has already made the rule fail closed
 	case r.authPluginCount() > 1:
 		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
 	case admitted == 0:
@@ -294,7 +300,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 	field := user.Annotation(annotationPrefix + "plugins")
 	for _, object := range r.pluginsOf(user.Object) {
 		switch {
-		case object == nil:
+		case object == nil: // the annotation names a plugin that is not in the input
 			field.Close(missingPluginMessage)
 		case object.Key("disabled").Bool():
 			object.Note("it is disabled, and is left out")
@@ -307,7 +313,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 			if r.plugins[rateLimiting] != nil {
 				field.Differs("the limit of a route applies beside this one, and is not replaced")
 			}
-		case isHarmless(object.Key("plugin").Text()):
+		case isHarmless(object.Key("plugin").Text()): // this type of plugin cannot restrict access
 			field.Differs("%s is not converted for one consumer", object)
 		default:
 			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", object, user)

@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// checkRedirects warns if an ICMP redirect from a booting node could override this host's routes to pods.
+// checkRedirects warns if an ICMP redirect from a booting node could override this host's routes to pods. While a node boots, it can
+// redirect the packets for its own pods to its default router. A host that follows the redirect loses those pods for five minutes.
 func (r *checker) checkRedirects(context.Context) {
-	if r.Config.Kubeconfig == "" {
+	if r.Config.Kubeconfig == "" { // no cluster is configured
 		return
 	}
 	var accepting []string
@@ -29,13 +30,15 @@ func (r *checker) checkRedirects(context.Context) {
 		r.ok("ICMP redirects cannot override the routes to pods")
 		return
 	}
-	r.warn("set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, as /usr/lib/sysctl.d/50-headgate.conf does; "+
-		"remove what overrides that file, and run systemctl restart systemd-sysctl",
+	const fix = "set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, as /usr/lib/sysctl.d/50-headgate.conf does; " +
+		"remove what overrides that file, and run systemctl restart systemd-sysctl"
+	r.warn(fix,
 		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes",
 		joinFirstFew(accepting))
 }
 
-// acceptsRedirects combines the settings as the kernel does; see its Documentation/networking/ip-sysctl.rst.
+// acceptsRedirects reports whether an interface accepts ICMP redirects. It combines the sysctls of the interface and of "all" as the
+// kernel does; see the kernel's Documentation/networking/ip-sysctl.rst.
 func (r *checker) acceptsRedirects(family, iface string) bool {
 	isOn := func(scope, setting string) bool {
 		text, err := os.ReadFile(r.path(filepath.Join("/proc/sys/net", family, "conf", scope, setting)))

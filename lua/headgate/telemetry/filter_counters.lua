@@ -1,13 +1,19 @@
 --- Prometheus counters that filters increment, such as the number of requests that a policy has rejected.
 -- Each series is one number in the shared metrics dict, and lives until nginx stops. Its key is the series as Prometheus writes it.
 -- The keys "<family>/1", "<family>/2" and so on list the series of a family, so that a scrape need not scan the dict.
+-- A family is a metric with all its series. For example, a family with one series has these keys and values:
+--
+--   headgate_proxy_tls_failures_total{reason="x"}   7, the value of the counter
+--   series of headgate_proxy_tls_failures_total     1, the length of the list
+--   headgate_proxy_tls_failures_total/1             the key of that counter
 local families = require "headgate.telemetry.families"
-local increment = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally" -- adds 1 to a key, and returns the new value, or nil if the dict is full
 
 local _M = {}
 
 local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
 
+-- The label names of each family, as one string such as "policy, result". An entry of `families` is { name, type, labels, help }.
 local LABELS = {}
 for _, family in ipairs(families) do
     local name, label_names = family[1], family[3]
@@ -39,15 +45,16 @@ function _M.new(dict, name, ...)
     end
     return function(amount)
         -- Add 1 first. The worker that sees the result 1 has created the series, and lists it under its family.
-        local counted = increment(dict, series)
-        if counted == 1 then
+        local value = increment(dict, series)
+        local is_stored = value ~= nil
+        if value == 1 then
             local number = increment(dict, "series of " .. family)
-            counted = number and dict:safe_add(family .. "/" .. number, series)
-            if not counted then
-                dict:delete(series)
+            is_stored = number and dict:safe_add(family .. "/" .. number, series)
+            if not is_stored then
+                dict:delete(series) -- no scrape would find an unlisted series, so let the next call start again
             end
         end
-        if not counted then
+        if not is_stored then
             dict:incr("dropped", 1) -- the dict is full
         elseif amount and amount > 1 then
             dict:incr(series, amount - 1)

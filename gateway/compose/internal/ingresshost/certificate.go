@@ -13,6 +13,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file chooses the certificate of one virtual host. For example, if two Ingresses name different Secrets for shop.example.com,
+// the Secret of the older Ingress is used, and the newer Ingress gets a warning.
+//
+// An ingressBuild builds that host: ib.Name is the hostname, and ib.entries holds the Ingresses that use it. In each entry, Parsed is
+// the Ingress as it is in the cluster, and Served is the version in effect, which is the last valid one after an invalid edit.
+// The Listener.TLS of a version is its spec.tls list. A Stage holds the state that all hosts share, such as the default certificates.
+
 // maxSectionsTried limits the spec.tls entries that are searched for a matching certificate when no entry lists the host. Without a
 // limit, one Ingress with thousands of hosts and entries could take seconds to build.
 const maxSectionsTried = 64
@@ -43,7 +50,8 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		case winner.version == nil:
 			winner = c
 		case c.appliesExplicitly && c.secret() != winner.secret():
-			ib.Problems = append(ib.Problems, c.version.Warning(c.version.Object.TLSFields(c.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+			sectionField := c.version.Object.TLSFields(c.section.Index).Whole // a field path, such as "spec.tls[0]"
+			ib.Problems = append(ib.Problems, c.version.Warning(sectionField, problem.HostConflict, fmt.Sprintf(
 				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
 				ib.Name, winner.version.Key())))
 		}
@@ -51,7 +59,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	if winner.version == nil {
 		return ib.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
 	}
-	oldest := ib.entries[0]
+	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no section for the host.
 	if winner.section.Secret != "" && ib.reliesOnDefault(oldest, winner) {
 		ib.Problems = append(ib.Problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole,
 			problem.HostConflict, fmt.Sprintf(
@@ -84,7 +92,7 @@ func (st *Stage) defaultCovers(key model.HostKey) bool {
 // catch-all host gets the header too, although its hostnames are unknown. That is safe, because clients ignore the header if the
 // certificate is not valid (RFC 6797 section 8.1).
 func (st *Stage) defaultEnablesHSTS(host *model.Host) bool {
-	if host.Certificate != "" {
+	if host.Certificate != "" { // The host does not use the default certificate.
 		return false
 	}
 	if st.defaultCovers(host.Key()) {

@@ -1,7 +1,16 @@
 --- Runs the user-written Lua plugins of a route (plugins.Filter in Go), starting with the least specific policy.
 --
--- An `entry` is one plugin in one policy. A "use" is the configuration that the policy gives to the plugin. `r` is the request;
--- plugins get only a restricted view of it (view.lua). If a plugin fails, the request fails too, unless the plugin is optional.
+-- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log.
+-- If a hook fails, the request fails too, unless the plugin is optional.
+--
+-- An `entry` is one plugin in one policy. A "use" is the configuration that the policy gives to the plugin. An entry has these fields:
+--   code, use                 the names under which the daemon has pushed the plugin's code and its use
+--   loaded, used              that code and that use, once this worker has loaded them
+--   has_hook                  the set of the plugin's hooks, such as { access = true }
+--   runs_after_access         whether the plugin has a header, body or log hook
+--
+-- `r` is the request; plugins get only a restricted view of it (view.lua). r:answer() sends the route's error page, and r:respond()
+-- sends a given body. Both return true, which stops the remaining plugins.
 local budget = require "headgate.filter.plugins.budget"
 local cjson = require "cjson.safe"
 local code = require "headgate.filter.plugins.code"
@@ -30,7 +39,7 @@ local function build_use(pushed)
     }
 end
 
--- Send the response that a plugin has asked for. Its array part lists the header edits.
+-- Send the response that a plugin has asked for. response[1], response[2] and so on are the edits to the response headers.
 local function send_response(r, response)
     r.response.edit(response)
     -- An error without a body gets the route's error page. "plugin-denied" is the failure reason for the logs.
@@ -51,39 +60,41 @@ end
 --- Return a function that calls step(entry, r) for each entry until one returns true. Chained closures replace a loop, because LuaJIT
 -- compiles short loops badly.
 local function chain_steps(entries, step)
-    local all = function() return false end
+    local chain = function() return false end -- the result if there are no entries
     for i = #entries, 1, -1 do
         local entry = entries[i]
-        local rest = i < #entries and all -- the chain of the later entries; false for the last entry
-        all = function(r) return step(entry, r) or (rest and rest(r)) end
+        local run_later_entries = i < #entries and chain -- false for the last entry
+        chain = function(r) return step(entry, r) or (run_later_entries and run_later_entries(r)) end
     end
-    return all
+    return chain
 end
 
+--- Return the hooks of this filter. `pdk` holds the services that the proxy offers to filters.
 function _M.new(pdk)
     local ngx = ngx
     local view_mt = view.metatable(pdk)
     -- These look up the code and the configurations that the daemon has pushed, by name and configuration version (r.stamp).
-    local codes, uses = pdk.setting(code.load), pdk.setting(build_use)
+    local code_cache = pdk.setting(code.load)
+    local use_cache = pdk.setting(build_use)
     local hooks = {}
 
     --- Load a plugin's code into entry.loaded, and its configuration into entry.used. The entry keeps both, so an update does not
     -- affect requests in progress. Return nil if either is missing.
     local function load_entry(entry, r)
-        entry.loaded = codes:get(entry.code, r.stamp)
-        entry.used = entry.loaded and uses:get(entry.use, r.stamp)
+        entry.loaded = code_cache:get(entry.code, r.stamp)
+        entry.used = entry.loaded and use_cache:get(entry.use, r.stamp)
         return entry.used
     end
 
     local function prepare_entry(entry)
         entry.title = "plugin " .. entry.name .. " of policy " .. entry.policy
-        entry.store = pdk.store("plugins", entry.policy)
+        entry.store = pdk.store("plugins", entry.policy) -- a key-value store that all workers share
     end
 
     -- `tick` runs once a second, and starts the plugins' periodic background tasks.
     hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
-    --- Return a plugin's state for this request. state.off disables its hooks. The state is saved only for a "late" plugin, which has
+    --- Return a plugin's state for this request. state.off disables its hooks. The state is saved only for a plugin that has
     -- hooks for the response or the log phase.
     local function state_of(entry, r)
         local state = r.plugins and r.plugins[entry]
@@ -93,7 +104,7 @@ function _M.new(pdk)
                 -- Plugins do not run for `headgate explain`, or for a request that matches the policy's `except` list.
                 off = r.explaining or r:exempt(entry) or false,
             }
-            if entry.late then
+            if entry.runs_after_access then
                 r.plugins = r.plugins or {}
                 r.plugins[entry] = state
             end
@@ -122,7 +133,7 @@ function _M.new(pdk)
         end
         -- The view reads state.hook to decide which of its methods are allowed. A `finite` plugin has no loops, and needs no CPU budget.
         state.hook = name
-        local request_view = setmetatable({ state }, view_mt)
+        local request_view = setmetatable({ state }, view_mt) -- the view's methods find the state at index 1
         local ok, result = budget.run(loaded.finite, loaded[name], request_view, state.use.config, chunk, last)
         state.hook = false
         if not ok then
@@ -136,11 +147,12 @@ function _M.new(pdk)
         if r.explaining and not r:exempt(entry) then
             r:note(entry.title .. " sees the request, and may refuse it; explain does not run it")
         end
-        if run_hook(state, "access") then
+        local must_fail = run_hook(state, "access")
+        if must_fail then
             return r:answer(500, "plugin-failed")
         elseif state.answer then -- the plugin has asked to send its own response
             return send_response(r, state.answer)
-        elseif entry.has.body and not state.off then -- its body hook needs the whole, uncompressed response
+        elseif entry.has_hook.body and not state.off then -- its body hook needs the whole, uncompressed response
             r.plugin_accept_encoding = r.plugin_accept_encoding or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
@@ -149,13 +161,14 @@ function _M.new(pdk)
 
     local function header(entry, r)
         local state = state_of(entry, r)
-        if run_hook(state, "header") then
+        local must_fail = run_hook(state, "header")
+        if must_fail then
             r:set_reason("plugin-failed")
-            ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its page
+            ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its error page
             return true
         end
         -- The body hook runs only for a backend's response (r.forwarded) that has a body, unless the plugin has called skip_body.
-        local wants_body = entry.has.body and not state.off and not state.skips_body
+        local wants_body = entry.has_hook.body and not state.off and not state.skips_body
         state.edits_body = wants_body and r.forwarded and not NO_BODY[ngx.status]
         if state.edits_body then
             -- The bytes may change, so the length and ranges no longer apply, and the ETag becomes weak.
@@ -191,24 +204,28 @@ function _M.new(pdk)
         run_hook(state_of(entry, r), "log")
     end
 
+    --- Turn a route's entries (conf.list) into one function per phase. The hooks below receive the result as their `conf`.
     function hooks.build(conf)
-        local late = {}
+        local response_entries = {}
         for _, entry in ipairs(conf.list) do
             local has = {}
             for _, name in ipairs(entry.hooks) do
                 has[name] = true
             end
-            entry.has = has
-            entry.late = has.header or has.body or has.log
+            entry.has_hook = has
+            entry.runs_after_access = has.header or has.body or has.log
             prepare_entry(entry)
-            if entry.late then
-                late[#late + 1] = entry
+            if entry.runs_after_access then
+                response_entries[#response_entries + 1] = entry
             end
         end
         -- `early` allows the router's fast path, which runs no response hooks.
         return {
-            early = #late == 0, access = chain_steps(conf.list, access), header = chain_steps(late, header),
-            body = chain_steps(late, body), log = chain_steps(late, log),
+            early = #response_entries == 0,
+            access = chain_steps(conf.list, access),
+            header = chain_steps(response_entries, header),
+            body = chain_steps(response_entries, body),
+            log = chain_steps(response_entries, log),
         }
     end
 

@@ -1,5 +1,7 @@
 --- Loads the filters, such as authentication and rate limits, and builds the plugin development kit (PDK), the API through which
 -- filters use the rest of the proxy. It also creates the tracker of the disk space that request bodies use.
+-- This file only wires objects together. `core`, `balancing`, `routing` and `telemetry` hold the objects that the other startup
+-- modules have created.
 local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
@@ -22,23 +24,23 @@ local telemetry = require "headgate.init.parts.telemetry"
 
 local ngx = ngx
 local monotonic_now = core.now
-local worker_report = core.report
-local counters = core.counters
+local worker_report = core.report -- the status that this worker publishes for the daemon
+local counters = core.counters -- the counters that all workers share
 local state = core.state -- the configuration that the daemon has pushed
 local client_lists = core.client_lists -- IP allow-lists
-local variables = core.variables
+local variables = core.variables -- fast access to nginx variables, in place of ngx.var
 local get_variable = core.get
 local handover = core.handover -- carries the routing result to later phases; place() returns a key for the current request
 local headers = core.headers
 local later = core.timers.later -- starts a timer
 local group = core.group -- replicates state to the other edge hosts, or nil
-local quota_files = core.quota_files
+local quota_files = core.quota_files -- keep the counts of request quotas across restarts
 local upstreams = balancing.upstreams
-local sessions = balancing.sessions
+local sessions = balancing.sessions -- sticky sessions
 local backend_tls = balancing.backend_tls
 local retries = balancing.tries
 local response_cache = balancing.cache
-local re = routing.re
+local re = routing.re -- the regex engine
 local router = routing.router
 
 local body_space -- stays nil if disk space is not limited
@@ -47,22 +49,34 @@ if config.body_space then
         space = config.body_space, -- the total disk space
         most = config.body_most, -- the default limit for one body
         ends = config.log_phase, -- whether Lua runs at the end of every request, which is needed to release the space
+        -- Stops a body of unknown length, such as a chunked upload, when it outgrows the allowed space.
         watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = later }),
         free = function() return bodies.free(config.body_folder) end, -- the free space of the disk
-        counters = counters, place = handover.place, meta = core.meta, file_limit = descriptors.limit,
+        meta = core.meta, -- the shared dict for status information
+        file_limit = descriptors.limit, -- returns the worker's limit of open files
+        counters = counters, place = handover.place,
     })
 end
 
--- Everything that the PDK needs. odd_headers is true if nginx accepts header names such as X_User.
+-- Everything that the PDK needs.
 local pdk_deps = {
     settle_reason = telemetry.failures.settle, -- determines and records why the current request has failed
-    report = worker_report,
-    ngx = ngx, get = get_variable, body = variables.body, re = re, response = response_lines, now = monotonic_now,
-    random = math.random, config = config, state = state, counters = counters, handover = handover,
-    router = router, upstreams = upstreams, clients = client_lists, bodies = body_space,
-    append = variables.append, header_list = headers.list, find_header = headers.find,
-    country = countries.finder(config.countries, monotonic_now), group = group, stores = core.stores,
-    later = later, defer = core.cleanups.defer, odd_headers = config.odd_headers,
+    get = get_variable,
+    append = variables.append, -- appends the value of an nginx variable to a string buffer
+    body = variables.body, -- returns the length of the request body
+    header_list = headers.list, find_header = headers.find, -- read the request headers
+    odd_headers = config.odd_headers, -- true if nginx accepts header names such as X_User
+    response = response_lines, -- edits the response headers
+    defer = core.cleanups.defer, -- registers a cleanup that runs even if nginx aborts the request's Lua code
+    country = countries.finder(config.countries, monotonic_now), -- looks up the country of an IP address
+    stores = core.stores, -- the filters' key-value stores
+
+    -- The runtime.
+    ngx = ngx, re = re, now = monotonic_now, random = math.random, later = later,
+    -- The configuration and routing.
+    config = config, state = state, router = router, handover = handover, upstreams = upstreams, clients = client_lists,
+    -- The state that is shared with other workers, other edge hosts and the daemon.
+    counters = counters, bodies = body_space, group = group, report = worker_report,
 }
 -- Internals that only headgate's built-in filters use.
 pdk_deps.builtin = {
@@ -75,17 +89,19 @@ pdk_deps.builtin = {
         return upstream and upstream.clusters and upstream.clusters:requested_test_cluster() ~= nil
     end,
     -- Find the route for a filter's subrequest whose URL points back at this gateway.
-    own_route = function(name, call, r, class)
-        return own_route.find(pdk_deps, name, call, r, class)
+    own_route = function(hostname, subrequest, client_request, ingress_class)
+        return own_route.find(pdk_deps, hostname, subrequest, client_request, ingress_class)
     end,
     -- `authorities` maps hostnames to the CAs of their client certificates.
-    authorities = config.authorities, class_suffix = class_suffix,
+    authorities = config.authorities,
+    class_suffix = class_suffix, -- returns the suffix of the host IDs in an Ingress class, such as "/@internal"
     session_name = connection.session_name, -- returns the server name with which the TLS session began
-    hang_detector = balancing.hang_detector,
+    hang_detector = balancing.hang_detector, -- ejects endpoints that accept connections but no longer respond
     quota_files = quota_files,
     -- The two cookie functions tell to which canary or upstream a sticky cookie belongs.
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = response_cache,
 }
+-- The list of all filter types, each with its name and its hooks.
 local filter_kinds = filters.load(pdk.new(pdk_deps))
 
 -- Runs the filters of each request's route.
