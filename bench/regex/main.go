@@ -35,7 +35,7 @@ type options struct {
 type caseResult struct {
 	key     string
 	status  int
-	stallMs figure.Spread
+	stallMs figure.Spread // the minimum, median and maximum
 }
 
 func main() {
@@ -49,6 +49,7 @@ func main() {
 	}.Main())
 }
 
+// measure starts backends and a gateway, and times every case. A case is a host with regex paths, plus the request that is sent to it.
 func measure(ctx context.Context, s *stage.Stage, opts options) ([]caseResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var backends errgroup.Group
@@ -69,12 +70,15 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]caseResult, e
 				return nil, fmt.Errorf("%s: %w", c.key, err)
 			}
 		}
-		r.stallMs = figure.SpreadOf(stallMs[1:]).Rounded(1) // Skip the first request, which compiles the patterns.
+		const decimals = 1
+		r.stallMs = figure.SpreadOf(stallMs[1:]).Rounded(decimals) // Skip the first request, which compiles the patterns.
 		rows = append(rows, r)
 	}
 	return rows, nil
 }
 
+// startGateway starts headgate with the manifests of all cases, and waits until it reports no problem. nginx gets a single worker,
+// so that the worker that is observed is also the one that handles the request.
 func startGateway(ctx context.Context, s *stage.Stage, opts options) (*edge.Gateway, error) {
 	dir, err := s.Folder("manifests")
 	if err != nil {
@@ -118,13 +122,15 @@ func report(ctx context.Context, out io.Writer, opts options, rows []caseResult)
 	}
 	var table figure.Table
 	table.Row("case", "status", "ms min", "median", "max")
-	result, longest := map[string]float64{}, 0.0
+	result := map[string]float64{} // the machine-readable figures: the longest stall of each case, and of all cases
+	longest := 0.0
 	for _, r := range rows {
 		table.Row(strings.ReplaceAll(r.key, "_", " "), fmt.Sprint(r.status), fmt.Sprint(r.stallMs.Min), fmt.Sprint(r.stallMs.Median),
 			fmt.Sprint(r.stallMs.Max))
-		result[r.key+"_ms"], longest = r.stallMs.Max, max(longest, r.stallMs.Max)
+		result[r.key+"_ms"] = r.stallMs.Max
+		longest = max(longest, r.stallMs.Max)
 	}
 	result["regex_hold_ms"] = longest
-	table.Row()
+	table.Row() // an empty line
 	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
 }

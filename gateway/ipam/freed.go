@@ -35,13 +35,18 @@ func (h History) Merge(other History) History {
 	if len(other) == 0 {
 		return h
 	}
-	latest := map[Freed]Freed{}
+	type ownerAndAddress struct {
+		owner   claim.Key
+		address netip.Addr
+	}
+	latest := map[ownerAndAddress]Freed{}
 	for _, record := range slices.Concat(h, other) {
-		key := Freed{Owner: record.Owner, Address: record.Address}
+		key := ownerAndAddress{record.Owner, record.Address}
 		if record.Serial >= latest[key].Serial {
 			latest[key] = record
 		}
 	}
+	// Put the highest serial first. The other comparisons only make the order deterministic.
 	merged := slices.SortedFunc(maps.Values(latest), func(a, b Freed) int {
 		return cmp.Or(cmp.Compare(b.Serial, a.Serial), b.Address.Compare(a.Address),
 			cmp.Compare(a.Owner.Kind, b.Owner.Kind), a.Owner.Compare(b.Owner.Key))

@@ -16,9 +16,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file lets headgate use the BGP configuration of an existing MetalLB installation. It reads MetalLB's objects from m.objects.
+// Label selectors are kept as text, such as "app=web", and the empty selector "" matches everything.
+
 // convertBGPAdvertisements converts the MetalLB BGPAdvertisements that select a pool, and returns their Service label selectors too.
 // An invalid advertisement is skipped entirely. Applying only a part could be unsafe: without its community, a route might leak.
 //
+// ipPool is MetalLB's object, and pool is headgate's version of it.
 // arpSelectors holds the Service selectors of the pool's L2Advertisements. If there are any, BGP is used in addition to ARP.
 func (m *MetalLB) convertBGPAdvertisements(
 	ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string,
@@ -156,8 +160,9 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	if source.DynamicASN == "internal" {
 		peer.ASN = peer.LocalASN
 	}
-	// MetalLB's native mode ignores ebgpMultiHop and connects over any number of hops, so a distant peer may lack that field.
-	// That mode has no BFD. Without BFD, multihop makes no difference for a directly connected router, so it is safe to enable.
+	// MetalLB's native mode connects over any number of hops even without ebgpMultiHop, so the BGPPeer of a distant router may lack that
+	// field. That mode has no BFD, so any eBGP peer without BFD may be such a router. Enable multihop for all of these peers: without
+	// BFD, it makes no difference if the router is in fact directly connected.
 	mayBeDistant := source.BFDProfile == "" && !peer.Internal()
 	if source.Interface == "" {
 		peer.Multihop = source.Multihop || mayBeDistant
@@ -168,8 +173,9 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
 	}
 	lacksPeerASN := peer.ASN == 0 && source.DynamicASN != "external"
+	isLimitedToSomeNodes := len(source.NodeSelectors) > 0 && !slices.Contains(source.NodeSelectors, "")
 	switch {
-	case len(source.NodeSelectors) > 0 && !slices.Contains(source.NodeSelectors, ""):
+	case isLimitedToSomeNodes:
 		return peer, errors.New("spec.nodeSelectors select nodes, not edge hosts: write the peer into bgp.peers of headgate.yaml, with hosts")
 	case source.VRF != "":
 		return peer, errors.New("spec.vrf is a VRF of the nodes: write the peer into bgp.peers of headgate.yaml")

@@ -2,7 +2,9 @@ package luastate
 
 import "headgate/internal/sorted"
 
-// section caches the encoding of one list of the model, such as its hosts. objects[i] is the encoding of items[i].
+// section caches the encoding of one list of the model, such as its hosts. objects[i] is the encoding of items[i]: the key and the
+// JSON value that the daemon pushes to nginx. The model reuses the pointer of an unchanged item, so after an edit of one host among
+// thousands, only that host is encoded again.
 type section[T any] struct {
 	items   []*T // the model's own list, which nobody modifies
 	objects []*Object
@@ -10,8 +12,10 @@ type section[T any] struct {
 
 // changes collects the changes of all sections while one model is encoded.
 type changes struct {
-	replaced     []replacement
-	needsRebuild bool // replaced is incomplete, for example because objects were added or removed
+	replaced []replacement // the old and the new version of each changed object
+	// needsRebuild is set if replaced is incomplete, for example because objects were added or removed. The caller then cannot patch
+	// its previous result, and must assemble a new one from all sections.
+	needsRebuild bool
 }
 
 // maxInPlaceChanges limits the fast path for a list whose length is unchanged. If more items differ, they were probably
@@ -20,8 +24,8 @@ const maxInPlaceChanges = 64
 
 // encode updates the cache to a new list, and records the differences in delta. Items are compared by pointer. An unchanged item is
 // not encoded again, provided that the list is sorted by less.
-func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool, encode func(*T) *Object) {
-	if sorted.SameSlice(items, s.items) {
+func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool, encodeItem func(*T) *Object) {
+	if sorted.SameSlice(items, s.items) { // The model has reused the whole list.
 		return
 	}
 	// Fast path: if the length is the same and few items differ, replace their objects in place.
@@ -36,7 +40,7 @@ func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool,
 				old := s.objects[i]
 				s.objects[i] = moved[items[i]]
 				if s.objects[i] == nil {
-					s.objects[i] = encode(items[i])
+					s.objects[i] = encodeItem(items[i])
 				}
 				if old != s.objects[i] {
 					delta.replaced = append(delta.replaced, replacement{old, s.objects[i]})
@@ -50,6 +54,7 @@ func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool,
 	objects := make([]*Object, len(items))
 	oldIndex := 0
 	for i, item := range items {
+		// Skip the old items that sort before this item. They are no longer in the list.
 		for oldIndex < len(s.items) && s.items[oldIndex] != item && less(s.items[oldIndex], item) {
 			oldIndex++
 		}
@@ -57,7 +62,7 @@ func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool,
 			objects[i] = s.objects[oldIndex]
 			oldIndex++
 		} else {
-			objects[i] = encode(item)
+			objects[i] = encodeItem(item)
 		}
 	}
 	s.items = items

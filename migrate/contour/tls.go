@@ -11,9 +11,13 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts the TLS settings and the TCP proxies of Contour's HTTPProxies. Field.Differs adds a warning to the migration
-// report. Field.Close makes the affected routes fail closed, and so does an access setting that is never read.
+// This file converts the TLS settings and the TCP proxies of Contour's HTTPProxies. A host is an HTTPProxy with a virtualhost (the
+// "root"), together with the HTTPProxies that it includes.
 //
+// A framework.Field is a position in an input object, such as spec.virtualhost.tls. Reading its value, for example with Text or Bool,
+// marks it as converted. Field.Differs adds a warning to the migration report. Field.Close makes the affected routes fail closed, and
+// so does an access setting that is never read.
+
 // parseKey parses "namespace/name", or a plain name in the given namespace.
 func parseKey(namespace, text string) snapshot.Key {
 	if other, name, qualified := strings.Cut(text, "/"); qualified {
@@ -51,7 +55,7 @@ func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key
 // secureListener returns the HTTPS or TLS listener of a virtual host, or nil if the host has no TLS.
 func (h *host) secureListener() *framework.Listener {
 	tls := h.virtualHost.Get("tls")
-	if tls.Peek() == nil {
+	if !tls.Exists() {
 		return nil
 	}
 	listener := framework.HTTPS("", "") // port 443, without a certificate so far
@@ -137,7 +141,7 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			break
 		}
-		classOf(child)           // only marks the class as read
+		classOf(child)           // Read the child's ingress class, only so that the report does not list it as unconverted.
 		h.included[child] = true // so that it is not reported as an orphan
 		// The route moves to the child, whose namespace has the Services.
 		tlsRoute.Source = child
@@ -156,7 +160,7 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
-	h.convertLoadBalancing(rule, field, "tcp")
+	h.convertLoadBalancing(rule, field, "tcp") // "tcp" is the type of the health check.
 	rule.From = []framework.Field{field}
 	tlsRoute.Rules = []*framework.Rule{rule}
 	h.AddRoute(tlsRoute)

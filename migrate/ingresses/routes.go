@@ -12,6 +12,10 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file turns the paths of one Ingress host into Gateway API routes. For example, the Ingress shop with one TLS host becomes the
+// HTTPRoute shop on port 443, and the HTTPRoute shop-to-https on port 80, which only redirects. The routes are added to t.out.
+// Behaviour that cannot be converted is listed in t.Lost, for the migration report.
+
 const permanentRedirect = 308
 
 // route holds the rules of one Ingress for one host.
@@ -36,7 +40,7 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 	for _, r := range routes {
 		out := &framework.Route{
 			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: names, Rules: r.rules,
-			Annotations: t.access[r.ingress].routeAnnotations(),
+			Annotations: t.access[r.ingress].routeAnnotations(), // references the same policies as the Ingress
 		}
 		// Add the hostname to the route's name if the Ingress has several hosts, or if this host is an alias.
 		if len(r.ingress.Hosts) > 1 || r.ingress.Hosts[0].Name != h.name {
@@ -63,7 +67,7 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 
 // addPassthrough adds the TLSRoute for ssl-passthrough. If the host restricts access, it reports the feature as lost instead.
 func (t *translation) addPassthrough(h *host, names []string) {
-	p := *h.passthrough
+	p := *h.passthrough // the path whose backend receives the TLS connections
 	backend, backendProblem := t.convertBackend(p)
 	// An EdgePolicy checks only HTTP requests, so it could not protect the TLSRoute.
 	why := cmp.Or(whyRestricted(p.ingress, p.Path), h.closedReason, backendProblem)
@@ -109,7 +113,7 @@ func (t *translation) routesOf(h *host) []*route {
 }
 
 // fitsGRPC reports whether GRPCRoutes can express all rules of a host. It is all or nothing, because other Gateway API implementations
-// may not let GRPCRoutes and HTTPRoutes share a hostname.
+// may not let GRPCRoutes and HTTPRoutes share a hostname. If the answer is no, it adds a finding for each gRPC backend.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	// All backends must speak gRPC, all rules must have a gRPC equivalent, and all routes must agree on the redirect to HTTPS.
 	usesOtherProtocol := func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) }
@@ -131,6 +135,7 @@ func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	return fits
 }
 
+// pointerOrNil returns a pointer to v, or nil for the zero value, as the optional fields of Gateway API expect.
 func pointerOrNil[T comparable](v T) *T {
 	var zero T
 	if v == zero {

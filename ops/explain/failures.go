@@ -15,6 +15,7 @@ type History interface {
 }
 
 // addFailures adds the failure reason of the probe, if it failed, and the recent failures of real requests on the same route.
+// Earlier steps have set e.Host to the virtual host that matched, and e.Source to the Kubernetes object and the Service of the rule.
 func (e *explainer) addFailures() {
 	if e.Outcome == Failure {
 		e.FailureReason = e.probeResult.Reason

@@ -12,7 +12,9 @@ import (
 
 // vipState is this host's state for one virtual IP (VIP). The comments in this file use these terms:
 //
-//   - The term is a counter that rises with each change of owner.
+//   - As in VRRP, the state is Init while this host waits to hear from the others, Active while it owns the VIP, and otherwise Backup.
+//   - An offer starts a planned handover: the owner asks another host to take the VIP.
+//   - The VIP's "term" is a counter that rises with each change of owner, like a term in Raft.
 //   - An announcement is a gratuitous ARP or NDP packet that directs the VIP's traffic to this host.
 //   - A probe is an ARP or NDP query that shows whether another machine uses the VIP.
 //   - A host is silent if its heartbeats have timed out.
@@ -36,10 +38,11 @@ type vipState struct {
 	impeded         bool      // this host cannot fully serve the VIP
 	priorityLowered bool      // this host publishes the lowest priority, so that it is not offered the VIP
 	outrankedSince  time.Time // when another host became healthier than this owner; zero if none is
-	// like outrankedSince, but also set if the other host is better only in that it can still read configuration updates
+	// lessSteadySince is like outrankedSince, with a wider meaning of "healthier". It is also set if the other host's only advantage is
+	// that it can still read configuration updates.
 	lessSteadySince time.Time
 	takenAlone      bool          // this host took the VIP before it had heard from any other host
-	pinnedLevel     int           // a pinned VIP stays unless this host's health becomes worse than this level
+	pinnedLevel     int           // while pinned is set, the VIP stays here unless this host's health becomes worse than this level
 	releasedByAdmin bool          // the administrator has told this host to give the VIP up
 	pinned          bool          // the administrator has moved the VIP to this host
 	moveTarget      election.Host // the target of a move that the administrator ordered; only while Active
@@ -71,11 +74,11 @@ type vipState struct {
 	announces      []time.Time                 // the times of the scheduled announcements, in order
 	contestedUntil time.Time                   // until then, another kernel may respond too, so announcements repeat
 	lastAnnounced  time.Time
-	defendAt       time.Time    // when to respond to a conflicting announcement; zero if there is none
-	rivalProbe     runningProbe // checks whether another machine responds for the VIP too
-	rivalProbeAt   time.Time    // zero if no such probe is scheduled
-	conflictSince  time.Time    // when conflictHost, which should give way, was first seen owning the VIP too
-	conflictHost   election.Host
+	defendAt       time.Time     // when to respond to a conflicting announcement; zero if there is none
+	rivalProbe     runningProbe  // checks whether another machine responds for the VIP too
+	rivalProbeAt   time.Time     // zero if no such probe is scheduled
+	conflictSince  time.Time     // when this host first saw that conflictHost owns the VIP too
+	conflictHost   election.Host // the second owner, which should give way
 	conflicts      uint64
 	rivalMAC       net.HardwareAddr // the other machine in the last conflict
 	conflictLogged time.Time        // when the last conflict was logged
@@ -106,7 +109,7 @@ type releaseNotice struct {
 	host election.Host
 }
 
-// offer is an unfinished planned move.
+// offer is a planned handover that the other host has not completed yet.
 type offer struct {
 	to     election.Host // "" for none
 	at     time.Time
@@ -156,11 +159,12 @@ const (
 	// conflictTimeout is how long an owner waits for a second owner with a lower term to give way. After that, it assumes that its own
 	// heartbeats are being lost, and gives way if the other owner ranks better in the election.
 	conflictTimeout = time.Second
-	// unheardTimeout is when an owner gives way in such a conflict even though it ranks better.
+	// unheardTimeout is how long such a conflict may last before an owner gives way even though it ranks better.
 	unheardTimeout = 3 * time.Second
 	// evacuationTimeout is how long an owner whose proxy has failed waits for a successor to take the VIP.
 	evacuationTimeout = 100 * time.Millisecond
-	// commonStallGrace delays that handover if the proxies of all hosts were unresponsive, and another has recovered first.
+	// commonStallGrace applies if the proxies of all hosts were unresponsive at the same time, and another host's proxy has recovered
+	// first. The owner then gives its own proxy this long to recover before it hands the VIP over.
 	commonStallGrace = 200 * time.Millisecond
 	// ownerOfferTimeout is how long a host that can serve waits for an offer from an owner that cannot. It covers commonStallGrace and the
 	// delay of a message.
@@ -251,7 +255,7 @@ func (s *vipState) nextRepeat(now time.Time) time.Time {
 	return s.lastAnnounced.Add(refreshAnnounce)
 }
 
-// nextAnnounce is when announceDue will be true; only while Active.
+// nextAnnounce returns the time at which the next announcement is due. The result is only meaningful in the state Active.
 func (s *vipState) nextAnnounce(now time.Time) time.Time {
 	next := s.nextRepeat(now)
 	if len(s.announces) > 0 && s.announces[0].Before(next) {

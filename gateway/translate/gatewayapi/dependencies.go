@@ -10,8 +10,11 @@ import (
 
 // Translation is incremental: an object is translated again only if something that it has read changes. Each dependency is a kind
 // and a key. Besides real kinds such as "Service", there are these pseudo-kinds for derived data.
+//
+// For example, an HTTPRoute with the backend billing/api in another namespace depends on ("Service", billing/api) and on
+// (grantsIn, billing). A new ReferenceGrant in billing therefore makes the route stale.
 const (
-	listedSecret    = "listed Secret"  // a Secret that is known without asking the watcher for it
+	listedSecret    = "listed Secret"  // a Secret that is used only if it is already loaded, and is not fetched on demand
 	grantsIn        = "grants in"      // the ReferenceGrants in the namespace Key.Name
 	foreignIn       = "foreign in"     // other products' policies in the namespace Key.Name
 	policiesOf      = "policies of"    // the BackendTLSPolicies of a Service
@@ -20,7 +23,7 @@ const (
 	defaultGateways = "default ones"   // the list of default Gateways (no key)
 	regexVerdicts   = "regex verdicts" // the proxy's validation results for regexes (no key)
 	unreadKinds     = "unread kinds"   // the kinds of objects that could not be read (no key)
-	foreignObjects  = "foreign ones"   // other products' objects that headgate.yaml may map (no key)
+	foreignObjects  = "foreign ones"   // other products' objects for which headgate.yaml may name a replacement (no key)
 	storedNames     = "stored names"   // the names that have a certificate in the ACME store (no key)
 )
 
@@ -49,6 +52,7 @@ func (r relation[K, V]) take(key K) map[V]struct{} {
 }
 
 // dependencies tracks which objects must be translated again. A "reader" is an object whose translation has read a dependency.
+// A snapshot.Key is a namespace and a name, and a claim.Key adds the kind to it.
 type dependencies struct {
 	reads   map[claim.Key][]claim.Key                    // the dependencies of each reader
 	readers map[string]relation[snapshot.Key, claim.Key] // the readers of each dependency, by its kind and key
@@ -63,6 +67,7 @@ func newDependencies() dependencies {
 	}
 }
 
+// record notes that reader must be translated again when dependency changes.
 func (d *dependencies) record(reader, dependency claim.Key) {
 	if d.readers[dependency.Kind] == nil {
 		d.readers[dependency.Kind] = relation[snapshot.Key, claim.Key]{}
@@ -74,6 +79,7 @@ func (d *dependencies) record(reader, dependency claim.Key) {
 	}
 }
 
+// forget removes all recorded dependencies of reader.
 func (d *dependencies) forget(reader claim.Key) {
 	for _, dependency := range d.reads[reader] {
 		d.readers[dependency.Kind].remove(dependency.Key, reader)

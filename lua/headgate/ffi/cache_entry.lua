@@ -12,8 +12,10 @@ local cast, tonumber = ffi.cast, tonumber
 
 local _M = {}
 
-local REQUEST, ADDRESS = ffi.typeof("headgate_request *"), ffi.typeof("uintptr_t")
-local FILE_HEADER, ETAG_OFFSET = ffi.typeof("headgate_cache_head *"), ffi.offsetof("headgate_cache_head", "etag")
+local REQUEST = ffi.typeof("headgate_request *") -- nginx's ngx_http_request_t
+local ADDRESS = ffi.typeof("uintptr_t")
+local FILE_HEADER = ffi.typeof("headgate_cache_head *") -- the header at the start of each cache file
+local ETAG_OFFSET = ffi.offsetof("headgate_cache_head", "etag")
 
 -- Return the request's ngx_http_cache_t, if it has one. Here and below, the result goes through a local variable to avoid a
 -- tail call, which LuaJIT could not compile.
@@ -26,7 +28,7 @@ end
 -- In a subrequest that refreshes the cache in the background, the result is still the address of the client's request.
 function _M.owner()
     local request = cast(REQUEST, get_request())
-    local address = tonumber(cast(ADDRESS, request.connection.data))
+    local address = tonumber(cast(ADDRESS, request.connection.data)) -- connection.data points to the connection's active request.
     return address
 end
 
@@ -67,8 +69,9 @@ function _M.stream()
 end
 
 --- Report whether nginx has an expired entry that it may serve if the backend fails. Call this in the balancer phase.
--- By then nginx has cleared the entry's timestamps. We read them from the cache file's header, into which the ETag still points.
-function _M.covers_errors(now)
+-- By then nginx has cleared the entry's timestamps. The cache file's header is still in memory and has them too. entry.etag.data points
+-- to a field of that header, so subtracting the field's offset gives the header's address.
+function _M.may_serve_stale_on_error(now)
     local entry = current_entry()
     if not entry or entry.etag.data == nil then
         return false

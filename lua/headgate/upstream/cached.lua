@@ -91,7 +91,7 @@ function _M.new(deps)
             return nil
         end
         -- If the cache has an expired entry that may be served on errors (stale-if-error), make nginx prefer it to a 5xx response.
-        if entry.covers_errors(ngx.time()) then
+        if entry.may_serve_stale_on_error(ngx.time()) then
             lookup.drops_errors = native.hooks().drop_errors(get_request())
         end
         if current_key == parent_key then

@@ -39,7 +39,8 @@ func (v *Version) StandsInFor(newer *Version) bool {
 	}
 	// The checks differ, which is safe only if the newer version is public. Even an IP allow-list alone is unsafe, because with
 	// "satisfy: any", a client could bypass it by passing the old login.
-	return newer.ChecksFingerprint() == "" && newer.Clients == nil
+	hasIPAllowList := newer.Clients != nil
+	return newer.ChecksFingerprint() == "" && !hasIPAllowList
 }
 
 // WithProtectionOf returns the last good version v, adjusted to the access control of the newest version. Each path that only the
@@ -49,7 +50,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	if v.Canary != nil { // A canary inherits the access checks of its main Ingress.
 		return v, nil
 	}
-	merger := versionMerger{newest: newest.Claim, mergedPaths: map[[2]*claim.Path][]claim.Path{}}
+	merger := versionMerger{newest: newest.Claim, mergedPaths: map[pathListPair][]claim.Path{}}
 	if newest.Canary != nil { // A canary owns no paths, so all old paths count as removed.
 		merger.newest = &claim.Claim{}
 	}
@@ -80,12 +81,14 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	return v.withClaim(&merged), merger.closed
 }
 
+// pathListPair identifies an old and a new list of paths. A slice cannot be a map key, so the address of its first element stands for it.
+type pathListPair struct{ firstOld, firstNew *claim.Path }
+
 // versionMerger holds the state of WithProtectionOf.
 type versionMerger struct {
 	newest *claim.Claim
-	// mergedPaths caches the results of mergePaths, because the hosts of a route share one list of paths. The key holds the addresses of
-	// the first old path and the first new path.
-	mergedPaths map[[2]*claim.Path][]claim.Path
+	// mergedPaths caches the results of mergePaths, because the hosts of a route share one list of paths.
+	mergedPaths map[pathListPair][]claim.Path
 	closed      []claim.Path // the closed paths that were added
 	changed     bool         // set if the result differs from the last good version
 }
@@ -104,7 +107,7 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 		}
 		return []claim.Path{*p}
 	}
-	key := [2]*claim.Path{firstOrNil(oldHost.Paths), firstOrNil(newHost.Paths)}
+	key := pathListPair{firstOld: firstOrNil(oldHost.Paths), firstNew: firstOrNil(newHost.Paths)}
 	if _, known := m.mergedPaths[key]; !known {
 		m.mergedPaths[key] = m.mergePaths(oldHost.Paths, newHost.Paths)
 	}
@@ -191,7 +194,8 @@ func closedPath(p claim.Path, why string) claim.Path {
 }
 
 // WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that wanted selects. It is used if
-// some of v's protected paths may be unreadable. Their requests then fail, instead of falling through to a public route.
+// v may be incomplete, because some of its protected paths could not be read. For example, if the earlier version had /admin, requests
+// for /admin then fail, instead of falling through to a public route for /.
 func (v *Version) WithClosedPathsOf(earlier *Version, wanted func(*claim.Path) bool) *Version {
 	if earlier.Canary != nil {
 		return v

@@ -1,4 +1,5 @@
 --- Sends the redirects and short HTML pages of the OIDC login, and detects whether a request `r` is a browser's page load.
+-- r.get reads an nginx variable. For example, r.get("http_accept") is the Accept header, or nil.
 local auth_reason = require "headgate.pdk.auth_reason"
 local host_name = require("headgate.pdk.text").host_name
 
@@ -17,7 +18,11 @@ end
 function _M.origin(r)
     local authority = r:authority()
     local name = host_name(authority)
-    return name and r:scheme() .. "://" .. name .. (authority:match(":%d+$") or "")
+    if not name then
+        return name
+    end
+    local port_suffix = authority:match(":%d+$") or ""
+    return r:scheme() .. "://" .. name .. port_suffix
 end
 
 local function accepts_html(r)
@@ -30,7 +35,8 @@ end
 function _M.is_subresource(r)
     local mode = r.get("http_sec_fetch_mode") -- browsers send it only over TLS
     if mode == "same-origin" then
-        return r.get("http_upgrade_insecure_requests") ~= "1" or not accepts_html(r)
+        local is_forwarded_page_load = r.get("http_upgrade_insecure_requests") == "1" and accepts_html(r)
+        return not is_forwarded_page_load
     end
     return mode ~= nil and mode ~= "navigate"
 end
