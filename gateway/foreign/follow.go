@@ -107,7 +107,8 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 		sorted.EqualSlices(a.TCPRoutes, b.TCPRoutes) && sorted.EqualSlices(a.UDPRoutes, b.UDPRoutes)
 }
 
-// editDetector holds the state of one call of DetectEdits.
+// editDetector holds the state of one call of DetectEdits. It identifies each access rule of an original by a hash. For example, if a
+// copy lists the hash h1 and its original now has h1 and h2, then h2 is unserved. If the original has only h2, the copy is outdated.
 type editDetector struct {
 	Edits                                 // the result
 	*Originals                            // computes the access rules of the originals
@@ -150,8 +151,10 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 		d.checkForeign(key, objects.byKey[key][0])
 	}
 	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
-		d.Problems = append(d.Problems, problem.New(problem.Object{Kind: snapshot.KindIngressRoute, Origin: "cluster"}, "",
-			problem.ProtectionNotInForce, "IngressRoutes cannot be read, so headgate does not notice new access rules in them: "+why).AsWarning())
+		const noField = ""
+		subject := problem.Object{Kind: snapshot.KindIngressRoute, Origin: "cluster"}
+		message := "IngressRoutes cannot be read, so headgate does not notice new access rules in them: " + why
+		d.Problems = append(d.Problems, problem.New(subject, noField, problem.ProtectionNotInForce, message).AsWarning())
 	}
 	return d.Edits
 }
@@ -216,7 +219,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	}
 	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
 	if !isOriginal(key.Kind) { // The object has no routes of its own, like the Middleware of a Traefik entry point.
-		if d.verifyObject(original) != "" {
+		if mismatch := d.verifyObject(original); mismatch != "" {
 			return changed
 		}
 		return claim.PolicyRef{}

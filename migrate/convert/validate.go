@@ -18,7 +18,7 @@ import (
 
 // This file checks the result of a migration from another gateway product. The migration report gives each input route a verdict, whose
 // findings have one of three levels: Alike (served as before), Different, or NotServed. Some input objects are "adopted": headgate
-// serves them in place, instead of generating copies.
+// serves them in place, instead of generating copies. m.in holds the input objects, and m.Manifests the generated ones.
 
 // validateOutput lints the generated objects together with the input objects that they reference, and adds the findings to the report.
 // Each Gateway is linted separately, because it will have its own address.
@@ -120,6 +120,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 				"headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
 		}
 	}
+
 	// Policies of other products, ReferenceGrants and BackendTLSPolicies apply without being referenced, so they are always included. So
 	// are the filters of other products if objects are served in place. Other objects are only included if the output names them.
 	for _, k := range framework.Kinds(m.Options.Products) {
@@ -147,6 +148,7 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 	case framework.Map:
 		name, _ := value["name"].(string)
 		refNamespace, _ := value["namespace"].(string)
+		// This matches the fields certificateRefs, caCertificateRefs and clientCertificateRef.
 		if strings.Contains(strings.ToLower(key), "certificateref") && value["kind"] != "ConfigMap" {
 			found[snapshot.Key{Namespace: cmp.Or(refNamespace, namespace), Name: name}] = true
 		}
@@ -187,16 +189,17 @@ func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksOtherThanPolicy:
 		// A missing object other than a policy is only a note. With files as input, the object probably exists in the cluster.
 		finding.Level = report.Alike
-		if !m.in.Live {
+		if !m.in.Live { // The input was not read from a cluster.
 			m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
-		if slices.ContainsFunc(m.Secrets, func(s framework.Secret) bool { return linted.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
+		isMissingSecret := func(s framework.Secret) bool { return linted.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }
+		if slices.ContainsFunc(m.Secrets, isMissingSecret) {
 			return // A step of the plan creates this Secret.
 		}
 	case reason == problem.DoubtfulInput && linted.Field == "": // an old API version, which the input's cluster evidently serves
 		finding.Level = report.Alike
-	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
+	case reason == "NotAllowedByListeners": // Errors were handled above, so this is lint's warning that it lacks the namespace's labels.
 		finding.Level = report.Alike
 	default:
 		finding.Level = report.Different

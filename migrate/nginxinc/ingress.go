@@ -21,7 +21,8 @@ func mergeableType(object *framework.Object) string {
 }
 
 // ingress converts one Ingress and its annotations. Reading an input field marks it as converted, as do Use and the Accept methods;
-// unread fields are reported to the user. Calling Close on a field makes its routes fail closed.
+// unread fields are reported to the user. Calling Close on a field makes its routes fail closed, whereas Differs and Note only add a
+// finding to the report. orgPrefix is "nginx.org/". A location is a rule of the generated route, named after nginx's location block.
 type ingress struct {
 	*converter
 	// object is the Ingress. master is its master if it is a minion, and otherwise the Ingress itself.
@@ -135,7 +136,8 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 	in.applyListenPorts(route)
 	srv.redirectCode = in.redirectStatus(route)
 	httpsIndex := slices.IndexFunc(route.On, framework.Listener.IsHTTPS)
-	if httpsIndex >= 0 && route.On[httpsIndex].Port != framework.HTTPS("", "").Port { // not the default port 443
+	defaultHTTPSPort := framework.HTTPS("", "").Port // 443; the arguments would name the certificate's Secret
+	if httpsIndex >= 0 && route.On[httpsIndex].Port != defaultHTTPSPort {
 		srv.httpsPort = route.On[httpsIndex].Port
 	}
 	routePart := serverRoute{route: route}
@@ -313,7 +315,7 @@ func (l *location) enableStickySessions(field framework.Field, lifetime time.Dur
 func (in ingress) convertHeaderAnnotations(loc *location) {
 	hidden := loc.dependOn(in.serverAnnotation("proxy-hide-headers"))
 	for _, name := range splitList(hidden.Text()) {
-		framework.SetHeader(loc.ResponseHeaders(), name, "")
+		framework.SetHeader(loc.ResponseHeaders(), name, "") // An empty value removes the header.
 	}
 	for _, field := range []framework.Field{
 		in.master.Annotation(orgPrefix + "proxy-set-headers"), in.object.Annotation(orgPrefix + "proxy-set-headers"),
@@ -370,7 +372,8 @@ func (in ingress) convertAccessControl(loc *location) {
 	}
 	loc.applyPolicies(referencedPolicies(in.master), referencedPolicies(in.object))
 	if secret := in.inherited("basic-auth-secret"); secret.Text() != "" {
-		loc.convertBasicAuth(secret, secret.Object().Annotation(orgPrefix+"basic-auth-realm"), secret.Object().Name+"-users")
+		realm := secret.Object().Annotation(orgPrefix + "basic-auth-realm") // from the same Ingress, master or minion, as the Secret
+		loc.convertBasicAuth(secret, realm, secret.Object().Name+"-users")
 	}
 	for _, object := range []*framework.Object{in.master, in.object} {
 		if key := object.Annotation(plusPrefix + "jwt-key"); key.Exists() {

@@ -67,7 +67,8 @@ func (p *Plan) addLine(line string) string {
 		path = decoded
 	}
 	hosts := p.hostsFor(e, path)
-	if len(hosts)+len(p.Hosts) == 0 {
+	// With --host, lines for other hosts are dropped on purpose, so they need no note.
+	if len(hosts) == 0 && len(p.Hosts) == 0 {
 		return "because their host is unknown (give --host, or the objects)"
 	}
 	for _, host := range hosts {
@@ -138,7 +139,8 @@ var (
 
 func parseLine(line string) (e logEntry, ok bool) {
 	if m := textLine.FindStringSubmatch(line); m != nil {
-		e = logEntry{host: m[1], method: m[2], target: escapedByte.ReplaceAllString(m[3], "%$1"), upstream: m[4]}
+		target := escapedByte.ReplaceAllString(m[3], "%$1") // \xC3 becomes %C3
+		e = logEntry{host: m[1], method: m[2], target: target, upstream: m[4]}
 	} else if start := strings.IndexByte(line, '{'); start >= 0 {
 		e = parseJSON(line[start:])
 	}
@@ -181,8 +183,8 @@ func parseJSON(line string) logEntry {
 		method: first("method", "request_method"), target: first("request_uri", "path", "uri"), scheme: first("scheme"),
 		host: first("vhost", "http_host", "host"), upstream: first("upstream", "proxy_upstream_name"),
 	}
-	e.target = strings.ReplaceAll(e.target, " ", "%20") // nginx logs $uri in decoded form.
-	if words := strings.Fields(first("request")); len(words) > 1 {
+	e.target = strings.ReplaceAll(e.target, " ", "%20")            // nginx logs $uri in decoded form.
+	if words := strings.Fields(first("request")); len(words) > 1 { // the request line, such as "GET /cart HTTP/1.1"
 		e.method, e.target = words[0], words[1]
 	}
 	if query := first("request_query", "args", "query_string"); query != "" && !strings.Contains(e.target, "?") {

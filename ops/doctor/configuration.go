@@ -15,7 +15,7 @@ import (
 	"headgate/internal/shell"
 )
 
-// These fixes apply a changed configuration. None of them drops a request.
+// These fixes apply a changed configuration. None of them drops a request. A fix is the first argument of r.warn and r.fail.
 const (
 	byReload     = "headgate reload"
 	byRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
@@ -38,7 +38,8 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 		r.compareWithDaemon(ctx, *r.daemonStatus)
 	case !r.conditions.Has(health.DaemonUnresponsive):
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
-	// Doctor has already reported this as a failure. Run only warns, so that it does not block the restart that would fix it.
+	// A daemon runs, but does not respond. `headgate doctor` has already reported that condition as a failure. `headgate check` only
+	// warns about it, so that it does not block the restart that would fix it.
 	case !r.isDoctor:
 		r.addCondition(Warn, r.conditions[0])
 	}
@@ -68,7 +69,7 @@ func (r *checker) checkConfigReadable() {
 		if !ok || !errors.Is(accessAs(user, r.File, unix.R_OK), unix.EACCES) {
 			continue
 		}
-		blocked := blockingPath(user, r.File)
+		blocked := blockingPath(user, r.File) // the file itself, or a folder above it that the user may not enter
 		fix := "chmod o+x "
 		if info, err := os.Stat(blocked); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
@@ -82,6 +83,7 @@ func (r *checker) checkConfigReadable() {
 // environment variables can override keys.
 func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) {
 	var changed admin.Reconfiguration
+	// A GET of /reload only previews the changes.
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload"}, &changed)
 	switch {
 	case errors.Is(err, admin.ErrRefused):

@@ -16,11 +16,11 @@ func (a Account) userName() string { return "system:serviceaccount:" + a.Namespa
 // statusPolicies returns the YAML documents of ValidatingAdmissionPolicies and their bindings. They ensure that headgate's
 // ServiceAccount can change only the status of objects that it does not own, which RBAC alone cannot enforce.
 func (o Options) statusPolicies() []string {
-	if !o.Status || o.NoStatusPolicy {
+	if !o.Status || o.NoStatusPolicy { // headgate writes no status, or the administrator has passed --no-status-policy.
 		return nil
 	}
 	text := fmt.Sprintf(statusPolicyTemplate+policyBindingTemplate, o.Account.policyName(statusRole), o.Account.userName())
-	if o.GatewayServices {
+	if o.GatewayServices { // headgate may also write a Service for each Gateway.
 		text += "---\n" + fmt.Sprintf(gatewayServicesPolicyTemplate+policyBindingTemplate,
 			o.Account.policyName(gatewayServicesRole), o.Account.userName(), snapshot.CompanionLabel)
 	}

@@ -38,7 +38,8 @@ func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
 		s.wanted[key] = host.server
 		s.changed = true
 	} else if len(s.wanted) > 0 {
-		// A host without a request still matters if it had one, or if it is below a wildcard that has one. See listServers.
+		// A host without a request still matters if it had one, or if it is below a wildcard that has one. In the second case, it must
+		// be listed with the default server, so that it does not inherit the wildcard's TLS settings.
 		s.changed = s.changed || s.wanted[key] != nil || s.wanted[wildcardAbove(key)] != nil
 		delete(s.wanted, key)
 	}
@@ -51,9 +52,10 @@ func wildcardAbove(key model.HostKey) model.HostKey {
 }
 
 // LimitServers decides which hosts get their server block, and rebuilds the hosts for which that decision has changed.
+// rebuild must build all hosts in st.Inputs.DirtyHosts.
 func (st *Stage) LimitServers(rebuild func()) {
 	s := &st.servers
-	s.authorities.ForgetUnused(st.certs.PeerSecretUsers)
+	s.authorities.ForgetUnused(st.certs.PeerSecretUsers) // Drop the cached CAs whose Secret has no users any more.
 	if !s.changed {
 		return
 	}
@@ -76,6 +78,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 // hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds: first the oldest request of each namespace,
 // then the second oldest, and so on.
 func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
+	// Sort the hosts by the age of the Ingress that makes the request, oldest first.
 	keys := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostKey) int {
 		return cmp.Or(claim.CompareAge(s.wanted[x].requester.Claim, s.wanted[y].requester.Claim), x.Compare(y))
 	})
@@ -91,7 +94,8 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 		if len(serverIDs[namespace]) < MaxServers && !slices.Contains(serverIDs[namespace], id) {
 			serverIDs[namespace] = append(serverIDs[namespace], id)
 		}
-		if round := slices.Index(serverIDs[namespace], id); round >= 0 && hostCounts[namespace] < maxServerHosts {
+		round := slices.Index(serverIDs[namespace], id) // -1 if the namespace has used up its blocks
+		if round >= 0 && hostCounts[namespace] < maxServerHosts {
 			hostCounts[namespace]++
 			rounds[round] = append(rounds[round], key)
 		} else {
