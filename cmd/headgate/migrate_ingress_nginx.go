@@ -16,9 +16,9 @@ import (
 )
 
 type ingressNginxFlags struct {
-	ingressnginx.Options
-	migrationFlags
-	variables []string
+	ingressnginx.Options          // the input of the migration, such as Controller, Set and Accepted
+	migrationFlags                // the flags of all migrate commands, such as kubeconfig, set and accept
+	variables            []string // the NAME=VALUE pairs of --var
 }
 
 func newMigrateIngressNginx() *cobra.Command {
@@ -65,6 +65,7 @@ Exit codes:
 }
 
 func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
+	// Check the flags, and that the output files would not be overwritten without --force.
 	if err := f.validate(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return usageError(err)
 	}
@@ -78,7 +79,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	releases := input.AddFiles(sources)
+	releases := input.AddFiles(sources) // returns the Helm releases that the files define
 	// Derive the controller from the Helm releases only if no cluster is read, because the cluster has the real objects.
 	if f.kubeconfig == "" {
 		input.AddReleases(releases)

@@ -12,9 +12,12 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Record holds the run-time settings of the Kubernetes clusters behind the gateway: their shares of the traffic, which a "shift"
-// changes, and which cluster is the home that defines the routes. It overrides the configuration file. Every gateway host of a group
-// stores a copy, and the copy with the highest Number wins.
+// Record holds the run-time settings of the Kubernetes clusters behind the gateway, and overrides the configuration file.
+// Every gateway host of a group stores a copy. Number is the version of a copy, and the highest version wins.
+//
+// The "home" is the cluster whose objects define the routes. A "shift" is a command that changes the clusters' shares of the traffic.
+// In a typical migration, the administrator adds the cluster green, shifts the traffic from blue to green, makes green the home, and
+// removes blue.
 type Record struct {
 	Number uint64 `json:"number"`
 	// Author is the host that made the last change.
@@ -33,7 +36,8 @@ type Record struct {
 	NamespaceShares map[string]Shares `json:"namespaceShares,omitempty"`
 }
 
-// Shares has the share of each cluster, by name.
+// Shares has the share of each cluster, by name. A share has a relative weight, and may mark the cluster as a standby, which gets
+// traffic only while no cluster with a weight has a healthy endpoint.
 type Shares map[string]snapshot.Share
 
 // storedRecord is the content of the file.
@@ -53,7 +57,8 @@ func Folder(stateDir string) string { return filepath.Join(stateDir, "clusters")
 
 func recordFile(stateDir string) string { return filepath.Join(Folder(stateDir), "record.json") }
 
-// ReadRecord reads this host's record without a daemon. If there is none, it returns the zero value.
+// ReadRecord reads this host's record without a daemon. It returns the zero value if there is no record, or only the remains of a
+// finished migration.
 func ReadRecord(stateDir string) (Record, error) {
 	stored, err := statefile.Read(recordFile(stateDir), statefile.JSON[storedRecord])
 	if stored.Record.isMigrationFinished(len(stored.Configured)) {
@@ -74,7 +79,8 @@ func (r Record) clone() Record {
 	return r
 }
 
-// replaces reports whether a host with the given clusters should take r in place of its own record.
+// replaces reports whether r, another host's copy, should replace this host's copy. clusters is this host's configured list.
+// If two hosts have changed the record at the same time, the author's name breaks the tie.
 func (r Record) replaces(own Record, clusters []config.Cluster) bool {
 	if order := cmp.Or(cmp.Compare(r.Number, own.Number), cmp.Compare(r.Author, own.Author)); order != 0 {
 		return order > 0

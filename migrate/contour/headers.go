@@ -38,7 +38,9 @@ func editHeaders(rule *framework.Rule, request, response framework.Field, variab
 }
 
 // eachEdit calls edit for each header of a policy, with the value "" for a removal. The field `set` is a list in an HTTPProxy, but a
-// map in Contour's configuration.
+// map in Contour's configuration: [{name: X-Env, value: prod}] or {X-Env: prod}.
+//
+// A framework.Field is a position in the input YAML. Reading a field marks it as converted. Peek returns its value without doing so.
 func eachEdit(policy framework.Field, variables *strings.Replacer, edit func(name, value string)) {
 	set := func(name string, field framework.Field) {
 		value := variables.Replace(field.Text())

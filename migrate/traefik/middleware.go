@@ -67,7 +67,7 @@ func normalize(name string) string {
 
 // scope is the context in which a reference to another object is resolved.
 type scope struct {
-	*installation
+	*installation // the deployment of Traefik; a cluster may have several
 	// namespace is "" in annotations and flags, where references must have the form NAME@PROVIDER.
 	namespace string
 	// file is true for references inside a file of the file provider.
@@ -157,7 +157,9 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		def = middlewareDefinition{name: o.Name, namespace: o.Namespace, from: o.Field, spec: o.Get("spec")}
 		s = scope{installation: s.installation, namespace: o.Namespace}
 	}
-	id := s.installation.namespace + "/" + s.name + " " + s.namespace + "/" + def.name // such as "kube-system/traefik shop/auth"
+	// The ID names the Traefik installation and the middleware, such as "kube-system/traefik shop/auth".
+	installationID := s.installation.namespace + "/" + s.name
+	id := installationID + " " + s.namespace + "/" + def.name
 	if slices.Contains(parentChains, id) {
 		refField.Close("the chain contains itself")
 		return []*step{{from: refField, restrictsAccess: true}}
@@ -167,7 +169,8 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		members := t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))
 		t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
 		if s.file {
-			// Unread fields of a file must be checked here. These two lists were read item by item, so first mark them as read as a whole.
+			// A field that no converter has read might restrict access, so its routes must fail closed. The framework checks that only for
+			// Kubernetes objects, so files are checked here. These two lists were read item by item; first mark them as read as a whole.
 			def.spec.Get("chain.middlewares").AcceptTexts()
 			def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
 			closeUnread(def.spec)
@@ -186,7 +189,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	}
 	kind := def.spec.Keys()[0]
 	config := def.spec.Key(kind)
-	var policySpec framework.Map
+	var policySpec framework.Map // the spec of an EdgePolicy, headgate's resource for settings that Gateway API lacks
 	switch kind {
 	case "chain": // resolveMiddleware converts the members.
 	case "headers":
@@ -239,6 +242,8 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	return result
 }
 
+// convertRateLimit converts Traefik's limit, `average` requests per `period`, into requests per second, minute or hour. For example,
+// 10 per second with a burst of 50 becomes 600 per minute.
 func convertRateLimit(config framework.Field) framework.Map {
 	average := float64(config.Get("average").Int())
 	period := cmp.Or(config.Get("period").Duration(), time.Second)
@@ -317,6 +322,7 @@ func convertRetry(config framework.Field) *gatewayv1.HTTPRouteRetry {
 		first, last, _ := strings.Cut(text, "-")
 		from, _ := strconv.Atoi(first)
 		to, _ := strconv.Atoi(cmp.Or(last, first))
+		// Keep only the error statuses, 400 to 599.
 		for code := max(400, from); code <= min(599, to); code++ {
 			out.Codes = append(out.Codes, gatewayv1.HTTPRouteRetryStatusCode(code))
 		}

@@ -12,16 +12,21 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind returns the filter's registration: its Go type, the Lua module that runs it, and the type of value that its routes share.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "delivery.handler",
+		Zero:   Filter{},
+		Access: filter.Open, // the filter is not an access check
+		Module: "delivery.handler",
+		// TLS settings are sent to the proxy once, and routes refer to them by name. That name reveals no secret, so it may be shown.
 		Shared: []filter.Shared{{Prefix: TLSPrefix, Zero: TLS{}, ShowName: true}},
 	}
 }
 
-// Filter holds these settings as they are pushed to the proxy. It only works in an nginx location that lets Lua code control each
-// try (Profile.Supervised). RequestMs is the timeout of the whole request, and TryMs the timeout of each try.
+// Filter holds a route's settings as they are pushed (sent) to the proxy. It only works in an nginx location that lets Lua code control
+// each try (Profile.Supervised). RequestMs is the timeout of the whole request, and TryMs the timeout of each try.
+//
+// The struct tag "show" says how a string appears when the configuration is shown to a user: as plain text, or only as a hash.
 type Filter struct {
 	// TLS is the name under which the backend's TLS settings are pushed.
 	TLS       string `json:"tls,omitzero" show:"plain"`

@@ -7,8 +7,12 @@ local _M = {}
 
 -- A ticket key starts with its name, by which a ticket refers to the key that encrypted it.
 local KEY_BYTES, NAME_BYTES = 80, 16
--- Keys in the shared dict. The version increases whenever a ticket key is added.
-local OWN_KEY, VERSION_KEY, PREFIX = "own ticket key", "version of the ticket keys", "ticket key "
+
+-- The names of the entries in the shared dict.
+local OWN_KEY_ENTRY = "own ticket key" -- the key with which this host encrypts new tickets
+local VERSION_ENTRY = "version of the ticket keys" -- a counter that increases whenever a key is added
+local PREFIX = "ticket key " -- followed by a key's name; there is one entry for each key that may decrypt tickets
+
 local MIN_ROTATION_SECONDS = 3600
 -- Workers reread the keys at this interval, to notice expired keys.
 local REFRESH_SECONDS = 60
@@ -21,14 +25,14 @@ end
 function _M.store(dict, key, seconds)
     if #key == KEY_BYTES and seconds > 0
         and dict:safe_add(PREFIX .. _M.name_of(key), key, seconds) then
-        dict:incr(VERSION_KEY, 1, 0)
+        dict:incr(VERSION_ENTRY, 1, 0)
     end
 end
 
 --- Return a table that maps each ticket key to its remaining lifetime in whole seconds.
 function _M.all(dict)
     local keys = {}
-    for _, name in ipairs(dict:get_keys(0)) do
+    for _, name in ipairs(dict:get_keys(0)) do -- 0 lists all entries
         local key = name:sub(1, #PREFIX) == PREFIX and dict:get(name)
         if key then
             keys[key] = math.floor(dict:ttl(name) or 0)
@@ -46,22 +50,26 @@ end
 --   keys: passes the keys to the TLS library (ffi/ticket_keys.lua)
 -- @treturn function
 function _M.before_hello(next_handler, deps)
-    local dict, version, refresh_at = deps.group.dict, nil, 0
+    local dict = deps.group.dict
+    local loaded_version -- the value of VERSION_ENTRY when this worker last read the keys
+    local refresh_at = 0
     local rotation = math.max(MIN_ROTATION_SECONDS, deps.seconds / 2)
 
     local function refresh_keys()
-        -- The own key expires after each rotation period. The first worker whose safe_add succeeds provides the next key.
-        if not dict:get(OWN_KEY) then
+        -- This host's key expires after each rotation period. The first worker whose safe_add succeeds provides the next key.
+        if not dict:get(OWN_KEY_ENTRY) then
+            local new_key = random.bytes(KEY_BYTES)
             -- A key must outlive its last ticket, which a worker may issue up to REFRESH_SECONDS after the rotation.
-            local fresh, seconds = random.bytes(KEY_BYTES), rotation + REFRESH_SECONDS + deps.seconds
-            if dict:safe_add(OWN_KEY, fresh, rotation) then
-                _M.store(dict, fresh, seconds)
-                deps.group:copy("TICKET_KEY", _M.name_of(fresh), fresh, seconds)
+            local lifetime = rotation + REFRESH_SECONDS + deps.seconds
+            if dict:safe_add(OWN_KEY_ENTRY, new_key, rotation) then
+                _M.store(dict, new_key, lifetime)
+                deps.group:copy("TICKET_KEY", _M.name_of(new_key), new_key, lifetime) -- sends the key to the other hosts
             end
         end
-        version, refresh_at = dict:get(VERSION_KEY), deps.now() + REFRESH_SECONDS
-        -- The first key in the list encrypts new tickets. If the dict has no own key, this worker uses a temporary key.
-        local list = { dict:get(OWN_KEY) or random.bytes(KEY_BYTES) }
+        loaded_version = dict:get(VERSION_ENTRY)
+        refresh_at = deps.now() + REFRESH_SECONDS
+        -- The first key in the list encrypts new tickets. If the dict lacks this host's key, the worker uses a temporary key.
+        local list = { dict:get(OWN_KEY_ENTRY) or random.bytes(KEY_BYTES) }
         for key in pairs(_M.all(dict)) do
             list[#list + 1] = key
         end
@@ -69,10 +77,10 @@ function _M.before_hello(next_handler, deps)
     end
 
     return function()
-        if deps.now() >= refresh_at or dict:get(VERSION_KEY) ~= version then
+        if deps.now() >= refresh_at or dict:get(VERSION_ENTRY) ~= loaded_version then
             refresh_keys()
         end
-        deps.keys.use()
+        deps.keys.use() -- applies the keys to the current handshake
         if next_handler then
             return next_handler()
         end

@@ -2,6 +2,7 @@
 -- steps, but one step may scan the whole subject, and the count restarts at each starting position.
 --
 -- This module counts the pattern's repeats, and inserts callouts, at which PCRE calls back so that we can check the clock.
+-- A repeat is an item with the quantifier *, + or {n,m}, such as ".*". A plain item, such as "a" or "[0-9]", has no quantifier.
 -- It parses only common syntax. It gives up on recursion, Unicode properties, \Q quoting and verbs, because it would have to guess
 -- their cost or the meaning of the rest of the pattern.
 local concat, max = table.concat, math.max
@@ -13,7 +14,8 @@ local CALLOUT = "(?C)"
 -- When a repeat backtracks, it retries the following items at each byte. So we insert a callout after at most this many plain items.
 local MAX_PLAIN_ITEMS = 64
 
--- The following lists hold Lua patterns that recognize pieces of PCRE syntax.
+-- The following lists hold Lua patterns that recognize pieces of PCRE syntax. If a Lua pattern has a capture, only the captured text
+-- is consumed, and the rest serves as a lookahead.
 local GROUP_OPENINGS = {
     "^%(%?[=!>]", -- lookahead or atomic: (?= (?! (?>
     "^%(%?<[=!]", -- lookbehind: (?<= (?<!
@@ -21,7 +23,7 @@ local GROUP_OPENINGS = {
     "^%(%?[-ims]*:", -- non-capturing: (?: (?i:
     "^(%()[^?*]", -- a plain "("
 }
--- A back reference, such as \1, may scan the whole subject, as a repeat does.
+-- A back reference, such as \1, may scan the whole subject, as a repeat does. %f[%D] requires that no further digit follows.
 local REFERENCE = "^\\[1-9]%f[%D]"
 local ITEMS = {
     "^[^\\[({*+?]", -- an ordinary character, ")" or "|"
@@ -37,9 +39,10 @@ local QUANTIFIERS = {
     "^{%d+,?%d*}[+?]?", -- such as {2,5}
 }
 
-local function match_any(forms, pattern, position)
-    for i = 1, #forms do
-        local text = match(pattern, forms[i], position)
+--- Return the piece of the PCRE pattern at `position` that one of the Lua patterns recognizes, or nil.
+local function match_any(lua_patterns, pcre_pattern, position)
+    for i = 1, #lua_patterns do
+        local text = match(pcre_pattern, lua_patterns[i], position)
         if text then
             return text
         end
@@ -49,7 +52,7 @@ end
 
 --- Return the character class, such as "[a-z]", that starts at position `from`. Returns nil if there is none, or if it is unsupported.
 local function character_class(pattern, from)
-    -- Skip the "[", an optional "^", and an optional "]", which is a literal in that place.
+    -- Skip the "[", an optional "^", and an optional "]", which is a literal in that place. "()" captures the next position.
     local position = match(pattern, "^%[%^?%]?()", from)
     while position do
         -- Go to the next "]", "\" or "[". `special` is a POSIX class such as "[:alpha:]", or else the two bytes found there.
@@ -104,6 +107,7 @@ function _M.of(pattern)
             repeats = repeats + 1
         end
         max_repeats = max(max_repeats, repeats)
+        -- Insert a callout at the start of each group, before each item with a quantifier, and after a long run of plain items.
         if opening then
             item = opening .. CALLOUT
             depth = depth + 1
@@ -113,7 +117,7 @@ function _M.of(pattern)
             since_callout = MAX_PLAIN_ITEMS -- forces a callout before the next item
         elseif item == "|" then
             since_callout = 0
-            if depth == 0 then
+            if depth == 0 then -- a new top-level alternative begins
                 repeats = 0
                 anchored = false
             end

@@ -1,7 +1,10 @@
 --- Reports failed requests to the daemon, which logs them and shows them in Events and commands
 -- (sync/telemetry/traffic). Once a second, a worker sends one line of JSON for each combination of
--- route and reason. The line has their count and endpoints, and describes the first few requests.
-local CLASSES = require("headgate.telemetry.reason_list").requests
+-- route and reason. The requests of one line are called a group. The line has their count and endpoints,
+-- and describes the first few requests, the samples.
+
+-- Each reason has the class "fault", "refusal" or "routine". For example, "ip-denied" is a refusal, and "no-route" is routine.
+local CLASS_BY_REASON = require("headgate.telemetry.reason_list").requests
 local outbox = require "headgate.telemetry.outbox"
 
 local _M = {}
@@ -16,7 +19,7 @@ local MAX_TEXT_BYTES = 200
 
 --- @tparam table deps
 --   dict     the queue to the daemon (outbox.lua)
---   get      reads a variable (ffi/variable.lua)
+--   get      reads an nginx variable (ffi/variable.lua)
 --   label    function() returns the label of the current request's route, or nil
 --   encode   encodes JSON
 --   now      function() returns the time of day
@@ -24,6 +27,7 @@ local MAX_TEXT_BYTES = 200
 -- @treturn table add(status, reason) and flush()
 function _M.new(deps)
     local get = deps.get
+    -- The key is "<reason> <route>", or only the reason for an overflow group.
     local groups = {}
     -- For each class, the numbers of groups and samples since the last flush.
     local used_by_class = {}
@@ -62,7 +66,7 @@ function _M.new(deps)
     end
 
     function self.add(status, reason)
-        local class = CLASSES[reason]
+        local class = CLASS_BY_REASON[reason]
         local used = used_by_class[class] or { groups = 0, samples = 0 }
         used_by_class[class] = used
         local group = find_group(reason, used)

@@ -13,6 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
+// This file reports problems in objects, such as an Ingress with a missing Secret, as Kubernetes Events. The eventTracker remembers
+// each problem, and the Writer turns the due writes into jobs, which are retried if they fail. Most Events are written only by the
+// leader, the gateway host that is elected to write statuses.
+
 const (
 	// The API server deletes Events after a while (--event-ttl), so the Event of a lasting problem is refreshed periodically.
 	// maxRefreshPeriod is half of the default TTL, the same period that client-go's event recorder uses.
@@ -37,10 +41,12 @@ func (t *eventTracker) forgetStoredState() {
 	}
 }
 
-// recordExpiredEvent is called when an Event has vanished before its refresh. If it lasted no longer than about one refresh period,
-// the period is halved. Other Events that vanished with it are too old for the halved period, so they do not halve it again.
+// recordExpiredEvent is called when an Event has vanished before its refresh. If the Event is only about one refresh period old, the
+// API server's TTL must be too short for that period, so the period is halved, for example from 30 to 15 minutes. Other Events that
+// vanished with it are also about 30 minutes old. That is well above the new period, so they do not halve it again.
 func (t *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
-	if now.Sub(writtenAt) <= t.period+t.period/4 {
+	tolerance := t.period / 4
+	if now.Sub(writtenAt) <= t.period+tolerance {
 		t.period = max(t.period/2, minRefreshPeriod)
 	}
 }
@@ -54,7 +60,7 @@ func (w *Writer) eventJobs(now time.Time) ([]job, time.Time) {
 // eventJobsMatching is like eventJobs, but only for the Events that wanted accepts.
 func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) bool) (jobs []job, next time.Time) {
 	// Each problem in an object gets a Warning Event, and a Normal Event (a resolution) when it ends. occurrences counts how often the
-	// problem has begun, and reported is that count at the last write.
+	// problem has begun, and reportedOccurrences is that count at the last write.
 	var refreshes []job
 	for _, tracked := range w.trackedEvents.warnings {
 		resolved := !tracked.resolvedAt.IsZero()

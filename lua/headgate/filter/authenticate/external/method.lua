@@ -1,6 +1,8 @@
 --- The external authentication method (external.Conf in Go). Like the auth-url annotation, it asks an authentication server about each
--- request, and it turns the server's response headers into identity claims. docs/internals/pdk.md describes the hooks and the request
--- object `r`.
+-- request, and it turns the server's response headers into identity claims. A claim is a fact about the user, such as the email address.
+--
+-- The authentication filter calls the hooks with `conf`, the settings of this method in one EdgePolicy, and the request object `r`.
+-- It calls identify first. If no method admits the request, sign_in may respond, and otherwise refuse provides the error status.
 --
 -- A `result` describes the server's response:
 --   status      200 if the request is allowed
@@ -38,11 +40,12 @@ local function claims_of(conf, values)
         end
     end
     if not conf.reads_email_verified then
-        claims.email_verified = claims.email and true
+        claims.email_verified = claims.email and true -- stays nil without an email address
     end
     return claims
 end
 
+-- The result for a path with dot segments, about which the server is not asked.
 local AMBIGUOUS_PATH = { status = 400 }
 
 function _M.new(pdk)
@@ -50,6 +53,7 @@ function _M.new(pdk)
     local server = auth_url.new(pdk)
     local hooks = {}
 
+    -- Prepare conf when the route is built. entry.policy is the name of the EdgePolicy, such as "shop/login".
     function hooks.build(conf, _, entry)
         conf.policy = entry.policy
         -- conf.verified describes the verified TLS connection to an https server, or is nil.
@@ -81,7 +85,7 @@ function _M.new(pdk)
         return nil, result.status ~= 401
     end
 
-    -- Redirect the client to the sign-in page, or pass on the server's rejection.
+    -- Redirect the client to the sign-in page, or pass on the server's rejection. `failed` is the second result of identify.
     function hooks.sign_in(conf, r, failed)
         if conf.server.signIn and not failed then
             return r:redirect(conf.server.fill_sign_in(r), 302) -- fill_sign_in expands the variables in the sign-in URL
