@@ -30,6 +30,7 @@ vip: {interface: %q, addresses: [%q]}
 loadBalancer: {pools: [{name: pool, addresses: [192.0.2.120-192.0.2.129]}]}
 `
 
+// idleWorkers is the number of nginx worker processes on each host whose idle resource use is measured.
 const idleWorkers = 2
 
 const ingressManifest = `---
@@ -62,8 +63,8 @@ func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *
 	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+serviceManifest)
 	settings := fmt.Sprintf(configTemplate,
 		h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
-		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, // gossip
-		viplab.Interface, viplab.Web4(), // vip
+		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, // gossip: this host's name, the IPs of hosts 1 and 2, and the key file
+		viplab.Interface, viplab.Web4(), // vip: the network interface and the shared IPv4 address
 	)
 	product.Replace(t, h.path("headgate.yaml"), settings)
 	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)

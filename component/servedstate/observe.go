@@ -16,24 +16,31 @@ import (
 // idle loop increments the counter once a second.
 const busyAfter = 1500 * time.Millisecond
 
+// homeKey stands for the home cluster in maps that are keyed by cluster name.
+const homeKey = ""
+
 // observer tells a served.Tracker which Kubernetes objects this gateway host serves, and how healthy its watches are. The tracker
-// compares that with the other hosts. "The home" is the source of the routes, and a run is one successful update of the proxy. Only
-// the goroutine of Monitor.observe uses an observer.
+// compares that with the other gateway hosts, the partners. For example, if a watch stalls and misses a new Ingress, this host's
+// checksums keep differing from its partners', and the tracker has the host list all objects again.
+//
+// The home is the cluster, or the directory of manifests, from which the routes come. Any further clusters are called secondaries.
+// A run is one pass of the reconcile loop that has updated the proxy. Only the goroutine of Monitor.observe uses an observer.
 type observer struct {
 	*Monitor
 	digest   digest          // computes checksums of the served objects
 	digested *component.Sync // the last run that digest has processed
 	state    served.State
-	// readings describes, for each cluster, the last full listing that has reached the proxy. The key "" is the home.
+	// readings describes, for each cluster, the last full listing that has reached the proxy. The key is the cluster's name, or homeKey.
 	readings   map[string]kubewatch.Reading
 	beats      uint64 // the last seen value of the reconcile loop's heartbeat counter
 	lastBeatAt time.Time
 }
 
+// observe updates the tracker after each run and at least once a second, until ctx ends.
 func (monitor *Monitor) observe(ctx context.Context) error {
 	o := observer{Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
 	if o.digest.fromManifests { // the routes come from manifest files, which count as listed from the start
-		o.readings[""] = kubewatch.Reading{Began: time.Now()}
+		o.readings[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}
 	for {
 		if monitor.host.InGroup() {
@@ -65,7 +72,8 @@ func (o *observer) step() {
 		o.log.Info("the state of this host keeps differing from a partner's: listing the cluster again")
 		o.daemon.Watch.Reconnect()
 	} else if !o.daemon.Failing() && o.host.LoopStatus().Err == nil {
-		o.readings[""] = kubewatch.Reading{Began: time.Now()} // a folder that can be read is always up to date
+		// The routes come from manifest files. Readable files are always up to date, so count them as just listed.
+		o.readings[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}
 	for _, other := range o.clusters.SecondariesInUse() {
 		other.Watch.Reconnect()
@@ -78,13 +86,13 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		o.beats = beats
 		o.lastBeatAt = time.Now()
 	}
-	home := o.appliedReading("", o.daemon.Watch, run)
+	home := o.appliedReading(homeKey, o.daemon.Watch, run)
 	others := o.clusters.SecondariesInUse()
 	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
 		Sources: []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
-		Local:   o.digest.fromManifests && len(others) == 0,
-		Holding: o.daemon.Holding(), // a suspicious mass deletion is being held back
+		Local:   o.digest.fromManifests && len(others) == 0, // all objects come from local files, so listing them again costs nothing
+		Holding: o.daemon.Holding(),                         // a suspicious mass deletion is being held back
 		Busy:    time.Since(o.lastBeatAt) > busyAfter,
 		// A change of the home counts only while the watch reports no problem with its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().Kubeconfig == "",
@@ -110,8 +118,9 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	o.state.Scope = max(1, hash(o.host.Version, o.digest.fromManifests, home.Cluster, namespaces, readsGateways, names))
 	o.state.Cluster = home.Cluster
 	o.state.Shares = division.Shares
-	o.state.Shift = division.Shift
-	// While the home is changing, do not report the new name together with the old cluster's identity.
+	o.state.Shift = division.Shift // the number of the last `headgate clusters` command that was applied
+	// `headgate clusters home` can make another cluster the home. During that switch, the listing and the run may come from different
+	// kubeconfigs. Wait until they agree, so that the new home's name is never reported with the old cluster's identity.
 	if home.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}

@@ -37,14 +37,15 @@ const (
 
 // Config holds the settings and dependencies of a Server. Its functions may be called from any goroutine.
 type Config struct {
-	// Secret names the Secret that holds the Keys. File is a local copy of them, for use after a restart.
+	// Secret names the Secret that holds the webhook's keys: its CA and its secret URL path.
+	// File is the path of a local copy of the keys, for use after a restart.
 	Secret snapshot.Key
 	File   string
 	// ClientCA is a PEM file with the CAs for client certificates, or "" if callers need no certificate.
 	ClientCA string
 	// Namespaces lists the namespaces that the daemon reads. An empty list means all.
 	Namespaces []string
-	// Objects returns the newest snapshot of the cluster. It is not called before the first call of Update.
+	// Objects returns the newest snapshot of the cluster. It is not called before the reconcile loop has finished its first pass.
 	Objects func() *snapshot.Snapshot
 	// Addresses returns the IPs of this host and of the API servers, which routes must not use as backends.
 	Addresses func() (own, apiServers []netip.Addr)
@@ -57,8 +58,8 @@ type Config struct {
 // Server handles the API server's admission requests.
 type Server struct {
 	config    Config
-	keyring   keyring
-	reviewer  reviewer
+	keyring   keyring  // holds the keys, and issues the serving certificate from their CA
+	reviewer  reviewer // validates a change by building the gateway's configuration with it
 	metrics   metrics
 	listening atomic.Bool
 }
@@ -70,7 +71,7 @@ func New(c Config) *Server {
 	s.keyring.log = c.Log
 	s.reviewer.config = &s.config
 	s.reviewer.passChanged = make(chan struct{}, 1)
-	s.reviewer.lock = make(chan struct{}, 1)
+	s.reviewer.lock = make(chan struct{}, 1) // used as a mutex for which a cancelled request can stop waiting
 	return s
 }
 
@@ -81,12 +82,14 @@ func (s *Server) Passed(p Pass) {
 	wakeup.Send(s.reviewer.passChanged)
 }
 
+// restoreKeys loads the local copy of the keys, so that the webhook can respond before the daemon has read the cluster.
 func (s *Server) restoreKeys(context.Context) error {
 	s.keyring.restore()
 	return nil
 }
 
-// checkClientCA reports a broken file in the status. It caches nothing: each handshake reads the file, and fails if it is broken.
+// checkClientCA returns an error for the daemon's status if the client CA file cannot be used. The check is only informational: each
+// TLS handshake reads the file itself, and fails if it is broken.
 func (s *Server) checkClientCA(context.Context) error {
 	if _, err := s.clientCAs(); err != nil {
 		return fmt.Errorf("the webhook rejects all callers until its client CA can be read: %w", err)
@@ -107,8 +110,9 @@ func (s *Server) serve(ctx context.Context, l net.Listener) error {
 	defer s.listening.Store(false)
 	server := &http.Server{
 		Handler: http.HandlerFunc(s.handleRequest), ErrorLog: slog.NewLogLogger(s.config.Log.Handler(), slog.LevelDebug),
-		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second, MaxHeaderBytes: 16 << 10,
-		IdleTimeout: 2 * time.Minute, // the API server closes first, after 90 s
+		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second,
+		MaxHeaderBytes: 16 << 10,
+		IdleTimeout:    2 * time.Minute, // the API server closes first, after 90 s
 	}
 	limited := netutil.LimitListener(l, maxConnections)
 	tlsListener := tls.NewListener(limited, &tls.Config{GetConfigForClient: s.tlsConfig})

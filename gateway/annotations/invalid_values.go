@@ -35,6 +35,8 @@ func (o Of[S]) Trim(value string) string {
 //   - A value above the maximum is replaced by the maximum, if the annotation has ClampToMax.
 //   - The default is used if the annotation has DefaultIfInvalid, is empty or has no effect, unless it restricts access.
 //   - Otherwise the annotation is Invalid.
+//
+// A Fault is the problem report for the user. annotations holds all raw annotations of the object, and into receives parsed values.
 func (r *Reader) handleParseError(annotation Annotation, err error, annotations map[string]string, into *Values) Fault {
 	fullName := r.prefix + annotation.Name
 	var outOfRange rangeError
@@ -46,7 +48,7 @@ func (r *Reader) handleParseError(annotation Annotation, err error, annotations 
 			return Fault{Name: fullName, Kind: Defaulted, Message: message}
 		}
 	}
-	// Templates for Ingress manifests often produce empty values.
+	// Templates for Ingress manifests often produce empty values, so they are tolerated. This does not apply to Service annotations.
 	empty := annotation.Scope != Service && strings.TrimSpace(annotations[fullName]) == ""
 	// The proxy-ssl-* annotations have no effect without proxy-ssl-secret.
 	unused := strings.HasPrefix(annotation.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
@@ -59,6 +61,7 @@ func (r *Reader) handleParseError(annotation Annotation, err error, annotations 
 	return fault
 }
 
+// invalidFault reports an invalid value. If the annotation restricts access, the affected paths fail closed and return 503.
 func (o Of[S]) invalidFault(fullName string, err error) Fault {
 	return Fault{
 		Name: fullName, Kind: Invalid, FailsClosed: o.RestrictsAccess,

@@ -21,14 +21,14 @@ type Listener struct {
 	Passthrough bool
 	ACME        ACMEPreference // whether the Ingress asks for certificates through ACME
 
-	names []tlsName // sorted by host, then by index
+	names []tlsName // lets TLSForHost use a binary search; sorted by host, then by index
 }
 
 // TLS is one entry of an Ingress's spec.tls.
 type TLS struct {
 	Index  int              // position in the object, for messages
-	Hosts  []model.HostName // empty means all hosts of the claim
-	Secret string           // in the namespace of the claim; "" means the default certificate
+	Hosts  []model.HostName // empty means all hosts of the Ingress
+	Secret string           // in the namespace of the Ingress; "" means the default certificate
 }
 
 // tlsName maps a host to the index of an entry of Listener.TLS that names it.

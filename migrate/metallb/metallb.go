@@ -102,7 +102,8 @@ func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *
 	// The passwords and node selectors of BGP peers cannot be carried over to headgate.yaml, so parse a copy without them.
 	stripped := *input
 	stripped.BGPPeers = portablePeers(input.BGPPeers)
-	parsed := ipam.WithMetalLB(nil, &stripped, namespace) // the daemon's own parser of MetalLB objects
+	// Use the daemon's own parser of MetalLB objects. nil means that there are no pools from headgate.yaml to add them to.
+	parsed := ipam.WithMetalLB(nil, &stripped, namespace)
 	for _, p := range parsed.Problems {
 		m.reportNotServed("%s: %s", p.Object, p.Message)
 	}

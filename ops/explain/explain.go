@@ -240,6 +240,7 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 		e.explainConnection(ctx)
 		return e.Explanation, nil
 	}
+	// port describes the Gateways on the listener's socket. It is nil if no Gateway listens there.
 	listener, port, ok := e.findListener()
 	if !ok {
 		e.explainNoListener()
@@ -275,7 +276,9 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 	return e.Explanation, nil
 }
 
-// explainer builds the Explanation of one request step by step.
+// explainer builds the Explanation of one request step by step. Each add method fills in a part of the embedded Explanation from
+// two sources: the probe shows what the running proxy does, and the daemon's model (Result.Model), from which the proxy is configured,
+// supplies further details, such as the names of policies.
 type explainer struct {
 	Explanation
 	DaemonState
@@ -371,7 +374,7 @@ func (e *explainer) addRoute() {
 	}
 	e.Match = &Match{Type: matched.Type, Path: matched.Path, When: e.redactConditions(matched.When)}
 	if matched.Type == string(model.PathPrefix) && matched.Path == "" {
-		e.Match.Path = "/"
+		e.Match.Path = "/" // The proxy stores prefixes without a trailing slash.
 	}
 	e.addSource(Source{
 		Kind: matched.Source[0], Namespace: matched.Source[1], Name: matched.Source[2], Service: matched.Source[3], Port: matched.Source[4],
@@ -414,7 +417,7 @@ func (e *explainer) maxBodyBytes() int64 {
 	return e.Settings.DefaultProfile.BodyClass.Bytes()
 }
 
-// modelHost looks up the host that the proxy chose in the daemon's model. It returns nil if there is none.
+// modelHost returns the daemon's record of the virtual host that the proxy chose. It returns nil if there is none.
 func (e *explainer) modelHost() *model.Host {
 	r := e.probeResult.Router
 	if e.Result == nil || r == nil || r.Host == nil {
@@ -435,7 +438,7 @@ func findHost(hosts []*model.Host, key model.HostKey) *model.Host {
 	return nil
 }
 
-// modelRoute looks up the route that the proxy chose in the daemon's model. It returns nil if no route matched or the route has
+// modelRoute returns the daemon's record of the route that the proxy chose. It returns nil if no route matched or the route has
 // changed since.
 func (e *explainer) modelRoute() *model.Route {
 	h := e.modelHost()
@@ -443,6 +446,7 @@ func (e *explainer) modelRoute() *model.Route {
 	if h == nil || r.Route == nil {
 		return nil
 	}
+	// Identify the route by its path, its further conditions (When), and its Kubernetes object and backend (Source).
 	for _, route := range h.Routes {
 		s := route.Source
 		if isSamePathMatch(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When &&

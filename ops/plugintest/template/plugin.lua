@@ -10,7 +10,7 @@ return {
 
     -- Runs before the request goes to the backend. The other hooks are header, body and log.
     access = function(r, config)
-        local requested = r.path:match("^/([^/]+)")
+        local requested = r.path:match("^/([^/]+)") -- the first segment: "acme" in /acme/orders
         for _, tenant in ipairs(config.tenants) do
             if tenant == requested then
                 r:set_header(config.header, tenant)

@@ -11,11 +11,15 @@ import (
 
 // setBackendHost sets the Host header for a route's backend from the upstream-vhost annotation, which may contain variables such as
 // $host. It returns a reason if the route must return 503, and otherwise "".
+//
+// claimed is the Ingress path from which the route is built. For example, "$host.internal" on the host shop.example.com gives
+// "shop.example.com.internal".
 func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) string {
 	if len(claimed.Path.Settings.PeerHost) == 0 {
 		return ""
 	}
-	// PeerHost is the parsed annotation: a list of literal parts and variables. Look up the hostname only if it contains $host.
+	// PeerHost is the parsed annotation: a list of literal parts and variables. Ask for the route's hostname only if the annotation
+	// contains $host, because a route that has called ServedName can no longer be shared between hosts.
 	var name model.HostName
 	isHostVariable := func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }
 	if slices.ContainsFunc(claimed.Path.Settings.PeerHost, isHostVariable) {
@@ -31,7 +35,7 @@ func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 	if isWildcard {
 		variables[claim.RequestHost] = "host" // A sample value, so that the rest can be validated.
 	}
-	host, err := claimed.Path.Settings.PeerHost.Resolve(value)
+	host, err := claimed.Path.Settings.PeerHost.Resolve(value) // expands the variables and validates the result
 	if err != nil {
 		setting := claimed.Version.Object.Setting("upstream-vhost")
 		b.Problems = append(b.Problems, claimed.Version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
@@ -39,10 +43,10 @@ func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 		return "the Host for its backend is invalid"
 	}
 	if isWildcard {
-		variables[claim.RequestHost] = model.HostOfRequest // The proxy replaces this placeholder for each request.
-		host = claimed.Path.Settings.PeerHost.Expand(value)
+		variables[claim.RequestHost] = model.HostOfRequest  // The proxy replaces this placeholder for each request.
+		host = claimed.Path.Settings.PeerHost.Expand(value) // expands the variables again, without validation
 	}
 	route.PeerHost = host
-	route.Profile.PeerHost = true
+	route.Profile.PeerHost = true // Use an nginx location that sends route.PeerHost instead of the client's Host header.
 	return ""
 }

@@ -23,6 +23,10 @@ const maxRuleBytes = luastate.MaxValueBytes / 2
 // ruleBuild builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time. Its input has one claim.Path, called a variant,
 // for each pair of match and backend. For example, a rule that splits /cart between two Services has two variants, and gets two
 // routes.
+//
+// The embedded Builder does the work that Ingresses need as well, such as looking up the backend. While doing so, it calls back
+// ServedName, HasName and Finish, which implement routing.Dialect. In the methods below, entry is the state of the Kubernetes object,
+// and entry.Served is the version in use: the current version, or the last valid one if an edit has broken the object.
 type ruleBuild struct {
 	routing.Builder
 	stage         *Stage
@@ -78,7 +82,8 @@ func (b *ruleBuild) buildMatchRoutes(entry *core.Entry, variants []claim.Path) (
 	}
 	size := luastate.FiltersSize(routes)
 	if size > maxRuleBytes {
-		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size>>10, maxRuleBytes>>10)
+		const kib = 1024
+		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size/kib, maxRuleBytes/kib)
 		b.Problems = append(b.Problems, entry.Served.Problem(entry.Served.Object.PathFields(path.Position).Whole, problem.TooManySettings, why))
 		return []*model.Route{b.stage.failingRoute(entry.Served, path, match, why)}, 0
 	}
@@ -101,11 +106,12 @@ func (b *ruleBuild) buildVariantRoute(entry *core.Entry, p claim.Path, match mod
 	}
 	p.Filters = b.stage.withGlobalChecks(p.Filters)
 	p.Settings = b.RuleDefaults(&p)
-	r := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &p, Value: p.Value}, match, nil)
+	var noRedirectOrRewrite []model.Inline
+	r := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &p, Value: p.Value}, match, noRedirectOrRewrite)
 	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
 		r.Source.Service = namespace + "/" + r.Source.Service
 	}
-	if r.Unavailable == "" {
+	if r.Unavailable == "" { // The route works. Otherwise Unavailable holds the reason why its requests fail.
 		r.Clients = b.UseAllowList(b.Restrictions.Clients) // the global IP allow-list
 	} else {
 		// Gateway API demands 500 instead of 503 for an invalid backend, except with gRPC.
@@ -119,7 +125,7 @@ func (b *ruleBuild) buildVariantRoute(entry *core.Entry, p claim.Path, match mod
 // placeholder match without that part, so that the affected requests can be rejected.
 func (b *ruleBuild) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When}
-	why = path.Unreadable // set if the match is already known to be invalid
+	why = path.Unreadable // not empty if the match is already known to be invalid
 	// isUnusable validates a regex, and also keeps the first failure in why.
 	isUnusable := func(pattern string) bool {
 		verdict := b.validateRegex(version, path, pattern)
@@ -158,6 +164,7 @@ func (b *ruleBuild) warnOfDroppedHeaders(version *versions.Version, path *claim.
 	for _, header := range path.When.Headers {
 		// Find the setting that would make nginx accept the header's name, or skip the header if nginx accepts it already.
 		var setting string
+		// Trim leaves nothing of a name that consists only of the listed characters.
 		hasInvalidChars := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_") != ""
 		switch {
 		case hasInvalidChars:

@@ -2,12 +2,19 @@
 local budget = require "headgate.filter.plugins.budget"
 local cjson = require "cjson.safe"
 local crypto = require "headgate.pdk.crypto"
-local encode = require("headgate.pdk.text").encode
+local percent_encode = require("headgate.pdk.text").encode
 local lossless = require "headgate.filter.plugins.lossless"
 local networks = require "headgate.filter.plugins.networks"
 
 local _M = {}
 
+-- The level at which error() reports the line of the caller, which is the plugin.
+local CALLER_LEVEL = 2
+
+-- Matches the characters that must be percent-encoded in a URL: all except the unreserved characters of RFC 3986.
+local URL_UNSAFE_CHARACTER = "[^%w._~-]"
+
+--- Return a new table with only the named fields of a library. `names` is separated by whitespace, as in "date time".
 local function copy_fields(library, names)
     local selected = {}
     for name in names:gmatch("%S+") do
@@ -25,7 +32,7 @@ local function strings_only(name, count, f)
     return function(a, b)
         local second_is_invalid = count == 2 and type(b) ~= "string"
         if type(a) ~= "string" or second_is_invalid then
-            error(name .. " takes " .. (count == 2 and "two strings" or "a string"), 2)
+            error(name .. " takes " .. (count == 2 and "two strings" or "a string"), CALLER_LEVEL)
         end
         return f(a, b)
     end
@@ -54,10 +61,10 @@ end
 -- Reading an undefined global, or assigning a new one, raises an error at the plugin's line.
 local STRICT_GLOBALS = {
     __index = function(_, name)
-        error(("there is no global %s; see docs/reference/plugins.md"):format(tostring(name)), 2)
+        error(("there is no global %s; see docs/reference/plugins.md"):format(tostring(name)), CALLER_LEVEL)
     end,
     __newindex = function(_, name)
-        error(("%s is not declared; write local before it"):format(tostring(name)), 2)
+        error(("%s is not declared; write local before it"):format(tostring(name)), CALLER_LEVEL)
     end,
 }
 
@@ -74,6 +81,7 @@ function _M.new()
     globals.json = {
         decode = _M.decode_json, encode = function(value) return json.encode(value) end,
         null = json.null,
+        -- Unlike cjson, the lossless codec preserves the order of keys, empty arrays and long numbers.
         lossless = {
             decode = uncounted(lossless.decode), encode = uncounted(lossless.encode),
             array = lossless.array, number = lossless.number,
@@ -85,7 +93,7 @@ function _M.new()
         decode = strings_only("base64.decode", 1, function(s) return ngx.decode_base64(s) end),
     }
     globals.url = {
-        encode = strings_only("url.encode", 1, function(s) return encode(s, "[^%w._~-]") end),
+        encode = strings_only("url.encode", 1, function(s) return percent_encode(s, URL_UNSAFE_CHARACTER) end),
         decode = strings_only("url.decode", 1, function(s) return ngx.unescape_uri(s) end),
     }
     globals.crypto = {
