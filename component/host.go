@@ -31,7 +31,7 @@ import (
 //
 // The generator of the reference pages builds all components with a Host in which only Log is set.
 type Host struct {
-	// Name is this host's name in its group.
+	// Name is this host's name in its group, which is the set of edge hosts that serve the same traffic.
 	Name string
 	// Version is the version of headgate.
 	Version string
@@ -42,7 +42,7 @@ type Host struct {
 
 	Log     *slog.Logger
 	Paths   assemble.Paths
-	Machine assemble.Machine
+	Machine assemble.Machine // describes this host's nginx installation, such as its version and modules
 
 	// Config is the configuration at the daemon's start. Use it for keys that need a restart.
 	Config config.Config
@@ -71,7 +71,8 @@ type Host struct {
 	Proxy *luapush.Client
 	// ProxyProcess returns the supervisor that starts and reloads nginx.
 	ProxyProcess func() *nginxproc.Proxy
-	// ForwardingStats asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
+	// ForwardingStats returns the kernel's counters of the TCP and UDP services. It asks the VIP process (headgate-vip), which manages the
+	// virtual IP addresses and the kernel's forwarding rules. Do not call it if Private is set.
 	ForwardingStats func(context.Context) (map[forward.Key]forward.Stats, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy
@@ -98,8 +99,8 @@ func (h *Host) InGroup() bool {
 	return !h.Private && h.CurrentConfig().InGroup()
 }
 
-// Channel returns a channel to the handlers of a topic on the other hosts (see Component.Topics). The channel has no members while this
-// host is not in a group.
+// Channel returns an RPC client, not a Go channel, with which a component sends requests to the other hosts. On each host, the requests
+// go to the handler that a component has registered for the topic in Component.Topics.
 func (h *Host) Channel(topic gossip.Topic) group.Channel {
 	return channel{Group: vipclient.Group{Paths: vipclient.PathsOf(h.Config), Topic: topic}, host: h}
 }

@@ -15,16 +15,16 @@ import (
 // explainService implements `headgate explain`, which shows how a given request would be handled.
 // It combines the routing decision of the running nginx with the daemon's knowledge of the Kubernetes objects.
 type explainService struct {
-	luapush.Explainer
-	control *luapush.Client
-	history explain.History      // recent traffic statistics
-	active  func() *activeConfig // returns the current configuration
-	status  func() reconcile.Status
-	observe func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
+	luapush.Explainer                      // sends the request through nginx's real router, with an echo server in place of the backend
+	control           *luapush.Client      // the client of nginx's control socket
+	history           explain.History      // recent traffic statistics
+	active            func() *activeConfig // returns the current configuration
+	status            func() reconcile.Status
+	observe           func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
 }
 
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {
-	layout := env.active.Load().layout
+	layout := env.active.Load().layout // the layout of nginx.conf, which includes the paths of its Unix sockets
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
 		control:   plane.control, active: env.active.Load, observe: plane.observeStreams, history: history, status: loop.Status,
@@ -36,12 +36,13 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 	return s.control.Peers(ctx, upstream)
 }
 
+// explainRequest answers one query. It passes s itself as the explain.Proxy, through which the package explain talks to nginx.
 func (s *explainService) explainRequest(ctx context.Context, request explain.Query) (explain.Explanation, error) {
 	options := s.active().options
 	loopStatus := s.status()
 	return explain.Explain(ctx, request, s, explain.DaemonState{
 		Listeners:        options.Listeners,
-		GatewayListeners: loopStatus.Opened,
+		GatewayListeners: loopStatus.Opened, // the listeners that Gateways have added to the configured ones
 		Settings:         options.Settings,
 		Result:           loopStatus.Result, // the latest build of the routes
 		Snapshot:         loopStatus.Objects,

@@ -16,20 +16,23 @@ const (
 )
 
 // watcher decides when to switch to a new nginx after its files have been updated on disk. Only one goroutine calls check.
+// For example, after `apt upgrade` has replaced the nginx binary, the watcher waits until the files stop changing and it is this host's
+// turn. It then starts the new nginx.
 type watcher struct {
 	compare    func(context.Context) (comparison, error) // finds the files that differ from what nginx has loaded
 	enabled    func() bool
 	installing func() bool // reports whether a package manager is running
 	upgrade    func(context.Context) error
-	turns      *turns // lets only one gateway host switch at a time
-	failures   failureFile
+	turns      *turns      // lets only one gateway host switch at a time
+	failures   failureFile // the file in which an upgrade, which usually runs in another process, records its failure
 	log        *slog.Logger
-	status     status
+	status     status // publishes the pending update as a condition and a metric; holds nil while nginx is up to date
 
-	diskStamp   string // the state of the files at the last check
+	diskStamp   string // a fingerprint of nginx's files at the last check
 	retryPause  time.Duration
 	nextAttempt time.Time
-	// lastFailure is the result of the daemon's last failed attempt. It is kept in memory, in case a full disk prevents writing failures.
+	// lastFailure is the result of the daemon's last failed attempt. It is kept in memory, because a full disk may prevent the
+	// upgrade from writing the failure file.
 	lastFailure failure
 }
 
@@ -63,6 +66,7 @@ func (w *watcher) check(ctx context.Context) {
 	}
 }
 
+// attempt upgrades nginx if it is this host's turn, and sets the earliest time for another try.
 func (w *watcher) attempt(ctx context.Context, found comparison) {
 	if obstacle := w.turns.take(ctx); obstacle != "" {
 		w.report(found, reasonGroup, obstacle)
@@ -77,7 +81,7 @@ func (w *watcher) attempt(ctx context.Context, found comparison) {
 	case err == nil:
 		w.log.Info("nginx was replaced, because its files were updated", "files", found.replaced)
 		w.status.Store(nil)
-	case ctx.Err() == nil:
+	case ctx.Err() == nil: // An upgrade that was canceled does not count as a failure.
 		w.log.Error("the update of nginx has failed", "files", found.replaced, "err", err, "retryIn", w.retryPause)
 		w.lastFailure = failure{MasterPID: found.masterPID, Error: err.Error()}
 		w.report(found, reasonFailed, err.Error())

@@ -8,6 +8,7 @@ import (
 
 // Share is the weighted part of a forwarded port's connections that goes to one backend or one cluster.
 // If a share has no peers (endpoints), its connections are refused instead of going to another share.
+// For example, a TCPRoute with two backends of the weights 90 and 10 has two shares, and the first gets 90% of the connections.
 type Share struct {
 	Weight uint32 `json:"weight"`
 	// A peer in this list is ignored unless it is also in Service.Peers.
@@ -25,12 +26,14 @@ func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, maxPe
 	}
 	for _, backend := range backends {
 		upstream := m.UpstreamNamed(backend.Upstream)
-		peers := usablePeers(upstream.Peers, s.Address.Addr())
-		peers = peers[:min(len(peers), max(1, maxPeers/len(backends)))]
+		peers := usablePeers(upstream.Peers, s.Address.Addr()) // the healthiest peers in the IP family of the service
+		maxPeersPerBackend := max(1, maxPeers/len(backends))
+		peers = peers[:min(len(peers), maxPeersPerBackend)]
 		s.Peers = append(s.Peers, peers...)
-		s.Affinity = max(s.Affinity, upstream.ClientIP) // the timeout of client IP affinity
+		affinityTimeout := upstream.ClientIP // how long a client IP stays with the same peer
+		s.Affinity = max(s.Affinity, affinityTimeout)
 		if len(backends) > 1 {
-			s.Shares = append(s.Shares, Share{backend.Weight, peers})
+			s.Shares = append(s.Shares, Share{Weight: backend.Weight, Peers: peers})
 		}
 	}
 	// The peers of a single backend are sorted already.

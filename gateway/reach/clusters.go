@@ -9,11 +9,15 @@ import (
 
 // This file keeps the pod networks of several clusters apart. Two default installations have the same pod addresses, but a host has one
 // routing table. So the cluster that joined first keeps its addresses, and a later one that overlaps it is reached only through NodePorts.
+//
+// The Planner finds the overlaps when it plans the kernel routes to the pods. The Table holds the outcome, with the results of probing
+// those routes, and decides whether a pod's address is safe to use. The "home" cluster is the source of the Ingresses and HTTPRoutes. It
+// need not be the cluster that joined first.
 
 // cluster is the planner's state for one Kubernetes cluster. A "block" is a pod CIDR of a node.
 type cluster struct {
 	name      string // "" if only one cluster is configured
-	qualifier string // the prefix of its node names; "" for the home cluster, which defines the routes
+	qualifier string // the prefix of its node names, and its key in podNetworks; "" for the home cluster
 	objects   *snapshot.Snapshot
 	// joinedLater is set for every cluster but the one that joined first.
 	joinedLater bool
@@ -67,6 +71,7 @@ func (c *cluster) mayOverlap(earlier *cluster) bool {
 	return c.hasBlockIn(earlier) || earlier.hasBlockIn(c)
 }
 
+// hasBlockIn reports whether a block of c equals a block of other, or lies within it.
 func (c *cluster) hasBlockIn(other *cluster) bool {
 	for block := range c.blocks.values {
 		if _, covered := other.blocks.find(block); covered {
@@ -127,12 +132,12 @@ func (n PodNetwork) equal(o PodNetwork) bool {
 }
 
 // isAmbiguous reports whether another cluster might answer at the address of a pod.
-// Such an address is never used, not even as a last resort.
+// Such an address is never used, not even as a last resort. b is the backend to which the pod belongs.
 func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	podIP := pod.Address.Addr()
 	n := t.Nodes[pod.Node]
 	switch {
-	case !podIP.IsGlobalUnicast():
+	case !podIP.IsGlobalUnicast(): // for example a loopback address, which belongs to no cluster
 		return false
 	case n == nil: // the pod's node is unknown
 		// Only the home cluster can be assumed to own its pod IPs, and only if it overlaps no earlier cluster.
@@ -157,6 +162,7 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	return n.JoinedLater || t.inOtherCluster(b.Cluster, podIP)
 }
 
+// inOtherCluster reports whether the address lies in a block of any cluster except the one with the given qualifier.
 func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
 	for other, network := range t.PodNetworks {
 		if other != qualifier && contains(network.Blocks, a) {
@@ -168,9 +174,13 @@ func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
 
 // inUse reports whether a cluster can get new traffic.
 func (p *Planner) inUse(c *cluster) bool {
-	return c.name == "" || slices.ContainsFunc(p.in.Snapshot.Clusters, func(s *snapshot.Cluster) bool { return s.Name == c.name && s.InUse() })
+	if c.name == "" { // there is only one cluster
+		return true
+	}
+	return slices.ContainsFunc(p.in.Snapshot.Clusters, func(s *snapshot.Cluster) bool { return s.Name == c.name && s.InUse() })
 }
 
+// whyNodePorts explains to the user why the pods of an overlapping cluster are not reached directly.
 func (c *cluster) whyNodePorts() string {
 	return "its pod network overlaps that of cluster " + c.overlappingCluster + ", so only NodePorts are used"
 }

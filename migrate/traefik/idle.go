@@ -9,6 +9,7 @@ import (
 
 // An Ingress or IngressRoute produces no converted route if its Traefik routers are idle, which means that they never receive a request.
 // This file collects the reasons, so that the migration report can explain the missing routes.
+// In Traefik, an entry point is a listening port, and a router is a routing rule. A router's source is the object that defines it.
 
 // noteIdle records why a router receives no requests on an entry point.
 func (t *translation) noteIdle(r *router, format string, args ...any) {
@@ -33,9 +34,12 @@ func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
 func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 	for i, r := range routers {
 		for _, m := range r.matches {
-			if winner := slices.IndexFunc(routers[:i], func(earlier *router) bool {
-				return earlier.source != r.source && slices.ContainsFunc(earlier.matches, func(other rule.Match) bool { return other.Covers(m) })
-			}); winner >= 0 {
+			// One match covers another if it matches all of its requests, as PathPrefix(`/`) covers PathPrefix(`/api`).
+			coversMatch := func(other rule.Match) bool { return other.Covers(m) }
+			takesRequests := func(earlier *router) bool {
+				return earlier.source != r.source && slices.ContainsFunc(earlier.matches, coversMatch)
+			}
+			if winner := slices.IndexFunc(routers[:i], takesRequests); winner >= 0 {
 				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them",
 					e.name, routers[winner].source)
 			}
@@ -54,7 +58,8 @@ func (t *translation) reportIdle() {
 	}
 	for source, reasons := range t.idleReasons {
 		for _, reason := range reasons {
-			source.Get("metadata.name").Differs("%s", reason) // A finding at this field is about the whole object.
+			// Differs reports a change in behavior. A finding at the field metadata.name is about the whole object.
+			source.Get("metadata.name").Differs("%s", reason)
 		}
 	}
 }

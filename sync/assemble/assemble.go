@@ -13,7 +13,6 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -25,6 +24,7 @@ import (
 )
 
 // Paths are the files of one daemon and its proxy (docs/reference/files.md).
+// The first block is mostly the state that the daemon keeps across restarts. The second block has the files that nginx runs with.
 type Paths struct {
 	StateLog             string // the state that was pushed to nginx; contains private keys
 	Applied              string // which nginx.conf was applied last
@@ -59,8 +59,8 @@ type Paths struct {
 	TLS           string // 0750 folder of the certificates and CAs for TLS to backends
 }
 
-// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All units start from the copy if the
-// file on disk is invalid.
+// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All of headgate's systemd units start
+// from the copy if the original file is invalid.
 func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
 
 // PathsOf returns the paths of all files, which are below c.StateDir and c.RuntimeDir.
@@ -242,7 +242,9 @@ type MissingFeature struct {
 func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
 	return lossguard.Limits{
+		// If more than Share percent of the objects, and at least Minimum, vanish within Window, they are served for up to Hold.
 		Share: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), Hold: time.Duration(g.Hold),
+		// These fields select the routes that headgate serves, because only those routes are counted.
 		Controllers: c.ControllerNames, Gateways: adoptedGatewayKeys(c), Class: c.IngressClass,
 	}
 }
@@ -286,6 +288,11 @@ func Secrets(c config.Config) []snapshot.Key {
 // to Builder.RefuseAddresses.
 func BuildOptions(c config.Config) compose.Options {
 	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
+	whyNoCountryLookup := ""
+	if c.GeoIPDatabase == "" {
+		whyNoCountryLookup = "the edge host has no GeoIP database; have the administrator set geoipDatabase"
+	}
+	// withServices adds the options for TCP and UDP traffic, such as Services of type LoadBalancer.
 	return withServices(c, compose.Options{
 		ACME: acme,
 		// Each source translates one API into routes. "Foreign" access control belongs to another controller, such as Traefik, and a mapping
@@ -320,14 +327,12 @@ func BuildOptions(c config.Config) compose.Options {
 		ExclusiveAddresses:     exclusiveAddresses(c),
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,
-		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
-		// NoCountries is the reason why rules by country cannot work, or "". Either is a conditional expression.
-		NoCountries: filter.Either(c.GeoIPDatabase == "",
-			"the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
+		ErrorBackend:           objectKeys(c.ErrorBackend)[0], // the default Service for error pages; the zero key if none is configured
+		NoCountries:            whyNoCountryLookup,
 	})
 }
 
-// objectKeys splits each "namespace/name".
+// objectKeys converts each "namespace/name" into a key. An empty string becomes the zero key.
 func objectKeys(names ...string) []snapshot.Key {
 	var keys []snapshot.Key
 	for _, text := range names {

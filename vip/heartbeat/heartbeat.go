@@ -154,9 +154,10 @@ func New(cfg Config) (*Detector, error) {
 	}
 	cfg.Keys = nil // from here on, d.keys is the only source of keys
 	var random [8]byte
-	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
+	_, _ = rand.Read(random[:])                           // never fails (crypto/rand)
+	incarnation := binary.BigEndian.Uint64(random[:]) | 1 // Setting the lowest bit rules out 0, which means "unknown".
 	d := &Detector{
-		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // never 0, which means "unknown"
+		cfg: cfg, incarnation: incarnation,
 		rejected: newRejectionLog(cfg.Log), published: make(chan struct{}, 1), interfacesChanged: make(chan struct{}, 1),
 		eventsQueued: make(chan struct{}, 1), events: make(chan Event), dialLoops: map[string]*dialLoop{}, sessions: map[*session]struct{}{},
 	}
@@ -168,7 +169,7 @@ func New(cfg Config) (*Detector, error) {
 		}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
-		d.monitor.detectors = append(d.monitor.detectors, linkVia(name))
+		d.monitor.detectors = append(d.monitor.detectors, linkVia(name)) // Each interface is a heartbeat channel, such as "link:eth0".
 	}
 	if err := d.listen(); err != nil {
 		return nil, fmt.Errorf("detectors: %w", err)
@@ -250,7 +251,8 @@ func (d *Detector) Status() []MemberStatus {
 	return d.monitor.status()
 }
 
-// Stalls returns how often this process has noticed that it was stalled. Each stall restarts the timeouts of all members.
+// Stalls returns how often this process has noticed that it was stalled, for example because its virtual machine was paused.
+// Each stall restarts the timeouts of all members, because this process could not receive their heartbeats meanwhile.
 func (d *Detector) Stalls() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -370,8 +372,9 @@ func (d *Detector) checkMembers(now time.Time) {
 func (d *Detector) logEvent(e Event) {
 	log := d.cfg.Log.With("peer", e.Host, "verdict", e.Kind.String(), "reason", e.Reason)
 	switch e.Kind {
-	case State, Quiet: // not logged, because the member's liveness has not changed
-	case Crashed, Silent, Clash:
+	case State, Quiet:
+		// A newly published state (State) and the early warning of a timeout (Quiet) do not change liveness, and are not logged.
+	case Crashed, Silent, Clash: // Clash means that two processes use the same host name.
 		log.Warn("state of a host changed")
 	case Up, Left:
 		log.Info("state of a host changed")

@@ -20,6 +20,8 @@ type namespaceFilter struct {
 	selector labels.Selector
 }
 
+// readNamespaces parses the fields "from" and "selector" below the path field, such as "spec.allowedListeners.namespaces". If they are
+// invalid, it returns a filter that allows no namespace, and a fault, which is an error for the status of the object.
 func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) (namespaceFilter, *fault) {
 	fail := func(name, message string) (namespaceFilter, *fault) {
 		return namespaceFilter{}, newFault(field+name, gatewayv1.ListenerReasonUnsupportedValue, message+"; until then nothing attaches")
@@ -50,7 +52,7 @@ func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
 		return f.all || isSameNamespace
 	}
 	key := snapshot.Key{Name: object.Namespace}
-	l.dependOn(kindNamespace, key)
+	l.dependOn(kindNamespace, key) // Repeat the current translation when this Namespace changes.
 	if namespace := find(l.index.last.Namespaces, key); namespace != nil {
 		return f.selector.Matches(labels.Set(namespace.Labels))
 	}

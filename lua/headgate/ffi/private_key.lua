@@ -1,5 +1,6 @@
 --- Prepares a private key for handshakes. At the first signature with an RSA key, OpenSSL computes
--- its Montgomery tables and blinding factors, and keeps them with the key.
+-- its Montgomery tables and blinding factors, and keeps them with the key. That makes the first signature slower than later ones.
+-- This module makes a throwaway signature in advance, so that no client has to wait for that work.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
@@ -8,7 +9,8 @@ local C = ffi.C
 
 local _M = {}
 
--- The aliases cannot clash with other declarations. OpenSSL 1.1 and 3 have all these functions.
+-- asm("...") binds each headgate_* name to an OpenSSL function. FFI declarations are global, so the private names avoid a clash with
+-- other modules that declare the same functions. OpenSSL 1.1 and 3 have all these functions.
 ffi.cdef [[
 void *headgate_sign_context_new(void *key, void *engine) asm("EVP_PKEY_CTX_new");
 void headgate_sign_context_free(void *context) asm("EVP_PKEY_CTX_free");
@@ -20,9 +22,9 @@ void headgate_sign_clear_errors(void) asm("ERR_clear_error");
 
 -- Enough for a key of 16,384 bits. OpenSSL refuses to sign if the buffer is too small.
 local SIGNATURE_BYTES = 2048
-local DIGEST = ("\1"):rep(32)
+local DIGEST = ("\1"):rep(32) -- arbitrary data to sign, with the size of a SHA-256 digest
 local signature = new_array("unsigned char[?]", SIGNATURE_BYTES)
-local size = ffi.new("size_t[1]")
+local size = ffi.new("size_t[1]") -- passes the size of the buffer to OpenSSL, which overwrites it with the size of the signature
 
 local function sign(key)
     local context = C.headgate_sign_context_new(key, nil)

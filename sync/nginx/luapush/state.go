@@ -37,7 +37,8 @@ type State struct {
 	Loaded  Loaded   `json:"loaded"`
 	// Pusher identifies the process that committed the last push, or is empty.
 	Pusher string `json:"pusher"`
-	// StoredChecks is true if large access checks may be pushed separately and referenced by routes. Release 0.3 does not support that.
+	// StoredChecks reports a capability of the Lua code that release 0.3 lacks. If it is true, the daemon may push large access control
+	// settings as objects of their own, to which routes refer, instead of including them in each route.
 	StoredChecks bool `json:"storedChecks"`
 	// WorkerCrashes counts the workers that nginx has had to replace. LastCrashMs is the time since the last one.
 	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`
