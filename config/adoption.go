@@ -19,7 +19,7 @@ type Gateway struct {
 	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
 	// Exclusive keeps Ingresses and other Gateways off the addresses.
 	Exclusive bool `mapstructure:"exclusive" yaml:"exclusive,omitempty" json:"Exclusive,omitempty"`
-	// Shadow serves the Gateway beside its controller, and writes nothing about it to the cluster.
+	// Shadow mode serves the Gateway while the other controller still does, and writes nothing about it to the cluster.
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
@@ -38,8 +38,10 @@ func (c Config) Adopting() bool {
 
 // ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other products to compute their fingerprints.
 func (c Config) ReadsForeignFilters() bool {
+	// A DefaultPolicy is an entry of a policies list in headgate.yaml. It attaches a headgate policy to routes without editing them.
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
+	// With FollowOldGateway, migrated routes fail closed if their access rules in the old gateway change in a way that headgate cannot follow.
 	if c.FollowOldGateway || len(c.Gateways) > 0 {
 		return true
 	}
@@ -55,7 +57,8 @@ var (
 	fingerprintPattern = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
 )
 
-// validateGateways checks the gateways list. checker.fail records an error for a configuration key.
+// validateGateways checks the gateways list. checker.fail records an error for a configuration key. checker.requireMatch records
+// one if a value does not match a pattern; its last argument completes the message "<value> is not …".
 func (checker *checker) validateGateways(c *Config) {
 	var names []string
 	for i, g := range c.Gateways {
@@ -91,7 +94,7 @@ func (checker *checker) validateGateways(c *Config) {
 	}
 }
 
-// Publishes reports whether an address is in publish.addresses.
+// Publishes reports whether an address is in publish.addresses, the addresses that headgate writes into the status of Ingresses.
 func (c Config) Publishes(a netip.Addr) bool {
 	return slices.ContainsFunc(c.Publish.Addresses, func(text string) bool {
 		published, err := netip.ParseAddr(text)

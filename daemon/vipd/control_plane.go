@@ -8,6 +8,10 @@ import (
 	"headgate/api/vipclient"
 )
 
+// With vip.controlPlane in the configuration, the VIP process also load-balances the Kubernetes API servers. s.controlPlane checks
+// their health, and is nil without that setting. The API is then one more entry in s.desired, the TCP and UDP services that the kernel
+// should forward. The credentials for the health checks come from the main headgate daemon, which is a separate process.
+
 // maxCredentialBytes leaves room for a large bundle of CAs.
 const maxCredentialBytes = 1 << 20
 
@@ -15,7 +19,9 @@ const maxCredentialBytes = 1 << 20
 func (s *services) applyControlPlane(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.desired = new(s.controlPlane.AddTo(*s.desired)) // replaces the API servers' entry among the desired services
+	updated := s.controlPlane.AddTo(*s.desired) // replaces the API servers' entry among the desired services
+	s.desired = &updated
+	// Write the services to the kernel. With nil, reconcile itself determines the interface and the failover group of each address.
 	s.reconcile(ctx, nil)
 }
 

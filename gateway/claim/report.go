@@ -6,16 +6,18 @@ import (
 )
 
 // Reporter is a Reader that also resolves references to other objects and computes the status of its objects, as Gateway API requires.
-// At most one Source may have a Reporter.
+// A Reader follows one kind of Kubernetes object through successive snapshots of the cluster, and its Read method translates the
+// objects that have changed. Each Source (such as Ingress or Gateway API) has its own Reader, and at most one may be a Reporter.
 type Reporter interface {
 	Reader
 	// Named returns the sorted keys of the Secrets and ConfigMaps that the Reporter needs in the snapshot.
 	Named() (secrets, configMaps []snapshot.Key)
 	// Report computes the statuses. It is called at the end of each build of the routing model.
 	Report(Findings) Report
-	// UseRegexVerdicts is called before the first Read, and whenever the proxy has validated more regular expressions.
+	// UseRegexVerdicts tells the Reporter which regular expressions are valid. Only the proxy can check that, because it has PCRE.
+	// It is called before the first Read, and whenever the proxy has validated more regular expressions.
 	UseRegexVerdicts(RegexVerdict)
-	// Inherit copies from the previous Reader, which may be nil, the in-memory state that Keep does not persist.
+	// Inherit takes over the in-memory state of the previous Reader, which may be nil. That is the state which is not saved for restarts.
 	// It is called before the first Read.
 	Inherit(Reader)
 }
@@ -27,7 +29,7 @@ type RegexVerdict func(pattern string) (why string, known bool)
 type Findings struct {
 	// Problems lists all problems of the build. The same slice is passed again as long as they do not change.
 	Problems   []problem.Problem
-	Placements map[snapshot.Key]*Placement // by Gateway
+	Placements map[snapshot.Key]*Placement // the addresses and ports that each Gateway was assigned
 }
 
 // Report holds the statuses of a Reporter's objects. The Reporter's package defines the concrete type.

@@ -23,7 +23,7 @@ const (
 type Class string
 
 const (
-	// Fault means that something is broken. A route with many faults gets an Event and a condition.
+	// Fault means that something is broken. A route with many faults gets a Kubernetes Event and a status condition.
 	Fault Class = "fault"
 	// Refusal means that the request was declined or abandoned, perhaps on purpose, for example by a rate limit.
 	// A route with many refusals gets an Event.
@@ -46,6 +46,7 @@ type Description struct {
 	AboutBackend bool
 }
 
+// serverErrorStatus matches a Description.Statuses that lists a 5xx code, or that is "any", which stands for every status.
 var serverErrorStatus = regexp.MustCompile(`\b5\d\d\b|any`)
 
 // CanBeServerError reports whether clients may get a status of 500 or above for this reason.

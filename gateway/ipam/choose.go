@@ -13,6 +13,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file picks load balancer addresses from the configured pools. A request stands for one Service or Gateway: req.Addresses is
+// what the object asks for, req.held lists the addresses that it already uses, and req.Streams lists its TCP and UDP ports.
+// The allocator knows the pools, and the holders of each address, which are the objects that use it.
+//
+// Objects with the same sharing key (the annotation headgate.io/allow-shared-ip) may share an address if their ports differ.
+// For example, one Service can serve 53/TCP and another 53/UDP on 192.0.2.20.
+
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 	// An object that already holds an address does not count against the namespace's limit again.
@@ -114,8 +121,8 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 // chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var offset uint64
-	// Without a status to agree on, start the search at a hash of the name, so that the hosts independently make the same choice.
-	// An Applied object comes from `headgate apply`, and never has a status.
+	// The edge hosts normally agree on an address through the object's status in Kubernetes. They cannot if ByHash is set, or if the
+	// object comes from `headgate apply` (Applied). The search then starts at a hash of the name, so that all hosts make the same choice.
 	if a.ByHash || req.Meta.Applied() {
 		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
 		offset = uint64(crc32.ChecksumIEEE([]byte(name)))
@@ -189,7 +196,8 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 // checkPoolAccess returns an error if the pool is restricted to other namespaces or labels.
 func (a *allocator) checkPoolAccess(pool *Pool, req *request) error {
 	namespace := req.Meta.Namespace
-	if len(pool.Namespaces)+len(pool.NamespaceSelectors) > 0 && !slices.Contains(pool.Namespaces, namespace) {
+	restrictsNamespaces := len(pool.Namespaces) > 0 || len(pool.NamespaceSelectors) > 0
+	if restrictsNamespaces && !slices.Contains(pool.Namespaces, namespace) {
 		labels, known := a.namespaceLabels[namespace]
 		if !known && len(pool.NamespaceSelectors) > 0 {
 			return fmt.Errorf("pool %s selects namespaces by label, and Namespace %s has not been read; have the administrator apply "+

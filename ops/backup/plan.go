@@ -80,6 +80,7 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	if err != nil {
 		return nil, fmt.Errorf("this host refuses the configuration in the backup, which headgate %s made:\n%w", archive.Version, err)
 	}
+	// Rewrite the configuration for this host, which may have another member name, other addresses and other interfaces.
 	configAdapter, err := newAdapter(h, archive, original, o)
 	if err != nil {
 		return nil, err
@@ -103,10 +104,11 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 		if p.FromPartner && state.isHostOnly(e.Path) { // Credentials of one host must not become valid on another.
 			continue
 		}
+		// The administrator's own nginx directives are restored unchanged, so they may still contain an address of the old host.
 		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && configAdapter.mentionsOldAddress(string(e.Content)) {
 			p.addTodo("check %s: it has an address of %s", e.Path, archive.Member)
 		}
-		if state.isAppliedPlugin(e) {
+		if state.isAppliedPlugin(e) { // a plugin that `headgate apply` has stored in the state folder
 			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
 		}
 		errs = append(errs, p.planEntry(e))
@@ -121,7 +123,7 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// distinctErrors drops errors whose cause was reported already, such as an unknown user who owns many files.
+// distinctErrors drops nil errors, and errors whose cause was reported already, such as an unknown user who owns many files.
 func distinctErrors(errs []error) []error {
 	seen := map[string]bool{}
 	return filter(errs, func(err error) bool {
@@ -146,6 +148,7 @@ func parseConfig(e Entry) (config.Config, error) {
 	if err := os.WriteFile(file, e.Content, 0o600); err != nil {
 		return config.Config{}, err
 	}
+	// Load the file alone, without command-line flags, and accept it even if it names no source of Kubernetes objects.
 	c, err := assemble.DetectHost().Load(file, nil, config.SourceOptional)
 	if err != nil {
 		return c, errors.New(strings.ReplaceAll(err.Error(), file, e.Path))
@@ -166,6 +169,7 @@ func (p *Plan) planEntry(e Entry) error {
 		return err
 	case exists && old.isFolder() != e.isFolder():
 		return fmt.Errorf("%s is a %s on this host, but not in the backup; move it away", e.Path, old.Kind)
+	// A system file is one that the Linux distribution may also provide, such as the bundle of CAs.
 	case exists && e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content):
 		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
 		return nil
@@ -173,7 +177,7 @@ func (p *Plan) planEntry(e Entry) error {
 	case exists && e.Kind != File && e.Kind != Folder:
 		return nil
 	}
-	e.Owner, err = e.Owner.onThisHost()
+	e.Owner, err = e.Owner.onThisHost() // looks up the IDs that the user and group names have here
 	if err != nil {
 		return fmt.Errorf("%s: %w", e.Path, err)
 	}
@@ -182,6 +186,7 @@ func (p *Plan) planEntry(e Entry) error {
 		p.Steps = append(p.Steps, Step{Action: Create, Entry: e})
 	case !bytes.Equal(old.Content, e.Content):
 		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
+		// No consent is needed to replace state files, or a configuration file without settings, as the package installs it.
 		isPackagedConfig := e.Path == p.configFile && setup.HasNoSettings(old.Content)
 		if !isPackagedConfig && !isBelow(e.Path, p.Config.StateDir) {
 			p.Conflicts = append(p.Conflicts, e.Path)
@@ -232,11 +237,12 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 	return errors.Join(found.errs...)
 }
 
+// listRemainingWork adds the manual steps to p.Todo, such as installing a program that the configuration needs and this host lacks.
 func (p *Plan) listRemainingWork(a *Archive) {
 	for _, r := range a.Requirements {
 		var err error
 		if filepath.IsAbs(r.Path) {
-			_, err = os.Stat(filepath.Join(string(p.tree), r.Path))
+			_, err = os.Stat(filepath.Join(string(p.tree), r.Path)) // p.tree is the root folder, which is "/" except in tests
 		} else {
 			_, err = exec.LookPath(r.Path)
 		}

@@ -30,7 +30,8 @@ func (r *checker) checkRedirects(context.Context) {
 		r.ok("ICMP redirects cannot override the routes to pods")
 		return
 	}
-	const fix = "set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, as /usr/lib/sysctl.d/50-headgate.conf does; " +
+	const fix = "set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, " +
+		"as /usr/lib/sysctl.d/50-headgate.conf does; " +
 		"remove what overrides that file, and run systemctl restart systemd-sysctl"
 	r.warn(fix,
 		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes",

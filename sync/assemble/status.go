@@ -60,7 +60,7 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status.LastKnownGood = loop.LastKnownGood
 	status.Error = errorText(loop.Err)
 	status.RivalDaemon = loop.OtherDaemon // set if a second daemon pushes to the same nginx
-	status.TooLarge = loop.TooLarge
+	status.TooLarge = loop.TooLarge       // the objects that are too large for the proxy
 	status.StateLog = admin.StateLog{Revision: reports.LogRevision, SizeBytes: reports.LogBytes, Error: errorText(loop.LogErr)}
 	status.Passes = loop.Passes // the number of iterations of the loop
 	status.Pushes = loop.Pushes
@@ -157,7 +157,7 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
 	} else if reports.MasterEnded && out.Reachable {
-		// The workers have outlived their master process. The status appends this text to "nginx has lost its master process, …".
+		// The workers have outlived their master process. Users see this text after the words "nginx has lost its master process".
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range reported.Workers {

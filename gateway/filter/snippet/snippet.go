@@ -18,7 +18,8 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// Kind describes the filter.
+// Kind describes the filter: its Go type (given as a zero value), that it may restrict access, the Lua module that runs it, and its
+// annotations.
 func Kind() filter.Kind {
 	const test = "TestSnippetCases"
 	return filter.Kind{
@@ -59,7 +60,8 @@ type Filter struct {
 	// Statuses are the statuses that have error pages. Intercept says whether the pages also replace the backend's error responses.
 	Statuses  []int        `json:"-"`
 	Intercept model.Toggle `json:"-"`
-	// HostWideField names the field of a restriction that its author may expect to hold for the whole host, or is "".
+	// HostWideField is the manifest field of an access restriction that its author may expect to protect the whole host, although it
+	// applies only to the paths of this Ingress. It is "" if there is no such restriction.
 	HostWideField string `json:"-"`
 }
 
@@ -67,11 +69,18 @@ type Filter struct {
 func New(result *snippet.Result) Filter {
 	rules := &result.Rules
 	program := result.Rules.Program.JSON()
+	// A program has two scopes, which correspond to blocks of nginx.conf: Paths for the location of each path, and Server for
+	// server-snippet. In a scope, the Input rules change request headers before authentication, and the Send rules change them after it.
 	return Filter{
-		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts,
-		Everywhere: rules.Everywhere, AffectsRouting: rules.Routes,
-		// Program.Paths holds the rules for each path, and Program.Server those of server-snippet. Send and Input both set request headers.
-		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.ErrorPageStatuses,
+		Program:        program,
+		ID:             filter.Hash(program),
+		Summary:        rules.Summary,
+		Restricts:      rules.Restricts,
+		Everywhere:     rules.Everywhere,
+		AffectsRouting: rules.Routes,
+		SetsHeaders:    len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0,
+		Tuning:         result.Tuning,
+		Statuses:       result.ErrorPageStatuses,
 		Intercept:      result.Intercept,
 		RequestHeaders: append(requestHeaders(&rules.Program.Server), requestHeaders(&rules.Program.Paths)...),
 	}
@@ -91,6 +100,7 @@ func requestHeaders(scope *model.Scope) []model.HeaderRule {
 	return rules
 }
 
+// Kind returns the name of this type of filter.
 func (Filter) Kind() string { return "rules" }
 
 // AnswersAll reports whether the filter responds to every request, so that the route needs no backend.
@@ -103,8 +113,10 @@ func (f Filter) Optional() bool { return !f.Restricts && !f.AffectsRouting && !f
 // Describe lists the rules for display. It includes only a hash of the program. Derived adds values that headgate has computed.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {
-		source, what, _ := strings.Cut(line, ": ")
-		s = s.Add("["+what+"]", source, "")
+		// Each rule is shown as a setting whose name is the rule's effect, and whose value is the rule's source.
+		const noDefault = ""
+		source, effect, _ := strings.Cut(line, ": ")
+		s = s.Add("["+effect+"]", source, noDefault)
 	}
 	restriction := "no"
 	if f.Restricts {

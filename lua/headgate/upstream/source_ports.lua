@@ -8,6 +8,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- __asm__ binds each libc function to a private name, so that it cannot clash with a declaration in another module.
 pcall(ffi.cdef, [[
 int headgate_ports_socket(int family, int type, int protocol) __asm__("socket");
 int headgate_ports_connect(int fd, const void *address, uint32_t length) __asm__("connect");
@@ -50,7 +51,8 @@ local function connect_error(address, socket_type)
     return errno
 end
 
---- A host that has no source address for the peer also gets EADDRNOTAVAIL. A UDP socket tells the cases apart:
+--- Report whether the TCP source ports for an address are exhausted, in which case connect() fails with EADDRNOTAVAIL.
+-- A host that has no source address for the peer also gets EADDRNOTAVAIL. A UDP socket tells the cases apart:
 -- it fails without a source address, but works if only the TCP ports are exhausted.
 local function has_no_port(address)
     return connect_error(address, SOCK_STREAM) == EADDRNOTAVAIL
@@ -61,17 +63,17 @@ end
 -- @tparam table deps
 --   now     function() returns monotonic seconds
 --   report  function(upstream ID), called for each connection that lacked a port
--- @treturn function function(id, peer), to be called after a connection to the peer could not be
+-- @treturn function function(upstream_id, peer), to be called after a connection to the peer could not be
 --   opened. It returns true if the source ports are exhausted.
 function _M.new(deps)
-    return function(id, peer)
+    return function(upstream_id, peer)
         if deps.now() >= (peer.no_ports_until or 0) then
             if not has_no_port(peer.address) then
                 return false
             end
             peer.no_ports_until = deps.now() + REMEMBER_SECONDS
         end
-        deps.report(id)
+        deps.report(upstream_id)
         return true
     end
 end

@@ -1,6 +1,6 @@
 // Package nodeprobe tests with TCP connections whether this host can reach the pods of each node (Prober) and of each Service (Services).
 // It tests the network path and not the application, so one response from any pod is enough, even a reset. sync/backend/healthcheck checks
-// individual backends. gateway/reach decides what to probe and acts on the results. The daemon runs the probes, without any capability.
+// individual backends. gateway/reach decides what to probe and acts on the results. The daemon runs the probes, which need no privileges.
 package nodeprobe
 
 import (
@@ -49,9 +49,10 @@ type Prober struct {
 	results map[reach.ProbeKey]reach.Probe // cached result of Results; nil after a change
 }
 
-// entry is the state of one key.
+// entry is the state of one key. The embedded verdict says whether the path is up. It holds the published result (Probe, with the
+// fields Up and Attempts), and the delay between rounds while the path is down (backoff).
 type entry struct {
-	verdict                  // has Up, and the Attempts of the last round, in its embedded reach.Probe
+	verdict
 	targets []netip.AddrPort // nil: the key was removed
 	timer   *time.Timer
 	busy    bool // queued or in a round, instead of waiting for timer
@@ -225,7 +226,7 @@ func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 		return false
 	}
 	before := e.Probe
-	wait := e.recordRound(attempts, p.config)
+	wait := e.recordRound(attempts, p.config) // updates the verdict, and returns the delay until the next round
 	e.busy = false
 	if e.rerun {
 		wait = 0

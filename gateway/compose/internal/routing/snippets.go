@@ -14,9 +14,10 @@ func replaceSnippet(r *model.Route, f snippet.Filter) {
 }
 
 // respondWithoutBackend serves a path whose Service is missing, if its snippet can respond by itself, for example with "return 301".
-// That is common for an Ingress that only redirects. It reports whether the path has such a snippet.
+// That is common for an Ingress that only redirects. It reports whether the path has such a snippet. A ClaimedPath is the path as the
+// Ingress declares it, and the route is what the proxy gets for it. A route's profile is its set of nginx proxy settings.
 func (b *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
-	f, _ := model.FilterOf[snippet.Filter](r.Filters)
+	f, _ := model.FilterOf[snippet.Filter](r.Filters) // Without a snippet, f is the zero value, and fails the next check.
 	// The snippet must be one that responds or rewrites the path. A malformed backend, unlike a missing one, is never tolerated.
 	if !f.AffectsRouting || c.Path.Backend.Invalid != "" {
 		return false
@@ -35,7 +36,9 @@ func (b *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 	if !found {
 		return
 	}
-	f.Path, f.PathType = urlmatch.WithoutSlash(c.Path.Value), r.Match.Path.Type
+	// The proxy compares this path with the location blocks of a server-snippet, to find the better match for a request.
+	f.Path = urlmatch.WithoutSlash(c.Path.Value)
+	f.PathType = r.Match.Path.Type
 	if f.PathType == model.PathRegex {
 		f.Path = urlmatch.WithoutSlash(urlmatch.LiteralPrefix(c.Path.Value))
 	}
@@ -43,8 +46,9 @@ func (b *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 	profile := &r.Profile
 	profile.Tuning = f.Tuning
 	profile.ErrorPages = model.NewStatuses(append(profile.ErrorPages.List(), f.Statuses...))
-	if f.Intercept != 0 { // The snippet sets proxy_intercept_errors.
-		profile.InterceptErrors = f.Intercept == model.ToggleOn && profile.ErrorPages != ""
+	if f.Intercept != 0 { // 0 means that the snippet does not set proxy_intercept_errors.
+		hasErrorPages := profile.ErrorPages != "" // The set of statuses is stored as a string, such as "404,500".
+		profile.InterceptErrors = f.Intercept == model.ToggleOn && hasErrorPages
 	}
 	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && profile.InterceptErrors {
 		r.Filters = append(r.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.
