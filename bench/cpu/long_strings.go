@@ -9,7 +9,7 @@ func shortValue() string { return "/files/" + serial }
 // those bytes, so that all values collide in LuaJIT's string table, which is the worst case.
 func longValue() string {
 	padding := strings.Repeat("/files", 25)
-	return padding + serial + padding[:34]
+	return padding + serial + padding[:34] // 150 + 16 + 34 bytes
 }
 
 // longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie.
@@ -20,15 +20,15 @@ func longStringRows() (rows []row) {
 		site       func(value string) site
 	}{
 		{"path", "paths, on a prefix", func(value string) site {
-			return siteWithRequests(nil, []route{{"/files", prefix, 1}}, request{path: value})
+			return siteWithRequests(nil, []route{{path: "/files", kind: prefix, upstream: 1}}, request{path: value})
 		}},
 		{"exact", "paths, half of them an exact path", func(value string) site {
-			known := fillInSerial(value, 0)
-			return siteWithRequests(nil, []route{{known, exact, 1}}, request{path: known}, request{path: value})
+			known := fillInSerial(value, 0) // a fixed path of the same length
+			return siteWithRequests(nil, []route{{path: known, kind: exact, upstream: 1}}, request{path: known}, request{path: value})
 		}},
 		{"regex", "paths, on a regex", func(value string) site {
-			return siteWithRequests(&feature{annotations: stringMap{"use-regex": "true"}}, []route{{"/files/[a-z/]*[0-9]+", regex, 1}},
-				request{path: value})
+			routes := []route{{path: "/files/[a-z/]*[0-9]+", kind: regex, upstream: 1}}
+			return siteWithRequests(&feature{annotations: stringMap{"use-regex": "true"}}, routes, request{path: value})
 		}},
 		{"header", "headers", func(value string) site { return siteWithHeaders(nil, "Authorization: Bearer "+value) }},
 		{"cookie", "cookies", func(value string) site { return siteWithHeaders(nil, "Cookie: session="+value) }},
@@ -59,6 +59,8 @@ func longStringRows() (rows []row) {
 	return rows
 }
 
+// siteWithRequests returns a workload with one host and two upstreams, s0 and s1. The host sends / to s0, and has the additional routes.
+// f, which may be nil, turns on a feature: by annotations in headgate, and by the equivalent directives in static nginx.
 func siteWithRequests(f *feature, routes []route, requests ...request) site {
 	return site{hosts: 1, upstreams: 2, endpoints: 1, feature: f, routes: routes, requests: requests}
 }

@@ -25,6 +25,7 @@ func removeAddresses(paths vipclient.Paths) error {
 		return err
 	}
 	defer draining.Close()
+	// Each state file lists addresses to remove. paths.Loopback has those on the loopback interface.
 	return errors.Join(addr.Cleanup(paths.Addresses), addr.Cleanup(paths.Loopback), draining.Clear(), drain.RemoveTunnel())
 }
 
@@ -32,26 +33,29 @@ func removeAddresses(paths vipclient.Paths) error {
 // kernel settings, and deletes the state files.
 func removeServices(paths vipclient.Paths) error {
 	_, servicesErr := os.Stat(paths.Services)
-	if _, settingsErr := os.Stat(paths.Settings); servicesErr != nil && settingsErr != nil {
+	_, settingsErr := os.Stat(paths.Settings)
+	if servicesErr != nil && settingsErr != nil {
 		return nil // Neither state file exists, so no service has been set up.
 	}
 	links, err := net.Interfaces()
 	if err != nil {
 		return err
 	}
-	rules, err := nat.Open(paths.Settings, func() {})
+	noYield := func() {} // This cleanup need not pause for more urgent work.
+	rules, err := nat.Open(paths.Settings, noYield)
 	if err != nil {
 		return err
 	}
 	defer rules.Close()
-	table, err := conntrack.Open(func() {})
+	table, err := conntrack.Open(noYield)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	// Applying no services removes the rules. Then delete the connections that those rules have marked and translated.
-	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}),
-		table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
+	rulesErr := rules.Apply(nil, &nat.Network{Links: links})
+	isTranslated := func(f conntrack.Flow) bool { return f.Peer != f.Service } // DNAT has replaced the service address with a backend's.
+	err = errors.Join(rulesErr, table.DeleteFunc(conntrack.Mark, isTranslated))
 	if err != nil {
 		return err
 	}

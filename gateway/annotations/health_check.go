@@ -50,7 +50,10 @@ func requiresHTTPCheck(v *Values) string {
 	return requiresHealthCheck(v)
 }
 
-// healthCheck declares the Service annotation that enables active health checks.
+// healthCheck declares the Service annotation that enables active health checks, as in "headgate.io/health-check: http".
+//
+// Word, Seconds and Number build a Parse function, which validates the text and passes the result to the given setter. WordValues,
+// TimeValues and NumberValues describe the same allowed values for the manual.
 func healthCheck() Annotation {
 	protocols := []string{string(model.ProtocolHTTP), string(model.ProtocolHTTPS), string(model.ProtocolTCP)}
 	return Annotation{

@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Ingress is passed to each kind of filter while an Ingress object is translated. It holds the parsed annotations (Values),
-// and the Claim that is being built, which describes the hosts and paths that the Ingress wants to serve.
+// Ingress is passed to each kind of filter, such as CORS or basic authentication, while an Ingress object is translated.
+// It holds the parsed annotations (Values), and the Claim that is being built, which lists the hosts and paths that the Ingress wants.
 type Ingress struct {
 	*claim.Claim
 	Values *annotations.Values
@@ -41,8 +41,10 @@ func (in *Ingress) Read(kinds []Kind) {
 		if kind.Ingress != nil {
 			kind.Ingress(in)
 		}
-		// A kind that is not Open can restrict access, unless all its filters declare themselves optional with these settings.
-		if added := in.Filters.List[before:]; kind.Access != Open && !model.AllOptional(added) {
+		added := in.Filters.List[before:]
+		mayRestrictAccess := kind.Access != Open
+		// Even then, the added filters are no access checks if they all report that their settings make them optional.
+		if mayRestrictAccess && !model.AllOptional(added) {
 			in.Filters.Checks = append(in.Filters.Checks, added...)
 		}
 	}

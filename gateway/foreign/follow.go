@@ -148,7 +148,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
-		d.checkForeign(key, objects.byKey[key][0])
+		d.checkForeign(key, objects.byKey[key][0]) // A key can have a second object, because Traefik 2 has two API groups.
 	}
 	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
 		const noField = ""
@@ -257,6 +257,7 @@ func (d *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolic
 	case key.Kind == snapshot.KindIngressRoute:
 		rules = d.cachedRules(key)
 	case key.Kind == snapshot.KindTLSOption && key.Name == defaultTLSOption && object.Restricts:
+		// The whole TLSOption counts as one rule for all hosts. The first part of its fingerprint is its own hash.
 		rules = []accessRule{{hash: d.fingerprintParts(key)[0], mayReject: true}}
 	default:
 		return

@@ -7,7 +7,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// writeGlobalRuleSettings tells global_rules.lua which of the rules for all hosts it must run before routing.
+// Global rules are the administrator's settings for all virtual hosts, such as blocked client IPs and additional headers. A "format" is
+// a text with nginx variables: the access log format, or the value of such a header. The types literal, name, number, quoted and join
+// turn values into text that is safe to write into nginx.conf.
+
+// writeGlobalRuleSettings writes the Lua table fields that tell global_rules.lua which global rules it must run before routing.
 func (c conf) writeGlobalRuleSettings(w *writer) {
 	if c.settings.Rules.HasRequestRules() {
 		w.lines("request_rules = true,")
@@ -59,8 +63,10 @@ func (c conf) formatsUse(prefix string) bool {
 }
 
 // declareFormatVariables declares the variables that exist only for the custom log format and for globally configured headers.
+// Outside a server block, a variable is declared with a map that has only a default: map "" $headgate_route_name { default ""; }.
 func (c conf) declareFormatVariables(w *writer) {
 	if c.formatsUse(model.RouteVariable) {
+		// RouteVariable is the prefix "headgate_route_".
 		var all literal
 		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
 			w.lines(`map "" $` + model.RouteVariable + part + ` { default ""; }`)
@@ -95,6 +101,7 @@ func (c conf) declareFormatVariables(w *writer) {
 func (c conf) writeCustomLogFormat(w *writer) {
 	const maxPieceBytes = 1000
 	values := []value{join{literal("escape="), name(c.http.LogEscape)}}
+	// $headgate_user defaults to $remote_user, but Lua can set it to the user that a filter has authenticated.
 	format := strings.ReplaceAll(string(c.http.LogFormat), "${remote_user}", "${headgate_user}")
 	for rest := format; rest != ""; {
 		end := min(len(rest), maxPieceBytes)

@@ -35,7 +35,8 @@ func (c conf) standardHeaders() []header {
 		{"X-Request-ID", literal("$headgate_request_id")}, {"X-Real-IP", literal("$remote_addr")}, {"X-Forwarded-For", literal("$remote_addr")},
 		{"X-Forwarded-Host", host}, {"X-Forwarded-Port", port}, {"X-Forwarded-Proto", scheme}, {"X-Forwarded-Scheme", scheme},
 		{"X-Scheme", scheme}, {"X-Original-Forwarded-For", literal("$http_x_forwarded_for")},
-		{"X-Original-Forwarded-Host", literal("$http_x_forwarded_host")}, {"Proxy", literal(`""`)},
+		{"X-Original-Forwarded-Host", literal("$http_x_forwarded_host")},
+		{"Proxy", literal(`""`)}, // an empty value removes the client's header, which prevents the httpoxy attack
 	}
 }
 
@@ -61,6 +62,7 @@ func (c conf) peerHeadersOf(p profile) []header {
 func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
 	constantSchemeAndPort := c.listener != nil && !c.trustsProxies()
+	// Headers can be joined if the list starts with the unchanged standard headers. Any further headers keep their own directives.
 	canJoin := constantSchemeAndPort && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
 	headers = withUpgrade(headers)
 	if canJoin {

@@ -23,7 +23,7 @@ const (
 // channelClient sends HTTP requests to one other edge host over mutual TLS, with one gossip key. It keeps its connections open, and is
 // safe for concurrent use.
 type channelClient struct {
-	caller    Caller
+	caller    Caller // this host's name and key
 	transport *http.Transport
 }
 
@@ -67,7 +67,7 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peer
 	}
 	defer response.Body.Close()
 	them := greetingOf(*response.TLS)
-	them.Verdict = welcome
+	them.Verdict = welcome // the mutual TLS handshake has succeeded, so the server accepts this host
 	result, err := readResponse(r.Op, response)
 	return them, result, err
 }
@@ -83,6 +83,7 @@ func (c *channelClient) post(ctx context.Context, r request) (*http.Response, er
 		path = controlPath
 		body, _ = json.Marshal(r) // all its fields can be encoded
 	}
+	// The hostname is a placeholder, because the transport always dials the client's fixed address.
 	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://headgate"+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("make a request: %w", err)

@@ -35,7 +35,7 @@ type Gateway struct {
 	From               []Field // the input fields that it was made from
 	Annotations        map[string]string
 	// Closed is set by the framework if a setting that may restrict all routes could not be converted. The Gateway then references
-	// ClosedPolicy, so that routes that are added later fail closed too.
+	// ClosedPolicy, an EdgePolicy that deliberately does not exist, so that routes that are added later fail closed too.
 	Closed bool
 
 	label        string // tells generated Gateways apart, such as "internal"; "" for the main one
@@ -108,7 +108,8 @@ func (c *Conversion) attachRoutes() {
 	// holds the parentRefs of a copied route.
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.createGateways()
-	// A copy may need another name than its original, because both will exist in the cluster.
+	// A copy may need another name than its original, because both will exist in the cluster. With nil as the object's content,
+	// reserveName always returns an unused name.
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
 		g.Name, _ = c.reserveName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
@@ -137,7 +138,8 @@ func (c *Conversion) generateListeners() {
 	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
 		ref := g.layout.Attach(l.Port, l.Protocol, host, r.Source.Namespace)
 		// The references contain pointers, so compare them as JSON.
-		if !slices.ContainsFunc(r.Parents, func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }) {
+		equalsRef := func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }
+		if !slices.ContainsFunc(r.Parents, equalsRef) {
 			r.Parents = append(r.Parents, *ref)
 			r.Gateways = append(r.Gateways, g)
 		}
@@ -163,7 +165,7 @@ func (c *Conversion) forgetListeners() {
 		}
 	}
 	for _, r := range c.routes {
-		// The generated parents follow the copied ones.
+		// r.Parents and r.Gateways are parallel lists, in which the generated Gateways follow the copied ones.
 		if first := slices.IndexFunc(r.Gateways, func(g *Gateway) bool { return g.Source == nil }); first >= 0 {
 			r.Parents = r.Parents[:first]
 			r.Gateways = r.Gateways[:first]
@@ -210,7 +212,7 @@ func usesTLS(l Listener) bool {
 func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) {
 	switch {
 	case !usesTLS(l):
-		g.layout.Listen(l.Port, l.Protocol, "", nil)
+		g.layout.Listen(l.Port, l.Protocol, "", nil) // for all hostnames, without TLS settings
 	case l.Passthrough:
 		g.layout.Listen(l.Port, l.Protocol, host, gateways.Passthrough())
 	case l.Secret.Name != "":
@@ -231,7 +233,7 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 			key = "acme.wildcards"
 		}
 		c.Set(r.Source.Get("metadata.name"), key, host) // adds the host to that list in headgate.yaml
-		g.layout.Listen(l.Port, l.Protocol, host, nil)
+		g.layout.Listen(l.Port, l.Protocol, host, nil)  // without a Secret, because ACME provides the certificate
 	}
 }
 

@@ -14,7 +14,8 @@ import (
 )
 
 // This file builds the fixes for blocked ports. Where possible, a fix is the exact command for the host's firewall.
-//
+// An opening is a rule that admits one source address to one port, such as TCP 7946 from 192.0.2.2.
+
 // firewallChains reads the host's firewall chains on its first call, and caches the result.
 func (r *checker) firewallChains(ctx context.Context) (firewall.Chains, error) {
 	if r.chains == nil {
@@ -52,9 +53,8 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 			opening.Interface = r.Config.VIP.Interface
 		}
 		openings = append(openings, opening)
-		if r.Config.Listeners.HTTP3 && slices.ContainsFunc(r.Config.Listeners.HTTPS, func(l netip.AddrPort) bool {
-			return l.Port() == address.Port()
-		}) {
+		hasSamePort := func(l netip.AddrPort) bool { return l.Port() == address.Port() }
+		if r.Config.Listeners.HTTP3 && slices.ContainsFunc(r.Config.Listeners.HTTPS, hasSamePort) {
 			opening.Protocol = "udp"
 			openings = append(openings, opening)
 		}
@@ -95,7 +95,8 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 		// Connecting a UDP socket sends no packet, but reveals the source address for that host.
 		if route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.address)); err == nil {
 			if source, err := netip.ParseAddrPort(route.LocalAddr().String()); err == nil {
-				hosts, iface = append(hosts, source.Addr()), interfaceByAddress[source.Addr()]
+				hosts = append(hosts, source.Addr())
+				iface = interfaceByAddress[source.Addr()]
 			}
 			_ = route.Close() // nothing was written
 		}

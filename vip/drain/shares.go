@@ -7,14 +7,17 @@ import "math"
 const LowestPort = 16384
 
 // Shares divides the NAT source ports among the hosts that serve the same address at once, so that no two hosts choose the same port.
-// It lists the host names in the order of their forwarding ring, and each host gets an equal part of the ports from LowestPort to
-// 65535. With two hosts, the first gets 16384 to 40959. The entry is "" for a host whose name is not known yet.
+// It lists the host names in the order of the ring in which the hosts pass packets on to each other.
+// Each host gets an equal part of the ports from LowestPort to 65535. With two hosts, the first gets 16384 to 40959.
+// The entry is "" for a host whose name is not known yet.
 type Shares []string
 
 // Ports returns the inclusive port range of the host at an index.
 func (s Shares) Ports(index int) (lowest, highest uint16) {
 	const portCount = math.MaxUint16 + 1 - LowestPort
-	return uint16(LowestPort + portCount*index/len(s)), uint16(LowestPort + portCount*(index+1)/len(s) - 1)
+	start := LowestPort + portCount*index/len(s)
+	startOfNextHost := LowestPort + portCount*(index+1)/len(s)
+	return uint16(start), uint16(startOfNextHost - 1)
 }
 
 // HostOfPort returns the name of the host whose range contains port, or "" if port is below LowestPort.

@@ -43,8 +43,10 @@ function _M.check(request)
     end
     -- The module reads its settings and the memory pool from the first fields of a request, so copy those from the real request.
     ffi.copy(dummy, request, ffi.sizeof("headgate_request"))
-    ffi.C.ngx_http_lua_set_output_header(dummy, nil, ffi.new("headgate_header_text", #NAME, NAME),
-        ffi.new("headgate_header_text", #VALUE, VALUE), 1)
+    local name = ffi.new("headgate_header_text", #NAME, NAME)
+    local value = ffi.new("headgate_header_text", #VALUE, VALUE)
+    local replace = 1
+    ffi.C.ngx_http_lua_set_output_header(dummy, nil, name, value, replace)
     for word = 0, REQUEST_WORDS - 1 do
         -- The wanted word still points to its own line, and the module has written the probe value to that line.
         if lines[word].value_length == #VALUE and dummy[word] == lines + word then

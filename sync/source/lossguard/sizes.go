@@ -101,7 +101,7 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	return c.sizes
 }
 
-// counter computes Sizes. It keeps the previous snapshot and result, and copies of the settings in Limits that affect the counts.
+// counter computes Sizes. It keeps the previous snapshot and result, and copies of the guard's settings that affect the counts.
 type counter struct {
 	last        snapshot.Snapshot
 	classes     map[string]struct{} // the names of the IngressClasses in last
@@ -111,7 +111,7 @@ type counter struct {
 	class       string         // the Ingress class that is served even without an IngressClass
 }
 
-// setClass sets Limits.Class. If it has changed, the next measure counts all routes again.
+// setClass sets the Ingress class that is served even without an IngressClass. If it has changed, the next measure counts all routes again.
 func (c *counter) setClass(name string) {
 	if c.class != name {
 		c.class = name
@@ -124,7 +124,10 @@ func (c *counter) setClass(name string) {
 // counts as losing the routes.
 func (c *counter) gatewayRoutes(s *snapshot.Snapshot) int {
 	isOurs := func(g *snapshot.Gateway) bool {
-		return slices.Contains(c.gateways, g.Key) || slices.ContainsFunc(s.GatewayClasses, func(class *snapshot.GatewayClass) bool {
+		if slices.Contains(c.gateways, g.Key) {
+			return true
+		}
+		return slices.ContainsFunc(s.GatewayClasses, func(class *snapshot.GatewayClass) bool {
 			return class.Name == string(g.Spec.GatewayClassName) && slices.Contains(c.controllers, string(class.Spec.ControllerName))
 		})
 	}

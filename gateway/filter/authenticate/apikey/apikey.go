@@ -35,7 +35,8 @@ type Conf struct {
 	Setting claim.Setting `json:"-"`
 }
 
-// Read validates the spec, reports its problems to b, and returns the unresolved settings.
+// Read validates the spec, reports its problems to b, and returns the settings, which Resolve later completes from the Secret.
+// b is the policy's block for this method, and names such as ".from" are field paths relative to it.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	c := &Conf{From: spec.From, Secret: b.Ref(spec.Secret), Setting: b.Setting(".secret")}
 	b.CheckToken(".from", spec.From)
@@ -62,7 +63,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Once parses each version of the Secret only once. pagePrefix distinguishes this result from those of other filters.
+	// Once parses each version of the Secret only once. pagePrefix serves as this filter's key in that cache.
 	consumers, err := filter.Once(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
@@ -79,6 +80,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
+// Secret adds a value that is never shown. With HashPrefix, a diff still detects that it has changed.
 func (c Conf) Describe() filter.Settings {
 	var extraClaims []string
 	for _, pair := range c.Claims {
