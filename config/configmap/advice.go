@@ -13,14 +13,17 @@ import (
 	"headgate/internal/spelling"
 )
 
-// This file produces the warnings about an ingress-nginx ConfigMap. Each ConfigMap "key" maps to "settings" of headgate.yaml (r.file),
-// and headgate.yaml wins if both are set. r.Kept.Values has the ConfigMap's accepted values.
+// This file produces the warnings about an ingress-nginx ConfigMap. Each ConfigMap "key" maps to "settings" of headgate.yaml, for
+// example proxy-real-ip-cidr to trustedProxies. headgate.yaml wins if both are set.
 //
+// An applier applies one ConfigMap, and embeds the Result. r.fileConfig is headgate.yaml alone, r.Kept.Values has the ConfigMap's
+// accepted values, and r.Config combines the two. r.keys describes all known keys.
+
 // reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in r.Applied.
 func (r *applier) reportOverrides() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
-		// Compute the configuration that would result if this key won.
+		// Compute the configuration that would result if this key won. noneSetByAdmin lets the key overwrite every setting.
 		ifApplied := r.file
 		overridden := false
 		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
@@ -86,15 +89,18 @@ func (r *applier) warnAboutSurprises() {
 // Keys are processed alphabetically, so http-snippet is already known by then.
 func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) error {
 	snippets := snippet.Global{HTTP: others["http-snippet"]}
-	target := map[string]*string{
-		"http-snippet": &snippets.HTTP, "server-snippet": &snippets.Server, "location-snippet": &snippets.Location,
-	}[key]
-	if target == nil {
+	switch key {
+	case "http-snippet":
+		snippets.HTTP = value
+	case "server-snippet":
+		snippets.Server = value
+	case "location-snippet":
+		snippets.Location = value
+	default:
 		return nil
 	}
-	*target = value
 	for _, finding := range snippets.Check() {
-		if finding.Closes && finding.Source == key { // Closes: the paths would fail closed
+		if finding.Closes && finding.Source == key {
 			return errors.New(finding.Message)
 		}
 	}

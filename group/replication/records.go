@@ -22,7 +22,8 @@ const (
 	kindBinding                      // the pod to which session affinity binds a client
 	numRecordKinds                   // the number of kinds
 
-	// The header is little-endian: kind (1 byte), key length (1), text length (2), a (4) and b (4). The key and the text follow it.
+	// The header is little-endian: kind (1 byte), key length (1), text length (2), amount (4) and timeLimit (4).
+	// The key and the text follow it. The Lua code calls the two numbers a and b.
 	headerBytes = 12
 	// maxPending limits the queue of each kind to this many records, or about 4 MiB.
 	maxPending = 20_000
@@ -30,10 +31,13 @@ const (
 
 // record is one update. The meaning of its fields depends on the kind:
 //
-//	kind    text                 a                          b
+//	kind    text                 amount                     timeLimit
 //	rate    owning namespace     usage, in microseconds     depth of the bucket, in milliseconds
 //	quota   name of quota file   count                      end of the period, in Unix seconds
 //	others  value                TTL, in seconds            unused
+//
+// A rate limit is a leaky bucket that is measured in time. At 10 requests per second, each request uses 100 ms, and a bucket for a
+// burst of 50 requests has a depth of 5 seconds.
 type record struct {
 	kind      recordKind
 	key, text string

@@ -11,10 +11,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// expandStringPrefixes handles products that compare prefixes as strings, so that /admin also matches /admin.php. Gateway API matches
-// only whole segments, so each such rule gets an additional regex, such as /admin[^/].*. If a regex cannot reproduce the old
-// behaviour, the route is reported as different. A rule that restricts access then responds to those paths with 404, so that they
-// cannot reach an unprotected rule.
+// expandStringPrefixes completes the rules that were converted from a product that compares prefixes as strings. There, /admin also
+// matches /admin.php. Gateway API matches only whole segments, so each such rule gets an additional regex, such as /admin[^/].*.
+//
+// An "obstacle" is a reason why the regex cannot reproduce the old behaviour. The migration report then lists the route as different.
+// If the rule restricts access, paths such as /admin.php get a 404, so that they cannot reach an unprotected rule.
 func (c *Conversion) expandStringPrefixes() {
 	added := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
 	for _, r := range c.routes {
@@ -25,6 +26,7 @@ func (c *Conversion) expandStringPrefixes() {
 			}
 			pattern, obstacle := c.continuationRegex(r, rule)
 			// extra matches the same requests as the rule, but with the regex as its path. It has no backends.
+			// It inherits the rule's position in the input (From), and whether the rule must reject all requests (closed).
 			extra := &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.DeepCopy().Matches}, From: rule.From, closed: rule.closed}
 			for i := range extra.Matches {
 				extra.Matches[i].Path = Regex(pattern).Path
@@ -37,6 +39,7 @@ func (c *Conversion) expandStringPrefixes() {
 			if r.restrictsAccess(rule) {
 				outcome = "get 404"
 				added[rule] = extra
+				// Generate an EdgePolicy named not-found. Its origin is the empty Field, because nothing in the input corresponds to it.
 				notFound := c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}})
 				extra.Policies = append(slices.Clone(rule.Policies), notFound)
 			}
@@ -65,7 +68,9 @@ func PrefixDiffers(prefix, outcome, obstacle string) string {
 const WholeSegments = "Gateway API replaces only whole segments"
 
 // continuationRegex returns the regex for the paths that extend the prefix's last segment, and the reason why the rule cannot use it,
-// if any. A regex wins over all prefixes and all shorter regexes, so it must not match their paths.
+// if any. In headgate, a regex wins over all prefixes and all shorter regexes, so it must not match their paths.
+//
+// For example, if another rule has the prefix /administrator, the regex for /admin is /admin(?!istrator(/|$))[^/].*.
 func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle string) {
 	prefix := rule.StringPrefix
 	// Collect the competing regexes, and the longer prefixes that the new regex must leave out.
@@ -133,7 +138,7 @@ func (c *Conversion) eachCompetingMatch(r *Route, visit func(*Route, *Rule, gate
 		for _, rule := range other.Rules {
 			for _, m := range rule.Matches {
 				if m.Path != nil && m.Path.Value != nil {
-					if m.Path.Type == nil {
+					if m.Path.Type == nil { // Gateway API's default type is PathPrefix.
 						m.Path = Prefix(*m.Path.Value).Path
 					}
 					visit(other, rule, m)

@@ -171,7 +171,7 @@ func (a *Assigner) record(period *ownership, err error) {
 	after := Assignment{VIP: before.VIP, Owner: a.host, State: Assigned, Confirmed: true}
 	if err != nil {
 		after.State = Failing
-		after.Confirmed = before.Confirmed
+		after.Confirmed = before.Confirmed // stays true if the hook has succeeded earlier in this period
 		after.Failures = before.Failures + 1
 		after.Error = err.Error()
 	}

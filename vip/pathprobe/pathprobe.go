@@ -53,7 +53,8 @@ func (Prober) Answers(ctx context.Context, path Path) (bool, error) {
 	return answered, err
 }
 
-// Delivers reports whether a packet with the given source address gets to path.To.
+// Delivers reports whether a packet with the given source address gets to path.To. The source is usually a foreign address, such as
+// a client's, which an anti-spoofing filter on the path would drop.
 //
 // A response to such a packet would go to the foreign address, so Delivers uses a packet whose effect it can observe. It starts a
 // handshake from the host's own address. It then sends an ICMP error about the SYN-ACK from the foreign address, as any router may do.
@@ -74,7 +75,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	if !answered || !first.isSynAck() {
 		return false, ErrNoHandshake
 	}
-	// isNew accepts only a SYN-ACK with a new sequence number. It also notes whether the server still responds at all.
+	// This filter accepts only a SYN-ACK with a new sequence number. It also notes whether the server still responds at all.
 	gotSynAckAgain := false
 	isNew := func(s segment) bool {
 		gotSynAckAgain = gotSynAckAgain || s.isSynAck()

@@ -19,7 +19,7 @@ type settings struct {
 // fromIngress adds a redirect to all paths if an annotation asks for one. For app-root, it adds a separate path for "/".
 func fromIngress(in *filter.Ingress) {
 	parsed := annotations.Get[settings](in.Values)
-	values := in.Values
+	values := in.Values // all parsed annotations, including those that belong to other filters
 	switch {
 	case parsed.Temporal != "":
 		in.Add(Filter{Status: cmp.Or(parsed.TemporalCode, movedTemporarily), To: parsed.Temporal, Relative: values.RelativeRedirects})
@@ -28,8 +28,9 @@ func fromIngress(in *filter.Ingress) {
 	case values.RewriteURL != "": // rewrite-target is a URL with variables
 		in.Add(Filter{Status: movedTemporarily, To: values.RewriteURL})
 	}
-	// A redirect hides the backend. So after an invalid edit, in.Redirects prevents a fallback to an older version of the Ingress that
-	// has no redirect. It must therefore come from the raw annotations, valid or not.
+	// After an invalid edit, headgate normally keeps serving the last valid version of the Ingress. If the edit adds a redirect, that would
+	// expose the backend that the author wants to hide. in.Redirects prevents such a fallback. It is derived from the raw annotations,
+	// because the redirect itself may be the invalid part.
 	permanent, _ := in.Written("permanent-redirect")
 	temporal, _ := in.Written("temporal-redirect")
 	// A rewrite-target such as https://example.com/ redirects too.
@@ -51,6 +52,8 @@ var (
 )
 
 // declareAnnotations declares the redirect annotations. An invalid value of a DefaultIfInvalid annotation only causes a warning.
+// Doc, Values, Default and Example are documentation. Parse validates a value and stores it in the settings. NoEffectReason explains
+// when a valid annotation is ignored, and Risk rates the harm that its author could do to other tenants.
 func declareAnnotations() []annotations.Annotation {
 	const (
 		target    = "a URL that begins with http:// or https://, or a path, without spaces"

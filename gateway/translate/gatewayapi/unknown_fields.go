@@ -37,7 +37,8 @@ func controlsAccess(field string) bool {
 }
 
 // checkUnknownAccessFields returns an error message if the object has an unknown field that matches the pattern and starts with the prefix,
-// or one that may restrict access to the whole object. Otherwise it returns "".
+// or one that may restrict access to the whole object. Otherwise it returns "". The prefix limits the check to one section, such as
+// "spec.rules[0]". An empty prefix checks all fields.
 func checkUnknownAccessFields(meta *snapshot.Meta, pattern *regexp.Regexp, prefix string) string {
 	for _, field := range meta.UnknownFields.List() {
 		if field == snapshot.TooManyUnknown {
@@ -51,7 +52,9 @@ func checkUnknownAccessFields(meta *snapshot.Meta, pattern *regexp.Regexp, prefi
 	return ""
 }
 
-// checkUnknownListenerFields returns the fault that closes a listener of the Gateway or of one of its ListenerSets, or nil.
+// checkUnknownListenerFields returns a fault, which makes the listener fail closed, if an unknown field may restrict access to it.
+// Otherwise it returns nil. owner is the Gateway or ListenerSet that defines the listener, and g.parent is the Gateway itself.
+// l.field is the listener's path, such as "spec.listeners[0]".
 func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault {
 	why := checkUnknownAccessFields(owner.claim.Meta, sectionAccessFields, l.field)
 	if l.usesTLS() && !l.isPassthrough() {
@@ -63,7 +66,8 @@ func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault 
 	if why == "" {
 		return nil
 	}
-	return l.unsupported("", why+", so the listener is closed; attach an EdgePolicy with the same check, and then remove the field")
+	const wholeListener = "" // the fault points at no single field of the listener
+	return l.unsupported(wholeListener, why+", so the listener is closed; attach an EdgePolicy with the same check, and then remove the field")
 }
 
 // checkUnknownRuleFields makes a rule invalid if an unknown field may restrict access to it, and returns why. Otherwise it returns "".
@@ -75,7 +79,8 @@ func (c *routeContext) checkUnknownRuleFields(rule string) string {
 	return why
 }
 
-// warnOfUnknownFields reports the fields that are ignored. A field that many entries of a list have is reported once.
+// warnOfUnknownFields adds a warning for each ignored field to c, the translated form of the object. A field that repeats in a list is
+// reported once: spec.rules[0].color and spec.rules[1].color both count as spec.rules[].color.
 func warnOfUnknownFields(c *claim.Claim) {
 	reported := map[string]bool{}
 	for _, field := range c.Meta.UnknownFields.List() {

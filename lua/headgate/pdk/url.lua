@@ -1,4 +1,5 @@
---- Builds URLs and paths from templates and the request.
+--- Builds URLs and paths from templates and the request object `r`. For example, the template "/new/${1}" inserts the first capture
+-- group of the route's path regex.
 local encode = require("headgate.http.text").encode
 local template = require "headgate.pdk.template"
 

@@ -4,6 +4,9 @@
 --   "_streamed"  passes the body on as it arrives. It is for a body without room on the disk.
 --   "_wide"      also has an HTTP/2 window of 1 MiB. With nginx's usual 64 KiB, a client that is
 --                100 ms away can upload only 5 Mbit/s.
+--
+-- The window is how much a client may send before the proxy has passed it on, so a wide window costs memory. Each worker has budgets
+-- for that memory. A route's "profile" is the name of its nginx location.
 local SMALL_BODY_BYTES = require("headgate.route.bodies").SMALL
 local namespace_of = require "headgate.route.backend_namespace"
 local upload_memory = require "headgate.route.upload_memory"
@@ -18,9 +21,10 @@ local HTTP2_BUDGET = 64 * MIB
 -- All HTTP/3 streams have the large window, so an upload beyond this budget must be refused.
 local HTTP3_BUDGET = 512 * MIB
 
---- A route's "profile" names its nginx location. The copies of "location /" use this name.
+--- A route without a profile is served by "location /". The copies of that location are named after this profile.
 _M.DEFAULT_PROFILE = "headgate"
 
+--- Return how many bytes to reserve for a body. A body that is smaller than the window cannot fill it.
 local function window_for(length)
     if length > 0 and length < WINDOW then
         return length
@@ -29,20 +33,23 @@ local function window_for(length)
 end
 
 --- @tparam table deps
---   config  the settings from nginx.conf; see init/config.lua
+--   config  the settings from nginx.conf. It has three sets of profiles: `streaming` never buffers bodies, `streamed_copies` has a
+--           "_streamed" copy, and `wide_copies` has a "_wide" copy.
 --   get     reads an nginx variable
 --   bodies  reserves disk space for bodies (bodies.lua); nil if there is no limit
 --   defer   runs a callback when the current request ends
 -- @treturn table the functions below. Their `length` argument is the size of the body, or -1 if that is unknown.
 function _M.new(deps)
     local config, get, bodies = deps.config, deps.get, deps.bodies
+    -- Each of these is a function(namespace, bytes) that reserves memory until the request ends, or returns false.
     -- Idle gRPC streams have no length and last for hours. They get a separate budget, so that they cannot starve file uploads.
     local reserve_sized = upload_memory.new(HTTP2_BUDGET, deps.defer)
     local reserve_unsized = upload_memory.new(HTTP2_BUDGET, deps.defer)
     local reserve_http3 = upload_memory.new(HTTP3_BUDGET, deps.defer)
     local self = {}
 
-    --- Report whether a body is large enough for a wide window. The log phase is required, because it releases the reservation.
+    --- Report whether the request uses the given protocol, and its body may be large enough for a wide window.
+    -- nginx.conf must run Lua in the log phase (config.log_phase), because that phase releases the reservation.
     local function needs_window(protocol, length)
         local may_be_large = length < 0 or length > SMALL_BODY_BYTES
         return may_be_large and config.log_phase and get("server_protocol") == protocol

@@ -33,7 +33,7 @@ func Accepts(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
 	const backstop = 10 * time.Second // extra time after which Go's own timeout applies
 	socket := -1                      // a duplicate of the dialer's socket, which can still be inspected after a failed dial
-	dialer := net.Dialer{Timeout: timeout + backstop, KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
+	duplicateAndSetTimeout := func(_, _ string, raw syscall.RawConn) error {
 		var err error
 		controlErr := raw.Control(func(fd uintptr) {
 			if socket >= 0 { // the dialer tries again after some errors
@@ -45,7 +45,8 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 			}
 		})
 		return errors.Join(controlErr, err)
-	}}
+	}
+	dialer := net.Dialer{Timeout: timeout + backstop, KeepAlive: -1, Control: duplicateAndSetTimeout}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), target)
 	if socket >= 0 {
 		defer func() { _ = unix.Close(socket) }()
@@ -74,6 +75,7 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 }
 
 // receivedTCPSegment distinguishes a TCP reset from a firewall's ICMP "port unreachable". Both cause ECONNREFUSED.
+// If the socket's counters cannot be read, it assumes a reset.
 func receivedTCPSegment(socket int) bool {
 	info, err := unix.GetsockoptTCPInfo(socket, unix.IPPROTO_TCP, unix.TCP_INFO)
 	return err != nil || info.Segs_in > 0

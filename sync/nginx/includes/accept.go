@@ -25,7 +25,10 @@ type Validator struct {
 	Test func(context.Context, nginxproc.Conf) error
 }
 
-// Result is the outcome of Accept.
+// Result is the outcome of Accept. A Set is a sorted list of files.
+//
+// A file is called "missing" if it is still on disk, but nginx rejects both its current and its last good version. That happens, for
+// example, when the nginx module for one of its directives has been uninstalled.
 type Result struct {
 	// Files are the files to include in nginx.conf. A missing file that restricts access is replaced by a safe fallback.
 	Files Set
@@ -56,14 +59,14 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}
 	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, wanted))
-	// lostFiles lists the last good versions of the files that still exist on disk but have no accepted version.
+	// This function lists the last good versions of the files that still exist on disk but have no accepted version.
 	lostFiles := func() Set {
 		return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
 	}
-	// Try the last good version of each file that was lost. This helps if the old set as a whole was invalid.
+	// Try the last good version of each missing file. This helps if the old set as a whole was invalid.
 	accepted, _ = v.applyChanges(ctx, accepted, lostFiles())
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
-	// Replace the files that are still lost with their fallbacks.
+	// Replace the files that are still missing with their fallbacks.
 	for _, file := range lostFiles() {
 		replacement, effect, needed := fallbackFor(file)
 		if needed {
@@ -89,7 +92,7 @@ func (v Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set
 		var failed Set
 		var reasons []string
 		for _, file := range pending {
-			next := accepted.with(file)
+			next := accepted.with(file) // a copy of the set in which the file is added, replaced or removed
 			if err := v.Validate(ctx, next); err != nil {
 				failed = append(failed, file)
 				reasons = append(reasons, v.describeError(file, next, err))
