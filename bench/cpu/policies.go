@@ -8,8 +8,10 @@ import (
 )
 
 // policyFeatures returns the EdgePolicy features whose CPU cost is measured. The baseline gets the same requests on a route without a
-// policy. budget is the highest acceptable ratio of the CPU times.
+// policy. budget is the highest acceptable ratio of the CPU times, so 1.15 allows 15% overhead. headers are sent with each request,
+// changedHeaders names the headers that the policy adds or changes, and plugin is Lua code that is installed under the name "bench".
 func policyFeatures() []feature {
+	const anyConsumer = 4711 // one of the 10,000 consumers with an API key
 	publicKey, token := signedToken()
 	return []feature{
 		{
@@ -20,7 +22,8 @@ func policyFeatures() []feature {
 		},
 		{
 			key: "api_key", title: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
-			objects: []object{opaqueSecret("consumers", apiKeysByConsumer(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
+			objects: []object{opaqueSecret("consumers", apiKeysByConsumer(10_000))}, headers: []string{"X-Api-Key: " + apiKey(anyConsumer)},
+			budget: 1.15,
 		},
 		sessionFeature(),
 		// The benchmark sends a request with the header Echo to see what reaches the backend. That header is part of the cache key, so that
@@ -50,7 +53,8 @@ func policyFeatures() []feature {
 }
 
 // networksFeature looks up the client IP in a set of banned networks, as the example plugin for CrowdSec does.
-// The first request fills the set, because background tasks are disabled while instructions are counted.
+// The first request fills the set, because background tasks are disabled while the benchmark counts CPU instructions.
+// The arguments of set_network are the set's name, the network, the value to store, and its lifetime in seconds.
 func networksFeature() feature {
 	return feature{
 		key: "plugin_networks", title: "a plugin that matches a set of networks", policy: `{"plugins": [{"name": "bench"}]}`,
@@ -100,6 +104,7 @@ func (f *feature) policyObjects() []object {
 // policyRows returns one comparison per feature: headgate with the policy (candidate) against headgate without it (base).
 func policyRows() (rows []row) {
 	for _, f := range policyFeatures() {
+		// Both proxies serve the same site, which has no feature (nil). Only the candidate enables the feature, when it starts.
 		r := row{
 			key: "policy_" + f.key, title: f.title + " / no policy", site: siteWithHeaders(nil, f.headers...), base: startHeadgate,
 			load: keepAliveLoad(), budget: f.budget,

@@ -16,8 +16,12 @@ import (
 // All namespaces share the CA's rate limits. This file enforces two quotas, so that one tenant cannot use them up: new orders per
 // namespace, and new certificates per registered domain. Renewals are exempt from both.
 //
+// A name is a hostname that needs a certificate. Each name has a replica.Record, whose Leaf method returns the current certificate, or
+// nil if there is none yet. A candidate is a record that is due to be ordered, together with its namespace and its prospect.
+//
 // A name's prospect says how likely its order is to succeed. From best to worst, it is likelyToSucceed, dnsPointsElsewhere or
-// failedBefore. Names with a worse prospect do not use up the quota of names with a better prospect.
+// failedBefore. Names with a worse prospect do not use up the quota of names with a better prospect. For example, a namespace whose
+// failed orders have reached its limit may still order a new name with correct DNS.
 
 const (
 	// orderQuotaPeriod is the window of the setting acme.ordersPerNamespace. It matches Let's Encrypt's order limit per account.
@@ -54,7 +58,7 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 	return admitted
 }
 
-// prospectCounts counts names by their prospect.
+// prospectCounts counts names by their prospect. The prospect is the index, and a lower index is better.
 type prospectCounts [prospectCount]int
 
 // atLeastAsGood returns the number of names whose prospect is p or better.
@@ -117,20 +121,20 @@ func (n namespaceQuota) denyReason(c candidate) string {
 
 // add counts an order, and returns its place in the queue of its namespace. A renewal has the place 0.
 func (n namespaceQuota) add(c candidate) int {
-	if c.Leaf() != nil {
+	if isRenewal := c.Leaf() != nil; isRenewal {
 		return 0
 	}
 	if !n.alreadyCounts(c.Record) {
 		incrementProspectCount(n.used, c.namespace, c.prospect)
 	}
-	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1)
+	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1) // at least 1, to stay behind the renewals
 }
 
 // domainQuota divides the CA's limit for each registered domain among the namespaces, during one round of the scheduler.
 type domainQuota struct {
 	limit rateLimit // the CA's token bucket per domain; it has 0 tokens if the CA has no such limit
 	now   time.Time
-	isNew func(*replica.Record) bool
+	isNew func(*replica.Record) bool // whether the name's next certificate costs a token; see isNewToCA
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
 	// issued counts the new certificates of the last week. The other two maps count the orders that are running or admitted.
@@ -180,6 +184,7 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	slices.SortFunc(issued, func(a, b *replica.Record) int { return a.State.FirstIssued.Compare(b.State.FirstIssued) })
 	for _, r := range issued {
 		domain := registeredDomain(r.Name)
+		// spend takes one token at the given time, and returns the new time at which the bucket will be full.
 		quota.fullAt[domain] = quota.limit.spend(quota.fullAt[domain], r.State.FirstIssued)
 		if now.Sub(r.State.FirstIssued) < domainPeriod {
 			quota.issued[domainAndNamespace{domain, r.State.Namespace}]++
@@ -199,15 +204,16 @@ func (d domainQuota) denyReason(c candidate) string {
 	}
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}
-	// free is the number of tokens left for the domain, and own is the number that this namespace has used or is about to use.
+	// Each certificate costs one token. Orders that are running or admitted count as if they had succeeded.
 	spent := d.limit.spent(d.fullAt[domain], d.now)
 	free := d.limit.tokens - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
-	own := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
-	if own < 4*free { // the same as own < 4/5 * (own + free)
+	// Tokens come back over time, so the namespace is never charged for more certificates than the bucket still lacks.
+	usedByNamespace := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
+	if usedByNamespace < 4*free { // the same as usedByNamespace < 4/5 * (usedByNamespace + free)
 		return ""
 	}
 	who := "namespace " + c.namespace + " has used its share"
-	if own == 0 {
+	if usedByNamespace == 0 {
 		who = "other namespaces have used all"
 	}
 	wildcard := "a wildcard"

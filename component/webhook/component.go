@@ -27,16 +27,22 @@ func Component(h *component.Host) component.Component {
 		Options: net.ListenConfig{Control: freeBind}, // allows listening on a virtual IP that another host has
 		Serve:   s.serve,
 	}
-	c.Tasks = []component.Task{{Start: s.restoreKeys, Run: s.reviewer.run}, {Start: s.checkClientCA}, port.Task()}
-	c.Stop = component.StopBeforeSources
+	// The daemon calls each task's Start and then its Run. If either fails, it reports the error and retries the task.
+	c.Tasks = []component.Task{
+		{Start: s.restoreKeys, Run: s.reviewer.run}, // loads the saved keys, then keeps the validator in step with the cluster
+		{Start: s.checkClientCA},
+		port.Task(), // opens the port and serves it
+	}
+	c.Stop = component.StopBeforeSources // At shutdown, the last requests still need the cluster's objects.
 	c.Metrics = metricTable().Collector(func() *Server { return s })
+	// After each update of the proxy, give the webhook the state against which it validates changes.
 	c.AfterSync = func(run component.Sync) {
 		s.Passed(Pass{
 			Options:         run.Options,
 			StrictPathTypes: run.Config.Webhook.StrictPathTypes,
 			Result:          run.Result,
 			Objects:         run.Objects,
-			Classless:       run.Classless,
+			Classless:       run.Classless, // the Ingresses that are served although they have no class
 		})
 	}
 	return c

@@ -22,6 +22,11 @@ const (
 
 // describeUpstream turns the JSON that nginx gets for an upstream (a Service port) into human-readable settings.
 // Most are named after their annotations. Settings.Add takes the name, the value and the default value.
+// The result has one Part (a section of the description) for the upstream itself, followed by parts for its clusters and endpoints.
+//
+// The type fields is a JSON object with undecoded values, and the constants named field... are its keys. read[T] decodes one value, and
+// returns the zero value if the key is missing; readOr returns its last argument instead. filter.Number(n, text) formats n, or returns
+// text if n is 0.
 func describeUpstream(upstream fields) []Part {
 	var settings filter.Settings
 	algorithm := readOr(upstream, fieldAlgorithm, string(model.RoundRobin))
@@ -54,6 +59,7 @@ func describeUpstream(upstream fields) []Part {
 }
 
 // formatHashKey formats the parts of a hash key in the syntax of the annotation upstream-hash-by, such as "$http_x_user".
+// Each part is a pair of a kind and a name; in this example, model.HashHeader and "x-user".
 func formatHashKey(parts [][]string) string {
 	var b strings.Builder
 	for _, part := range parts {
@@ -77,6 +83,7 @@ func formatHashKey(parts [][]string) string {
 	return b.String()
 }
 
+// describeCookie describes cookie-based session affinity. Settings.Secret adds a setting whose value is never shown.
 func describeCookie(upstream fields) filter.Settings {
 	cookie := read[fields](upstream, fieldCookie)
 	if cookie == nil {
@@ -130,8 +137,8 @@ func describeEjection(ejection fields) filter.Settings {
 	return settings.Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
 }
 
-// describePeers returns one part per endpoint. "weights" is parallel to the ready endpoints, and "pods" is parallel to the ready
-// endpoints followed by the draining endpoints.
+// describePeers returns one part per endpoint. The JSON stores endpoints in parallel lists: weights[i] belongs to ready[i], and pods
+// has an entry for each ready endpoint, followed by an entry for each draining endpoint.
 func describePeers(upstream fields) []Part {
 	ready := read[[]string](upstream, fieldPeers)
 	draining := read[[]string](upstream, fieldDraining)

@@ -28,7 +28,9 @@ const (
 
 // block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope: the rules that
 // the proxy's Lua code interprets. For example, "location /admin { deny all; }" adds a Location whose Scope has one access rule.
-// A "typed" source is a headgate.io annotation that was converted into directives.
+//
+// Some headgate.io annotations are converted into directives and translated here too. For those, src.typed is set, and errors mention
+// no line or directive, because the user has written neither.
 type block struct {
 	// the state of the whole translation: the Ingress (in), the current snippet (src), the supported directives (kinds) and the results
 	*translation
@@ -38,6 +40,7 @@ type block struct {
 	summaryPrefix string
 }
 
+// inner returns the translator for a block inside b. title names that block in the summary, such as "path /admin".
 func (b block) inner(at level, scope *model.Scope, title string) block {
 	return block{b.translation, at, scope, b.summaryPrefix + title + ": "}
 }
@@ -75,6 +78,7 @@ func (b block) recordFailure(d directive, err error) {
 
 // canDropDirective reports whether dropping a directive that failed with err cannot let any additional client in.
 func (b block) canDropDirective(d directive, err error) bool {
+	// A harmlessError comes from a kind of directive that cannot affect access control.
 	if !errors.As(err, new(harmlessError)) {
 		return false
 	}
@@ -84,8 +88,8 @@ func (b block) canDropDirective(d directive, err error) bool {
 	return b.standsAlone(d) && !restricts(d)
 }
 
-// standsAlone reports whether dropping this directive drops no other. It could contain others in its block, or in its arguments after
-// a missing semicolon.
+// standsAlone reports whether d can be dropped without losing another directive. d may contain other directives in its
+// block, or in its arguments if a semicolon is missing.
 func (b block) standsAlone(d directive) bool {
 	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
 		_, known := b.kinds[arg]
@@ -106,7 +110,7 @@ func (b block) translate(d directive) error {
 	if !known {
 		return explainUnsupported(d)
 	}
-	needsBlock := strings.HasSuffix(spec.usage, "}")
+	needsBlock := strings.HasSuffix(spec.usage, "}") // usage is the directive's syntax, as shown in error messages
 	switch {
 	case spec.levels&b.level == 0:
 		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")
@@ -213,6 +217,8 @@ func (b block) isOutsideIngress(loc model.Location) bool {
 	return !slices.ContainsFunc(b.in.Paths, coversLocation)
 }
 
+// parseLocationMatch parses the arguments of a location, such as ["=", "/health"], into the modifier (Match) and the Path.
+// Match is "" for an ordinary prefix.
 func (b block) parseLocationMatch(args []string) (loc model.Location, err error) {
 	loc.Path = args[len(args)-1]
 	if len(args) == 2 {

@@ -11,6 +11,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file decides which Ingresses headgate serves. The reader embeds the configuration (Source), such as ControllerNames and
+// IngressClass. Two records list the Ingresses that have been served without a class: r.classless is this host's own record, and
+// Classless in the last cluster snapshot is the record that all gateway hosts share.
+
 // The default controller name and class name of ingress-nginx. With Source.TakeOver, headgate serves them too.
 const (
 	nginxController = "k8s.io/ingress-nginx"
@@ -58,7 +62,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 		return false, nil
 	}
 	if name := src.Spec.IngressClassName; name != nil && *name != "" {
-		if c.ListedClass != "" {
+		if c.ListedClass != "" { // The class is listed in headgate.yaml.
 			return true, nil
 		}
 		ours, exists := r.classes.ours[*name]
@@ -139,7 +143,8 @@ func (r *reader) defaultWasDeleted() bool {
 
 // servedWithoutClass reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) servedWithoutClass(key snapshot.Key) bool {
-	// The edge hosts share this record. All means that an older release, which lists no Ingresses, claims all of them.
+	// The edge hosts share this record. An older headgate release does not list its Ingresses, in which case All is set and the record
+	// covers every Ingress. That does not prove that this particular Ingress has been served.
 	shared := r.last.Classless
 	listedByAnyHost := shared.Has(key) && !shared.All
 	return r.classless.has(key) || listedByAnyHost

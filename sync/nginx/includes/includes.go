@@ -55,8 +55,8 @@ func pathOf(dir string, include nginxconf.Include) string {
 	return filepath.Join(dir, string(include.Context), include.Name)
 }
 
-// readAll reads the files in the context folders below dir. For a file or folder that is unreadable or invalid, it returns the
-// versions in lastGood, and adds a message to refused.
+// readAll reads the files below dir, which has one folder per nginx context, as in dir/http/gzip.conf. For a file or folder that is
+// unreadable or invalid, it returns the versions in lastGood, and adds a message to refused.
 func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
 	keepLastGood := func(path string, cause error, isAffected func(nginxconf.Include) bool) {
 		refused = append(refused, fmt.Sprintf("%s: %v", path, cause))
@@ -94,7 +94,7 @@ func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
 }
 
 func readFile(path string, context nginxconf.Context) (nginxconf.Include, error) {
-	text, err := adminfile.Read(path, maxFileBytes+1)
+	text, err := adminfile.Read(path, maxFileBytes+1) // The extra byte reveals a file that is too large.
 	if err != nil {
 		return nginxconf.Include{}, err
 	}

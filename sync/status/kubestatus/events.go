@@ -50,12 +50,13 @@ type trackedEvent struct {
 	reported      int            // the value of occurrences when the Event was last written
 	resolvedAt    time.Time      // when the problem ended; zero while it lasts
 
-	name   string      // cached name of the job that writes the Event; empty until a write is first queued
+	name   string      // cached name of the queued job that writes the Event; empty before the first job
 	stored storedEvent // the last known state of the Event in the cluster; zero if unknown
 }
 
 // isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That
-// applies to the results of probes: each host probes from its own address, and from the load balancer addresses that it holds.
+// applies to pods that do not respond to connectivity probes: each host probes from its own IP, and from the load balancer IPs that it
+// holds, so a pod can be unreachable from only one host.
 func (e *trackedEvent) isHostSpecific() bool {
 	return e.problemReason == problem.PodsBlocked || e.problemReason == problem.PodsSilent
 }

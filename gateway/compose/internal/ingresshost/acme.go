@@ -11,6 +11,10 @@ import (
 	"headgate/gateway/problem"
 )
 
+// An ingressBuild merges all Ingresses of one hostname (ib.Name) into a virtual host. ib.entries lists these Ingresses, oldest first,
+// and an entry's Served field is the version of the Ingress that is in use. This file decides whether the host gets a certificate
+// from an ACME CA such as Let's Encrypt.
+
 // orderCertificate records an ACME order for the host. If the hostname cannot be ordered, an Ingress that explicitly asked gets a warning.
 func (ib *ingressBuild) orderCertificate(requester *core.Entry) {
 	ingress := requester.Served
@@ -25,7 +29,7 @@ func (ib *ingressBuild) orderCertificate(requester *core.Entry) {
 
 // findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's
 // oldest Ingress may request one. The configuration can also enable ACME for listed hostnames and namespaces, but only if the host
-// names no Secret, because cert-manager may be about to fill that Secret.
+// has no TLS Secret configured, because cert-manager may be about to fill such a Secret.
 func (ib *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
 	if !ib.Options.ACME.On {
 		return nil
