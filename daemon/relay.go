@@ -13,11 +13,14 @@ import (
 	"headgate/sync/stream/relayproc"
 )
 
-// newRelay returns the supervisor of the stream process (headgate-stream), the user-space proxy for TCP and TLS passthrough.
-// In managed mode, the daemon starts that process itself. Otherwise systemd does.
+// newRelay returns the supervisor of the stream process (headgate-stream), also called the relay. It is the user-space proxy for TCP
+// and TLS passthrough. In managed mode, the daemon starts that process itself. Otherwise systemd does.
 func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 	c := relayproc.Config{
-		Dir: dp.env.paths.ProxyDir, File: dp.env.paths.Streams, AccessLog: dp.streamLogPath, Log: dp.env.log.With("component", "relayproc"),
+		Dir:       dp.env.paths.ProxyDir, // holds the sockets of the process
+		File:      dp.env.paths.Streams,  // stores the table of streams, so that the process can start without the daemon
+		AccessLog: dp.streamLogPath,
+		Log:       dp.env.log.With("component", "relayproc"),
 	}
 	if dp.env.config.Proxy.Mode == config.Managed {
 		c.Managed = &relayproc.Managed{
@@ -35,9 +38,10 @@ func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 }
 
 // streamLogPath returns the path of the stream process's access log, in the same folder as nginx's access log.
-// It returns "" if nginx does not log to a file. In the package's log folder, it recreates the file if it is missing.
+// It returns "" if nginx does not log to a file. If the file is missing from the log folder that headgate's installation package
+// has set up, it creates the file.
 func (dp *dataPlane) streamLogPath() string {
-	path := dp.env.active.Load().config.AccessLog.Path
+	path := dp.env.active.Load().config.AccessLog.Path // from the current configuration, which a reload may have replaced
 	if path == "" || strings.HasPrefix(path, "/dev/") {
 		return ""
 	}
@@ -51,6 +55,7 @@ func (dp *dataPlane) streamLogPath() string {
 	return streamLog
 }
 
+// runRelay supervises the stream process until ctx ends.
 func (dp *dataPlane) runRelay(ctx context.Context) error {
 	if dp.env.private { // The temporary gateway of a command has no stream process.
 		return idle(ctx)

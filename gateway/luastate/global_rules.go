@@ -19,13 +19,14 @@ const (
 	fieldRejectUnknown = "rejectUnknown" // abort TLS handshakes for unknown server names
 )
 
+// encodeGlobalRules adds the rules that are set to the JSON object that j is writing, for example "hiddenHeaders":["Server"].
 func encodeGlobalRules(j *jsonWriter, r *model.GlobalRules) {
 	if r == nil {
 		return
 	}
 	if r.Clients != nil {
 		j.field(fieldAdmitted)
-		j.buf = append(j.buf, allowListObject(r.Clients).Body...)
+		j.buf = append(j.buf, allowListObject(r.Clients).Body...) // Body is the allow-list, already encoded as JSON.
 	}
 	encodeNonEmptyList(j, fieldUserAgents, r.UserAgents)
 	encodeNonEmptyList(j, fieldReferers, r.Referers)
@@ -48,20 +49,25 @@ func encodeNonEmptyList[T ~string](j *jsonWriter, name string, list []T) {
 }
 
 // describeGlobalRules appends the encoded rules as human-readable settings, named after the keys of headgate.yaml.
+// encoded holds the raw JSON value of each field, and read[T] decodes one of them. Settings.Add takes a name, a value and the default.
 func describeGlobalRules(settings filter.Settings, encoded fields) filter.Settings {
 	blocked := ""
 	if admitted := read[fields](encoded, fieldAdmitted); admitted != nil {
-		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses. So allowed ranges get the label "all but ", and
-		// denied ranges get no label. The hash identifies a list that is too long to show in full.
-		list := describeAllowList(Hash(encoded[fieldAdmitted]), admitted, "all but ", "")[0]
+		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses. A list that allows only 10.0.0.0/8 is
+		// therefore shown as "all but 10.0.0.0/8", and a list that allows everything else as "10.0.0.0/8".
+		const labelForAllowed, labelForDenied = "all but ", ""
+		listHash := Hash(encoded[fieldAdmitted]) // identifies a list that is too long to show in full
+		// The result is always a single setting, with the label as its name and the ranges as its value.
+		list := describeAllowList(listHash, admitted, labelForAllowed, labelForDenied)[0]
 		blocked = list.Name + list.Value
 	}
 	settings = settings.Add("block.cidrs", blocked, "")
-	for _, keyAndField := range [][2]string{
+	for _, list := range []struct{ configKey, jsonField string }{
 		{"block.userAgents", fieldUserAgents}, {"block.referers", fieldReferers}, {"accessLog.skip", fieldUnlogged},
 		{"headers.response", fieldSetHeaders}, {"headers.hide", fieldHiddenHeaders},
 	} {
-		settings = settings.Add(keyAndField[0], strings.Join(read[[]string](encoded, keyAndField[1]), ", "), "")
+		values := read[[]string](encoded, list.jsonField)
+		settings = settings.Add(list.configKey, strings.Join(values, ", "), "")
 	}
 	return settings.Add("tls.rejectUnknownNames", strconv.FormatBool(read[bool](encoded, fieldRejectUnknown)), "false")
 }

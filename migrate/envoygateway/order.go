@@ -17,7 +17,7 @@ import (
 // Gateway API would choose the second. So the conversion drops the second rule, which never got a request.
 func (c conversion) preserveOrder() {
 	preservesOrder := func(g *framework.Gateway) bool {
-		specs := c.proxiesOf(g)
+		specs := c.proxiesOf(g) // the EnvoyProxy of the Gateway, followed by that of its GatewayClass
 		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool()
 	}
 	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
@@ -75,6 +75,7 @@ func orderRules(r *framework.Route) {
 		matches[claim.Target] = append(matches[claim.Target], claim.ToGatewayAPI())
 	}
 	r.Rules = slices.DeleteFunc(r.Rules, func(routeRule *framework.Rule) bool {
+		// Delete the rule if it has no match left. Otherwise keep it, and give it its new matches.
 		if len(matches[routeRule]) == 0 {
 			routeRule.From[0].Note("it is left out, because earlier rules get all its requests")
 			return true
@@ -104,9 +105,9 @@ func replacesPrefix(routeRule *framework.Rule) bool {
 func competes(a, b *framework.Route) bool {
 	sameListener := false
 	// Parents[i] is the route's reference to Gateways[i]. A reference without a section covers all listeners.
-	for i, own := range a.Parents {
-		for j, other := range b.Parents {
-			sameSection := own.SectionName == nil || other.SectionName == nil || *own.SectionName == *other.SectionName
+	for i, parentA := range a.Parents {
+		for j, parentB := range b.Parents {
+			sameSection := parentA.SectionName == nil || parentB.SectionName == nil || *parentA.SectionName == *parentB.SectionName
 			if sameSection && a.Gateways[i] == b.Gateways[j] {
 				sameListener = true
 				break

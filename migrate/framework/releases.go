@@ -16,12 +16,17 @@ type Release struct {
 	Unread []Field
 }
 
-// Kinds returns the kinds that the input keeps, besides Secrets.
+// Kinds returns the Kubernetes kinds that the migration reads from its input, not counting Secrets.
 func (in *Input) Kinds() []Kind { return slices.Clone(in.kinds) }
 
-// Releases returns the Helm releases of a product.
+// Releases returns the Helm releases of a gateway product, such as Traefik.
+//
+// A Field is a position in an input object, such as spec.values. Fields are read with peekText here, which does not mark them as
+// converted, so the migration report is not affected.
 func (in *Input) Releases(p Product) (all []Release) {
-	p.Annotations = nil // This keeps Values from adding findings to the report.
+	// Conversion.Values finds the chart values of each release, so create a temporary Conversion to call it. For a product without
+	// Ingress annotations, that call adds no findings to the report.
+	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	for _, values := range c.Values() {
 		o := values.object
@@ -34,8 +39,10 @@ func (in *Input) Releases(p Product) (all []Release) {
 			}
 			r.Name = cmp.Or(o.Get("spec.releaseName").peekText(), r.Name)
 			r.Version = o.Get("spec.chart.spec.version").peekText()
+			// The chart may come from an OCIRepository instead. Its tag is then the version.
 			ref := o.Get("spec.chartRef")
-			if source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), o.Namespace), ref.Key("name").peekText()); source != nil {
+			namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)
+			if source := c.Find("OCIRepository", namespace, ref.Key("name").peekText()); source != nil {
 				r.Version = source.Get("spec.ref.tag").peekText()
 			}
 			unread = []Field{o.Get("spec.valuesFrom"), o.Get("spec.postRenderers")}
@@ -51,7 +58,8 @@ func (in *Input) Releases(p Product) (all []Release) {
 			r.Version = o.Get("spec.version").peekText()
 			unread = []Field{o.Get("spec.valuesSecrets"), o.Get("spec.set")}
 		}
-		r.Unread = slices.DeleteFunc(unread, func(f Field) bool { return len(f.Items())+len(f.Keys()) == 0 })
+		isEmpty := func(f Field) bool { return len(f.Items())+len(f.Keys()) == 0 } // The field may be a list or a map.
+		r.Unread = slices.DeleteFunc(unread, isEmpty)
 		all = append(all, r)
 	}
 	return all

@@ -14,11 +14,17 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
+// This file reads Ingresses and IngressRoutes into Traefik's own model of routers. An installation is one deployment of Traefik, and
+// its entry points are its listening ports.
+//
+// A framework.Field is a position in an input object. Three of its methods add to the migration report: Note informs, Differs warns of
+// changed behaviour, and Close also makes the converted rules reject all requests. Use only marks a field as read.
+
 // router is a Traefik router: a match rule with its middlewares and backends. Each route of an IngressRoute and each path of an
 // Ingress becomes one router.
 type router struct {
 	source *framework.Object
-	// from is that route or path in the input. Calling Close on an input field makes the converted rules reject all requests.
+	// from is that route or path in the input.
 	from     framework.Field
 	matches  []rule.Match
 	priority int
@@ -65,7 +71,7 @@ func (t *translation) readRoutes(object *framework.Object) {
 		provider = "kubernetesingress"
 	}
 	switch in, unwatched := t.installationFor(object, provider); {
-	case unwatched:
+	case unwatched: // A Traefik has the object's class, but watches other namespaces, kinds or labels. Converting would publish the object.
 		t.LeaveUnwatched(object)
 	case in == nil:
 		object.Get("spec").Close("it names no class, and each Traefik of the input serves only its own")
@@ -79,7 +85,7 @@ func (t *translation) readRoutes(object *framework.Object) {
 // restrictsAccess reports whether the router has middlewares that may deny requests. If so, its requests must never fall through to
 // another router.
 func (r *router) restrictsAccess() bool {
-	limitsHostnames := func(st *step) bool { return !st.allowsHosts() }
+	limitsHostnames := func(st *step) bool { return !st.allowsHosts() } // Without arguments, it asks whether every host may pass.
 	if anyRestrictsAccess(r.steps) || slices.ContainsFunc(r.steps, limitsHostnames) {
 		return true
 	}
@@ -94,7 +100,7 @@ func (r *router) parseRule(text string, priority int) {
 	r.matches, err = rule.Parse(text)
 	switch {
 	case errors.Is(err, rule.ErrTooLarge):
-		// Match everything. An omitted matcher makes the rule fail closed later.
+		// Match everything. OmittedMatcher describes the condition that could not be converted, and makes the rule fail closed later.
 		r.matches = []rule.Match{{OmittedMatcher: "so many alternatives"}}
 	case err != nil && r.restrictsAccess():
 		r.matches = rule.Widen(text)
@@ -113,6 +119,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 		tls = t.readTLS(s, f)
 	}
 	// The report does not count an object whose routes all lead to Traefik's internal services, such as its dashboard.
+	// Assume that this is the case, until the loop finds another route.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
 		// The empty match takes all traffic. Only UDP routers keep it, because they have no rule.
@@ -120,15 +127,18 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 		for _, key := range []string{"kind", "syntax", "observability"} {
 			route.Get(key).Use() // The field needs no conversion, so only mark it as read.
 		}
-		r.service = t.readServices(s, route.Get("services").Items(), 0)
+		const nestingDepth = 0 // The list is not inside a TraefikService.
+		r.service = t.readServices(s, route.Get("services").Items(), nestingDepth)
 		t.Uncounted[object] = t.Uncounted[object] && r.service.internal
 		if object.Kind == "IngressRoute" {
-			r.steps = append(t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil), r.service.steps...)
+			r.steps = t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil) // nil: the list is not inside a chain middleware
+			r.steps = append(r.steps, r.service.steps...)
 		} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
 			list.Close(
 				"a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
 		}
-		if object.Kind != "IngressRouteUDP" {
+		isUDP := object.Kind == "IngressRouteUDP"
+		if !isUDP {
 			r.parseRule(route.Get("match").Text(), route.Get("priority").Int())
 		}
 		if r.service.internal && r.restrictsAccess() && len(entryPoints) > 0 {
@@ -146,7 +156,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 		for _, e := range entryPoints {
 			if object.Kind == "IngressRoute" && !e.udp {
 				e.routers = append(e.routers, r)
-			} else if e.udp == (object.Kind == "IngressRouteUDP") {
+			} else if e.udp == isUDP {
 				e.streams = append(e.streams, r)
 			}
 		}
@@ -174,8 +184,8 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	tls := t.readIngressTLS(in, object)
 	annotation(object, "router.rulesyntax").Use()
 	reportIgnoredAnnotations(object)
-	addRouter := func(f, backend framework.Field) *router {
-		r := &router{source: object, from: f, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}
+	addRouter := func(from, backend framework.Field) *router {
+		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)
 		for _, e := range entryPoints {
 			if !e.udp {

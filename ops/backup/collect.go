@@ -39,7 +39,7 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 	if !c.hasEntry(s.ConfigFile) {
 		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
 	}
-	c.setKind(s.ConfigFile, File)
+	c.setKind(s.ConfigFile, File) // Always restore the configuration, even if it is in a folder of the distribution.
 	if s.ConfigFile == config.DefaultFile {
 		c.addPackagedFolders()
 	}
@@ -72,6 +72,12 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 }
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
+//
+// An entry's Kind says how it is restored:
+//   - A File is written with its content.
+//   - A SystemFile, such as the bundle of CAs, is written only if the distribution has not provided it.
+//   - A Parent is a folder above other entries, such as /etc. Only its owner and mode are saved.
+//   - A Log is created empty if it is missing.
 type collector struct {
 	tree         tree        // opens files without following an unprivileged user's symbolic links
 	state        stateFolder // knows which files in stateDir to leave out
@@ -101,6 +107,8 @@ func (c *collector) warn(format string, args ...any) {
 	}
 }
 
+// require records a path that is not archived, and that the administrator must install on a restored host. neededBy names the setting
+// or file that references it.
 func (c *collector) require(path, neededBy string) {
 	if !slices.ContainsFunc(c.requirements, func(r Requirement) bool { return r.Path == path }) {
 		c.requirements = append(c.requirements, Requirement{Path: path, NeededBy: neededBy})
@@ -147,6 +155,7 @@ func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 	}
 }
 
+// fromWorkingDirectory makes a relative path absolute.
 func fromWorkingDirectory(path string) string {
 	folder, _ := os.Getwd() // On an error, resolve the path from the root, as the systemd units do.
 	return absolute(path, cmp.Or(folder, "/"))
@@ -163,6 +172,8 @@ func (c *collector) addOrWarn(path, neededBy string) {
 // addIfExists adds a file, or a folder with everything in it. It reports whether the path exists.
 func (c *collector) addIfExists(path string) bool { return c.addAtDepth(path, 0) }
 
+// addAtDepth is the recursive part of addIfExists. It returns false only for a missing path. Any other problem is recorded as a warning
+// or an error, and the result is true.
 func (c *collector) addAtDepth(path string, depth int) bool {
 	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent
 	if addedWithContent || isKernelPath(path) { // Kernel paths, such as /dev/stdout, need no backup.
@@ -200,7 +211,7 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
 
 // isExcludedName reports whether a folder entry is left out of backups:
-//   - Root's copy of the accepted configuration, which has this host's addresses. The restored host saves its own.
+//   - Root's copy of the last valid configuration (.NAME.accepted), which has this host's addresses. The restored host saves its own.
 //   - .git, lost+found, and the internal folders of a Kubernetes volume, such as ..data.
 //   - The archives that earlier restores have saved.
 func isExcludedName(name string) bool {
@@ -242,6 +253,7 @@ func (c *collector) open(path string) (*os.File, error) {
 	if !isForeignLink || isBelow(link.path, c.state.path) {
 		return file, err
 	}
+	// The link may point to a FIFO or a terminal, so do not block, and do not acquire a controlling terminal.
 	openWithoutWaiting := func() (err error) {
 		file, err = os.OpenFile(c.pathOnDisk(path), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 		return err
@@ -249,7 +261,8 @@ func (c *collector) open(path string) (*os.File, error) {
 	if os.Geteuid() != 0 {
 		err = openWithoutWaiting()
 	} else {
-		err = account.Account{Name: "the owner of " + link.path, UID: link.uid, GID: link.gid}.WithFileAccess(openWithoutWaiting)
+		linkOwner := account.Account{Name: "the owner of " + link.path, UID: link.uid, GID: link.gid}
+		err = linkOwner.WithFileAccess(openWithoutWaiting)
 	}
 	return file, err
 }
@@ -282,6 +295,7 @@ func (c *collector) addEmpty(path string, kind Kind) error {
 	return nil
 }
 
+// addLog adds a log file without its content. A restore must create the file, because nginx may lack the permission to do so.
 func (c *collector) addLog(path, neededBy string) {
 	path = filepath.Clean(path)
 	if isKernelPath(path) {

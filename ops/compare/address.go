@@ -31,7 +31,8 @@ func ParseAddress(text string) (Address, error) {
 		"write an address such as 192.0.2.10, with other ports 192.0.2.10:30080,30443, or for one scheme https://192.0.2.10:8443")
 	scheme, rest, hasScheme := strings.Cut(strings.ToLower(text), "://")
 	if !hasScheme {
-		scheme, rest = "", scheme
+		rest = scheme // Without the separator, Cut returns the whole text as its first result.
+		scheme = ""
 	}
 	host, list := splitPorts(strings.TrimSuffix(rest, "/"))
 	if _, err := netip.ParseAddr(host); err != nil && !hostName.MatchString(host) {
@@ -47,9 +48,9 @@ func ParseAddress(text string) (Address, error) {
 	}
 	switch n := len(ports); {
 	case !hasScheme && n == 0:
-		return Address{host, 80, 443}, nil
+		return Address{Host: host, HTTP: 80, HTTPS: 443}, nil
 	case !hasScheme && n == 2:
-		return Address{host, ports[0], ports[1]}, nil
+		return Address{Host: host, HTTP: ports[0], HTTPS: ports[1]}, nil
 	case n > 1:
 		return Address{}, invalid
 	case !hasScheme && ports[0] == 443:
@@ -75,6 +76,7 @@ func ParseAddress(text string) (Address, error) {
 // splitPorts splits a host from its comma-separated ports, and removes the brackets around an IPv6 address.
 func splitPorts(text string) (host string, ports []string) {
 	host = text
+	// The last colon starts the ports, unless it belongs to an IPv6 address, as in 2001:db8::1 or [2001:db8::1].
 	if _, err := netip.ParseAddr(text); err != nil {
 		if colon := strings.LastIndexByte(text, ':'); colon > strings.LastIndexByte(text, ']') {
 			host = text[:colon]

@@ -14,11 +14,15 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "canary.handler", Skippable: true, Annotations: declareAnnotations(),
+		Zero:        Filter{},
+		Access:      filter.Open,      // The filter does no access control.
+		Module:      "canary.handler", // the Lua module that runs the filter
+		Skippable:   true,             // The proxy may skip the filter when it calls an authentication server behind this gateway.
+		Annotations: declareAnnotations(),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "canary", Test: "TestCanaries", Difference: "The main Ingress must be in the same namespace."},
-			{Names: "*", Test: "TestCanaries"},
+			{Names: "*", Test: "TestCanaries"}, // all other annotations of this filter
 		},
 	}
 }
@@ -35,6 +39,7 @@ type Filter struct {
 // Canary is one alternative to the backend of a route.
 type Canary struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
+	// CanaryRule holds the header, the cookie and the weight that select this canary.
 	claim.CanaryRule
 	// Session is the name of the canary's sticky cookie, and Mark is the tag in its values that identifies this canary.
 	// Both are "" if sessions do not stick to the canary.
@@ -54,19 +59,21 @@ func (Filter) Kind() string { return "canary" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
+// Describe lists the filter's settings for display, with one line for each canary.
 func (f Filter) Describe() filter.Settings {
-	s := filter.Settings{}.Add("canaries respect the session cookie", f.Session, "")
+	const noDefault = ""
+	s := filter.Settings{}.Add("canaries respect the session cookie", f.Session, noDefault)
 	for _, c := range f.List {
 		words := []string{string(c.Upstream), fmt.Sprintf("weight %d of %d", c.Weight, c.Total)}
-		for _, part := range [][2]string{
+		for _, part := range []struct{ label, value string }{
 			{"header", c.Header}, {"value", c.Value}, {"pattern", c.Pattern}, {"cookie", c.Cookie}, {"session", c.Session}, {"mark", c.Mark},
 		} {
-			if part[1] != "" {
-				words = append(words, fmt.Sprintf("%s %q", part[0], part[1]))
+			if part.value != "" {
+				words = append(words, fmt.Sprintf("%s %q", part.label, part.value))
 			}
 		}
 		from := c.Source()
-		s = s.Add(fmt.Sprintf("canary %s %s/%s", from.Kind, from.Namespace, from.Name), strings.Join(words, ", "), "")
+		s = s.Add(fmt.Sprintf("canary %s %s/%s", from.Kind, from.Namespace, from.Name), strings.Join(words, ", "), noDefault)
 	}
 	return s
 }

@@ -46,6 +46,7 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 ) (_ *claim.Settings, ok bool) {
 	r := settingsReader{ctx: ctx, rule: field}
 	settings := &claim.Settings{}
+	// A Delivery says how the proxy sends a request to its backend: with which deadlines, retries, session persistence and TLS.
 	delivery := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
 	if timeouts != nil {
 		// Request is the timeout for all attempts together, and Try is the timeout for each attempt.
@@ -68,6 +69,7 @@ func (r *settingsReader) reportInvalid(field, message string) {
 	r.ctx.reportUnsupported(r.rule+"."+field, message)
 }
 
+// duration parses an optional duration. It returns defaultValue if the field is missing or invalid.
 func (r *settingsReader) duration(field string, text *gatewayv1.Duration, defaultValue time.Duration) time.Duration {
 	if text == nil {
 		return defaultValue
@@ -86,7 +88,7 @@ func (r *settingsReader) retries(in *gatewayv1.HTTPRouteRetry) *model.Retries {
 	}
 	out := &model.Retries{Attempts: valueOr(in.Attempts, defaultAttempts), Backoff: r.duration("retry.backoff", in.Backoff, defaultBackoff)}
 	switch {
-	case out.Attempts < 0: // older CRDs allow 0
+	case out.Attempts < 0: // 0 is accepted, because older CRDs allow it.
 		r.reportInvalid("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
 	case out.Attempts > model.MaxRetries:
 		out.Attempts = model.MaxRetries
@@ -152,7 +154,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 }
 
 // backendSettings adds a backend's protocol (from appProtocol) and its TLS settings to the settings of its rule.
-// A non-empty invalid says why the backend must get no requests.
+// The second result says why the backend must get no requests, or is "" if it is usable.
 func backendSettings(
 	ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort,
 ) (_ *claim.Settings, invalid string) {
@@ -185,7 +187,8 @@ func backendSettings(
 	settings := *rule
 	proxying := valueOr(rule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
-	proxying.Protocol = model.ProtocolGRPC // nginx uses its gRPC module for any HTTP/2 backend
+	// A backend without TLS only gets here if it uses HTTP/2. nginx uses its gRPC module for any HTTP/2 backend.
+	proxying.Protocol = model.ProtocolGRPC
 	if tls != nil {
 		delivery := valueOr(rule.Delivery, model.Delivery{})
 		settings.Delivery = &delivery

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"os/user"
@@ -54,7 +55,7 @@ func (h Holder) String() string {
 // Remedy is the command that frees the address.
 func (h Holder) Remedy() string {
 	switch {
-	// user@UID.service runs all of a user's own services
+	// Never suggest disabling user@UID.service, because that unit runs all of a user's own services.
 	case strings.HasSuffix(h.Unit, ".service") && !strings.HasPrefix(h.Unit, "user@"):
 		return "systemctl disable --now " + h.Unit
 	case h.PID != 0:
@@ -127,9 +128,11 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 		return h.Unit == ""
 	}
 	holderProcess, ok := inspect(h.PID)
-	// inspect fails if the process has exited. A master is recognised by the configuration file in its command line, which works even
-	// before nginx has set its process title.
-	if !ok || strings.Contains(holderProcess.title+" ", " -c "+p.cfg.Conf+" ") {
+	if !ok { // The process has exited, so the holder is unknown.
+		return true
+	}
+	// A master is recognised by the configuration file in its command line, which works even before nginx has set its process title.
+	if strings.Contains(holderProcess.title+" ", " -c "+p.cfg.Conf+" ") {
 		return true
 	}
 	// A worker is recognised by its master or, if the master has died, by its control socket.
@@ -141,9 +144,10 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 	return isWorker && hostprocess.ByPID(holderProcess.pid).HasAnySocket(p.controlInodes()...)
 }
 
-// controlInodes returns the inodes of the proxy's control socket.
+// controlInodes returns the inodes of the proxy's control socket, the Unix socket on which nginx serves the daemon.
 func (p *Proxy) controlInodes() []uint64 {
-	inodes, err := hostprocess.UnixListeners(p.cfg.Sockets[0])
+	controlSocket := p.cfg.Sockets[0]
+	inodes, err := hostprocess.UnixListeners(controlSocket)
 	if err != nil {
 		return nil
 	}
@@ -231,8 +235,10 @@ func (r diagRequest) Serialize() []byte {
 		protocol = unix.IPPROTO_UDP
 		state = stateClose
 	}
-	b[0], b[1] = r.family, protocol
-	binary.NativeEndian.PutUint32(b[4:], 1<<state) // a bit mask of the wanted socket states
+	const familyOffset, protocolOffset, statesOffset = 0, 1, 4
+	b[familyOffset] = r.family
+	b[protocolOffset] = protocol
+	binary.NativeEndian.PutUint32(b[statesOffset:], 1<<state) // a bit mask of the wanted socket states
 	return b
 }
 
@@ -252,7 +258,7 @@ func querySockets(requests ...diagRequest) ([]listeningSocket, error) {
 	for _, query := range requests {
 		request := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
 		request.AddData(query)
-		responses, err := request.Execute(unix.NETLINK_INET_DIAG, 0)
+		responses, err := request.Execute(unix.NETLINK_INET_DIAG, 0) // 0 accepts responses of any message type.
 		mayBeUnsupported := query.family == unix.AF_INET6 || query.udp
 		if mayBeUnsupported && errors.Is(err, unix.ENOENT) {
 			continue // no IPv6, or a kernel without udp_diag
@@ -270,18 +276,26 @@ func querySockets(requests ...diagRequest) ([]listeningSocket, error) {
 	return sockets, nil
 }
 
-// parseListener decodes a struct inet_diag_msg and its attributes. The byte offsets are: family 0, port 4, IP 8, UID 64, inode 68.
+// parseListener decodes a struct inet_diag_msg and its attributes.
 func parseListener(b []byte) (listeningSocket, bool) {
 	if len(b) < diagResponseSize {
 		return listeningSocket{}, false
 	}
-	ip, ok := netip.AddrFromSlice(b[8:24])
-	if b[0] == unix.AF_INET {
-		ip, ok = netip.AddrFromSlice(b[8:12])
+	const (
+		familyOffset = 0
+		portOffset   = 4
+		ipOffset     = 8
+		uidOffset    = 64
+		inodeOffset  = 68
+	)
+	ip, ok := netip.AddrFromSlice(b[ipOffset : ipOffset+net.IPv6len])
+	if b[familyOffset] == unix.AF_INET {
+		ip, ok = netip.AddrFromSlice(b[ipOffset : ipOffset+net.IPv4len])
 	}
 	l := listeningSocket{
-		address: netip.AddrPortFrom(ip, binary.BigEndian.Uint16(b[4:])),
-		uid:     binary.NativeEndian.Uint32(b[64:]), inode: binary.NativeEndian.Uint32(b[68:]),
+		address: netip.AddrPortFrom(ip, binary.BigEndian.Uint16(b[portOffset:])),
+		uid:     binary.NativeEndian.Uint32(b[uidOffset:]),
+		inode:   binary.NativeEndian.Uint32(b[inodeOffset:]),
 	}
 	attributes, err := nl.ParseRouteAttr(b[diagResponseSize:])
 	if err != nil {

@@ -36,7 +36,8 @@ local function explain(entry, r, status)
     r:note(client .. verdict .. " clients of EdgePolicy " .. entry.policy)
 end
 
--- Record a rejection in the metrics and the access log.
+-- Record a rejection in the metrics and the access log. verdicts.refused takes the request, the policy, the name of the check, a short
+-- reason, and a detailed message.
 local function record_rejection(verdicts, entry, r, status)
     if status == 503 then
         return verdicts.refused(r, entry.policy, "clients", "unavailable",
@@ -62,7 +63,9 @@ local function access(verdicts, conf, r)
     end
 end
 
---- An auth-url subrequest to a route of this gateway runs no filters. It may skip this filter if the original client would pass it.
+--- Report whether an authentication subrequest may skip this filter. If the annotation auth-url points to a route of this same gateway,
+-- the subrequest runs none of that route's filters. That is safe for this filter if the client of the original request `r` would pass it.
+-- The unused parameters are this filter's configuration on the original route, and the subrequest's path.
 function _M.skippable(conf, _, _, r)
     for _, entry in ipairs(conf.list) do
         if rejection_status(entry, r) then
@@ -72,6 +75,7 @@ function _M.skippable(conf, _, _, r)
     return true
 end
 
+--- Create the filter's hooks. `pdk` (plugin development kit) holds the services that the gateway offers to filters.
 function _M.new(pdk)
     local verdicts = pdk.verdicts
     return {

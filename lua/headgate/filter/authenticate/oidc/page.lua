@@ -19,7 +19,7 @@ function _M.origin(r)
     local authority = r:authority()
     local name = host_name(authority)
     if not name then
-        return name
+        return nil
     end
     local port_suffix = authority:match(":%d+$") or ""
     return r:scheme() .. "://" .. name .. port_suffix
