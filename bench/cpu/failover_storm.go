@@ -25,8 +25,11 @@ const (
 
 // failoverStorm implements `make bench-failover-storm`. After a failover, all clients reconnect at once to a standby host that has
 // served nothing so far. The benchmark compares the cost of this storm of TLS handshakes in headgate and in HAProxy.
+//
+// A row describes the comparison: the workload (site), and how to start each of the two proxies (sides). The report calls HAProxy
+// "the peer".
 func failoverStorm(ctx context.Context, opts options, results *scenarioResults) error {
-	results.budgets = map[string]float64{"cpu_haproxy": 1.5}
+	results.budgets = map[string]float64{"cpu_haproxy": 1.5} // headgate may use at most 1.5 times the CPU time of HAProxy.
 	results.notes = []string{
 		fmt.Sprintf("%d clients of %d hosts with RSA chains; each makes a full handshake and one request", stormClients, stormHosts),
 		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", opts.workers),
@@ -50,7 +53,7 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 			return startHeadgate(ctx, target)
 		},
 	}
-	for range opts.pairs {
+	for range opts.pairs { // Each repetition starts both proxies anew.
 		if err := r.withProxies(ctx, opts, func(baseline, ours side) error { return stormRound(ctx, results, baseline, ours) }); err != nil {
 			return err
 		}
@@ -82,6 +85,7 @@ func stormRound(ctx context.Context, results *scenarioResults, baseline, ours si
 	if err != nil {
 		return err
 	}
+	// addComparison records both durations and their ratio. For "cpu", the ratio is the metric cpu_haproxy.
 	results.addComparison("cpu", "CPU time for a connection", "haproxy", standby.cpu, theirs.cpu)
 	results.addComparison("p50", "time until the response, median", "haproxy", standby.p50, theirs.p50)
 	results.addComparison("p99", "time until the response, p99", "haproxy", standby.p99, theirs.p99)
@@ -108,7 +112,8 @@ func pushCertificates(ctx context.Context, target side) (total time.Duration, er
 		}
 		return nil
 	})
-	for deadline := time.Now().Add(waitTimeout); err == nil && time.Now().Before(deadline); {
+	deadline := time.Now().Add(waitTimeout)
+	for err == nil && time.Now().Before(deadline) {
 		var used time.Duration
 		// This fails if nginx reloads, which it should not.
 		used, err = cpuDuring(workers, func() error { return stage.Wait(ctx, window) })
@@ -156,7 +161,7 @@ func runStorm(ctx context.Context, target side, results *scenarioResults) (loadR
 		results.failed += len(failures)
 		results.notes = append(results.notes, fmt.Sprintf("%d clients of the %s failed, such as: %v", len(failures), target.name, failures[0]))
 	}
-	return loadResult{stormClients, figure.Percentile(latencies, 0.5), figure.Percentile(latencies, 0.99)}, ctx.Err()
+	return loadResult{requests: stormClients, p50: figure.Percentile(latencies, 0.5), p99: figure.Percentile(latencies, 0.99)}, ctx.Err()
 }
 
 // handshakeAndGet makes a full TLS handshake, checks that the server sent the hostname's own chain, and sends one request.
@@ -166,7 +171,7 @@ func handshakeAndGet(ctx context.Context, address, host string) error {
 	dialer := tls.Dialer{Config: &tls.Config{
 		ServerName: host, CurvePreferences: []tls.CurveID{tls.X25519}, InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
-			if len(state.PeerCertificates) != 2 {
+			if len(state.PeerCertificates) != 2 { // the leaf certificate and its issuer
 				return fmt.Errorf("%s sent %d certificates, want 2", host, len(state.PeerCertificates))
 			}
 			return state.PeerCertificates[0].VerifyHostname(host)

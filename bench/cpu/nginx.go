@@ -13,6 +13,7 @@ import (
 
 // staticConf configures the "static" nginx that headgate is compared with: a plain nginx whose routes are written in nginx.conf.
 // It uses the same directives as headgate does. Before measuring, the benchmark checks that both send the same requests to the backend.
+// The placeholders are the number of workers, the value of multi_accept, and the rest of the http block.
 const staticConf = `daemon off;
 user root;
 worker_processes %d;
@@ -116,16 +117,22 @@ func startTunedNginx(ctx context.Context, target side) (worker, error) {
 	return startStaticNginxWith(ctx, target, nginxTuning)
 }
 
+// startStaticNginxWith starts plain nginx with the given directives in its http block, and returns a description of its processes.
+// target is one of the two compared proxies. target.site is the workload, with the hosts, routes and upstreams that both proxies serve.
 func startStaticNginxWith(ctx context.Context, target side, settings string) (worker, error) {
-	listen, log, files := target.address, "    access_log off;\n", stringMap{"users": passwordFile}
+	listen := target.address
+	log := "    access_log off;\n"
+	files := stringMap{"users": passwordFile} // the content of each file, by name; "users" is for basic authentication
 	if id := target.site.tls; id != nil {
 		files["tls.crt"], files["tls.key"] = string(id.certificate), string(id.key)
-		listen, settings = listen+" ssl http2", settings+staticTLS
+		listen += " ssl http2"
+		settings += staticTLS
 	}
 	if target.site.accessLog {
 		log = staticLog
 	}
-	// OpenResty loads its Lua libraries even if nothing uses them.
+	// OpenResty loads its Lua libraries even if nothing uses them. They are in <prefix>/lualib, and its binary is
+	// <prefix>/nginx/sbin/nginx.
 	if libraries := filepath.Join(target.opts.nginx, "../../../lualib"); exists(libraries) {
 		settings += fmt.Sprintf("    lua_package_path \"%s/?.lua;;\";\n", libraries)
 	}
@@ -138,9 +145,13 @@ func startStaticNginxWith(ctx context.Context, target side, settings string) (wo
 }
 
 // nginxServers returns the site's nginx configuration: an upstream block for each upstream, and a server block for each hostname.
+// The fields upstreams, endpoints and hosts are counts. The upstream blocks are named s0, s1, and so on.
 func (s site) nginxServers(listen string) string {
 	var b strings.Builder
-	extra := cmp.Or(s.feature, &feature{}).nginx
+	var extra directives
+	if s.feature != nil { // the feature whose cost is measured, such as CORS
+		extra = s.feature.nginx
+	}
 	fmt.Fprintln(&b, extra.http)
 	if extra.header != "" {
 		fmt.Fprintf(&b, "proxy_set_header %s;\n", extra.header)
@@ -155,7 +166,7 @@ func (s site) nginxServers(listen string) string {
 	for i := range s.hosts {
 		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.host(i), extra.server)
 		for _, r := range s.routesOf(i) {
-			modifier := map[pathType]string{exact: "= ", regex: "~* ^"}[r.kind]
+			modifier := map[pathType]string{exact: "= ", regex: "~* ^"}[r.kind] // A prefix location has no modifier.
 			fmt.Fprintf(&b, "    location %s%s {\n        %s\n        proxy_pass http://%s;\n    }\n",
 				modifier, r.path, extra.location, cmp.Or(extra.upstreamName, fmt.Sprint("s", r.upstream)))
 		}

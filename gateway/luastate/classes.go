@@ -12,7 +12,7 @@ const fieldClasses = "classes"
 
 // encodeClasses writes the Ingress classes that have their own IP addresses into the JSON object that tells the proxy about its ports:
 //
-//	"classes": [{"name", "addresses": [address], "defaultCertificate": id}]
+//	"classes": [{"name": "internal", "addresses": ["192.0.2.21"], "defaultCertificate": "shop/tls"}]
 func encodeClasses(j *jsonWriter, classes model.Classes) {
 	if len(classes) == 0 {
 		return
@@ -29,7 +29,8 @@ func encodeClasses(j *jsonWriter, classes model.Classes) {
 	})
 }
 
-// readClasses decodes the JSON that encodeClasses writes.
+// readClasses decodes the JSON that encodeClasses writes. The type fields is a JSON object whose values are still encoded.
+// read[T] decodes one of the values, and returns the zero value if it is missing.
 func readClasses(ports fields) model.Classes {
 	var classes model.Classes
 	for _, f := range read[[]fields](ports, fieldClasses) {
@@ -46,8 +47,9 @@ func readClasses(ports fields) model.Classes {
 func describeClasses(settings filter.Settings, ports fields) filter.Settings {
 	for _, f := range read[[]fields](ports, fieldClasses) {
 		class := " of class " + read[string](f, fieldName)
-		settings = settings.Add("addresses"+class, strings.Join(read[[]string](f, fieldAddresses), ", "), "").
-			Add("defaultCertificate"+class, read[string](f, fieldDefaultCertificate), "")
+		addresses := strings.Join(read[[]string](f, fieldAddresses), ", ")
+		settings = settings.Add("addresses"+class, addresses, "")
+		settings = settings.Add("defaultCertificate"+class, read[string](f, fieldDefaultCertificate), "")
 	}
 	return settings
 }

@@ -12,6 +12,12 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
+// This file converts a Traefik router and its middlewares into the rules of an HTTPRoute. A step is one converted middleware. An effect
+// is the rewrite or redirect that the steps cause together. A branch is a request match with its effect. For example, a router for all
+// paths with stripPrefix /api has one branch for /api, which removes that prefix, and one branch without effect for the other paths.
+//
+// A rule's From lists the input fields from which it was converted: first the router, and then its middlewares.
+
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
 // the route already has an otherwise identical rule, only the match is added to that rule. Note and Differs add a line about an input
 // field to the migration report, and Close also makes the rule reject all requests.
@@ -37,15 +43,15 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	// A "headers" middleware can limit the hostnames. Traefik returns 500 for other hosts, and so does a rule without backends.
 	for _, middleware := range handler.steps {
 		switch {
-		case middleware.allowsHosts(claim.Host.Name):
+		case middleware.allowsHosts(claim.Host.Name): // nothing to change
 		case claim.Host.IsExact():
 			routeRule.BackendRefs, routeRule.Filters = nil, nil
 			handler.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", claim.Host.Name)
-		default:
+		default: // The rule matches many hostnames, so it fails closed.
 			handler.from.Close("allowedHosts of its middleware does not list the host")
 		}
 	}
-	replacesPrefix := applySteps(routeRule, handler.steps, branch{claim.Match, handler.effect}, scheme)
+	replacesPrefix := applySteps(routeRule, handler.steps, branch{Match: claim.Match, effect: handler.effect}, scheme)
 	for _, existing := range route.Rules {
 		// Borrow the existing matches, so that the comparison ignores them.
 		routeRule.Matches = existing.Matches
@@ -61,14 +67,17 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 // pathModifier returns the path change for a branch, which is a match together with the rewrite or redirect that applies to it. The
 // modifier is nil if the path is unchanged. The second result is false if no filter can express the change.
 func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
-	// b.Path is the path that the branch matches. b.path is the new text, which replaces either b.oldPrefix or the whole path.
-	switch kind, path := b.Path.ToGatewayAPI(); {
-	case !b.replacesWholePath && b.path == b.oldPrefix:
+	kind, matchedPath := b.Path.ToGatewayAPI()
+	replacement := b.path // the text that the effect puts in place of either b.oldPrefix or the whole path
+	switch {
+	case !b.replacesWholePath && replacement == b.oldPrefix:
 		return nil, true
 	case b.replacesWholePath || kind == rule.Exact:
-		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(b.applyTo(path).path)}, true
+		newPath := b.applyTo(matchedPath).path
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: &newPath}, true
 	case kind == rule.SegmentPrefix: // a Gateway API PathPrefix
-		matchedPrefix := strings.TrimSuffix(path, "/") + "/"
+		// Apply the effect to the prefix itself. With stripPrefix /api, the prefix /api/v1 is replaced by /v1.
+		matchedPrefix := strings.TrimSuffix(matchedPath, "/") + "/"
 		prefix := strings.TrimSuffix(b.applyTo(matchedPrefix).path, "/")
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(withLeadingSlash(prefix))}, true
 	}
@@ -79,6 +88,7 @@ func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 // which case Gateway API allows it only one match.
 func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) bool {
 	path, convertible := b.pathModifier()
+	routerField := routeRule.From[0]
 	redirects := b.status != 0
 	if redirects {
 		// The request is redirected, so it reaches neither the later middlewares nor a backend.
@@ -93,10 +103,10 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
-			routeRule.From[0].Close(
+			routerField.Close(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
-			routeRule.From[0].Note("its authentication server gets the headers before they are changed")
+			routerField.Note("its authentication server gets the headers before they are changed")
 		}
 		routeRule.From = append(routeRule.From, middleware.from) // Findings about the middleware then affect the rule.
 		if scheme == "https" {
@@ -104,8 +114,9 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		}
 		// Responses pass the middlewares in reverse order, so an earlier middleware overrides a later one.
 		responseHeaders = slices.Concat(middleware.responseHeaders, responseHeaders)
+		requestHeaders = append(requestHeaders, middleware.requestHeaders...)
 		// Drop edits of the headers in which this middleware's policy passes the user's identity to the backend.
-		requestHeaders = slices.DeleteFunc(append(requestHeaders, middleware.requestHeaders...), func(h header) bool {
+		requestHeaders = slices.DeleteFunc(requestHeaders, func(h header) bool {
 			return slices.ContainsFunc(middleware.identityHeaders, func(name string) bool { return strings.EqualFold(name, h.name) })
 		})
 		// A redirect keeps only the policies that restrict access.
@@ -127,7 +138,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
-		routeRule.From[0].Key("rewrite").
+		routerField.Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case redirects:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(path))

@@ -18,6 +18,8 @@ local _M = {}
 local REGEXES_PER_YIELD = 100
 local MAX_PLUGIN_ERROR_BYTES = 500
 local MAX_STALL_MEASUREMENT_MS = 60000
+-- The error code that tells the daemon that its request was malformed.
+local MALFORMED_REQUEST = "record"
 
 --- Create the content handler of the API.
 -- @tparam table deps
@@ -53,7 +55,7 @@ function _M.new(deps)
     end
 
     -- Send an error response, which includes the current revision. `reason` is a short error code for the daemon,
-    -- such as "record" for any malformed request. `fields` holds optional further members of the JSON body.
+    -- such as MALFORMED_REQUEST. `fields` holds optional further members of the JSON body.
     local function send_error(status, reason, fields)
         fields = fields or {}
         fields.error = reason
@@ -75,12 +77,12 @@ function _M.new(deps)
     local function post_regex()
         local patterns = deps.decode(read_body() or "")
         if type(patterns) ~= "table" then
-            return send_error(400, "record", { message = "send a JSON list of patterns" })
+            return send_error(400, MALFORMED_REQUEST, { message = "send a JSON list of patterns" })
         end
         local errors = {}
         for i, pattern in ipairs(patterns) do
             if type(pattern) ~= "string" then
-                return send_error(400, "record", { message = "send a JSON list of patterns" })
+                return send_error(400, MALFORMED_REQUEST, { message = "send a JSON list of patterns" })
             end
             -- The flags mean anchored, case-insensitive and JIT-compiled.
             -- Omit the "o" flag, so that validation does not fill the cache of compiled regexes.
@@ -90,7 +92,7 @@ function _M.new(deps)
                 deps.yield()
             end
         end
-        return send_json(200, json.list(errors))
+        return send_json(200, json.list(errors)) -- joins the items, which are JSON already, into an array
     end
 
     --- Validate a plugin by loading it, without installing it. The "verdict" in the response is the error, or "" if there is none.
@@ -99,7 +101,7 @@ function _M.new(deps)
         local is_table = type(plugin) == "table"
         local has_name_and_source = is_table and type(plugin.name) == "string" and type(plugin.source) == "string"
         if not has_name_and_source or type(plugin.hooks) ~= "table" then
-            return send_error(400, "record", { message = "send name, source and hooks as JSON" })
+            return send_error(400, MALFORMED_REQUEST, { message = "send name, source and hooks as JSON" })
         end
         local _, err = plugin_code.load(plugin)
         local verdict = ""
@@ -113,7 +115,7 @@ function _M.new(deps)
     local function get_stalls()
         local ms = whole_number(ngx.req.get_uri_args().ms)
         if not ms or ms < 1 or ms > MAX_STALL_MEASUREMENT_MS then
-            return send_error(400, "record", {
+            return send_error(400, MALFORMED_REQUEST, {
                 message = "write ?ms=N with N from 1 to " .. MAX_STALL_MEASUREMENT_MS,
             })
         end
@@ -126,7 +128,7 @@ function _M.new(deps)
     local function get_cluster()
         local name = ngx.req.get_uri_args().name
         if type(name) ~= "string" then
-            return send_error(400, "record", { message = "write ?name=CLUSTER" })
+            return send_error(400, MALFORMED_REQUEST, { message = "write ?name=CLUSTER" })
         end
         return send_json(200, deps.cluster_activity:report(name))
     end
@@ -149,6 +151,7 @@ function _M.new(deps)
         ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
         ["GET /v1/files"] = function() return send_json(200, loaded_files.report()) end,
         ["GET /v1/cluster"] = get_cluster,
+        -- Each of these calls returns the entries of a queue and removes them from it, which is why the method is POST.
         ["POST /v1/traffic"] = outbox.handler(ngx, deps.traffic),
         ["POST /v1/failures"] = outbox.handler(ngx, deps.failures),
         ["POST /v1/traces"] = outbox.handler(ngx, deps.traces),

@@ -13,7 +13,7 @@
 --
 -- The variable $headgate_peer is ADMITTED while a request holds a concurrency slot but has no endpoint yet.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
-local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").OF_TUNNEL
+local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").TUNNEL_POLICY_PREFIX
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local new_dispatch = require("headgate.route.dispatch").new

@@ -1,13 +1,20 @@
 --- The load balancer. It builds upstreams from the configuration that the daemon pushes. In nginx's balancer phase, it picks
 -- a peer (an endpoint) for each try of a request, and decides whether a failed try is retried.
 --
+-- A retry must be granted in advance: nginx calls the balancer again only if the balancer has called set_more_tries() before the try
+-- that fails. So first_try() and retry() each pick a peer, and also decide whether another try may follow. Start reading at _M.new().
+--
 -- Terms in this file (see also docs/internals/data-plane.md):
 --   algorithm  a module with new(peers, previous, options), which returns a table with peers and pick(ctx)
+--   picker     that table: an instance of an algorithm for one list of peers
 --   runtime    the health, load and retry budget of an upstream's peers (runtime.lua)
+--   budget     the retry budget, which limits the retries of all requests to an upstream together
 --   policy     the timeouts and the number of tries of a route, encoded in $headgate_policy
 --   mark       the value of $headgate_peer. It tells later phases which peer the request uses, or why the balancer gave up.
 --   reconnect  a short connect timeout, which quickly abandons a connection that a NodePort has passed to a dead pod
 --   dropped    a try that failed because the peer had already closed the keepalive connection
+--   spare try  the extra try that most nginx builds grant by themselves after a dropped try
+--   unsent     a try that failed before it sent any byte, for example because the connection was refused
 --
 -- The balancer uses these fields and methods of the runtime:
 --   ready, draining     the lists of normal peers, and of the peers that get new requests only if no ready peer can
@@ -19,6 +26,8 @@
 --   began()             counts a new request, and returns whether the retry budget promises it a retry
 --   may_retry()         returns whether the retry budget promises one more retry
 --   retry(is_free)      charges a retry to the budget unless it is free, and returns whether the retry is allowed
+--   mark(peer, mark)    returns the new mark for a try that goes to the peer
+--   failed(...)         records a failed try, and returns the new mark
 --   has_left(address)   returns whether the peer was removed from the upstream
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
@@ -87,7 +96,7 @@ local DEFAULT_CONNECT_SECONDS = 5
 -- The minimum idle timeout of an upgraded connection, such as a WebSocket.
 local MIN_TUNNEL_IDLE_SECONDS = 3600
 --- The prefix for the policy of a request that may become an upgraded connection.
-_M.OF_TUNNEL = "~"
+_M.TUNNEL_POLICY_PREFIX = "~"
 
 -- `subset` and `ketama` are for consistent hashing: the number of peers that share a key, and whether to hash like ingress-nginx.
 local function algorithm_options(deps, config)
@@ -143,7 +152,8 @@ local function new_picker(algorithm, peers, previous, opts)
     return #peers > 0 and algorithm.new(peers, previous, opts) or nil
 end
 
--- Defaults live in the metatable, because a fifth field doubles the size of a Lua table.
+-- A typical upstream has four fields, and a fifth would double the size of its Lua table. So the default algorithm is in the metatable,
+-- and builder() sets optional fields only if they are needed.
 local DEFAULT_KIND = "round_robin"
 local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
@@ -226,6 +236,7 @@ function _M.builder(deps)
     end
 end
 
+--- Pick a ready peer, or else a draining peer.
 local function pick_in_order(upstream, ctx)
     local ready, draining = upstream.ready, upstream.draining
     local peer = ready and ready:pick(ctx)
@@ -293,7 +304,7 @@ end
 -- @treturn table tries; connect, send and read in seconds, or nil for nginx's defaults; total in seconds, or nil for no limit;
 --   full_connect_timeout: true or nil
 function _M.parse_policy(text)
-    if text:sub(1, 1) == _M.OF_TUNNEL then
+    if text:sub(1, 1) == _M.TUNNEL_POLICY_PREFIX then
         local base = _M.parse_policy(text:sub(2))
         return {
             connect = base.connect or DEFAULT_CONNECT_SECONDS, tries = base.tries, total = base.total,
@@ -322,11 +333,15 @@ function _M.with_body_limit(policy, bytes)
     return format("%s;%d", policy or "", bytes)
 end
 
---- Read a policy that may have a limit for the body, which becomes its field max_body.
+--- Read a policy that may have a limit for the body, which becomes its field max_body. An example is "5000,60000,60000,3,0;1048576".
 local function parse_with_body_limit(text)
-    local rest, bytes = text:match("^(.*);(%d+)$")
-    local policy = _M.parse_policy(rest or text)
-    return bytes and setmetatable({ max_body = tonumber(bytes) }, { __index = policy }) or policy
+    local text_without_limit, bytes = text:match("^(.*);(%d+)$")
+    local policy = _M.parse_policy(text_without_limit or text)
+    if not bytes then
+        return policy
+    end
+    -- Inherit from the policy instead of changing it, because it may be the shared DEFAULT_POLICY.
+    return setmetatable({ max_body = tonumber(bytes) }, { __index = policy })
 end
 
 --- Parse $upstream_addr, such as "10.0.0.1:80, 10.0.0.2:80 : ".
@@ -373,7 +388,7 @@ end
 -- @tparam string connect_times $upstream_connect_time
 -- @treturn number
 -- @treturn boolean whether the last try timed out in that way
-function _M.unanswered(statuses, connect_times)
+function _M.count_connect_timeouts(statuses, connect_times)
     local count, last_timed_out = 0, false
     -- Both variables have one value per try. "-" means that the try never connected, or has no status yet.
     local next_connect_time = gmatch(connect_times or "", "[%d.-]+")
@@ -468,6 +483,7 @@ function _M.new(deps)
         ctx.tried, ctx.key = nil, nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
+            -- Without a peer, nginx normally uses the pool's fallback server, which responds with 503. Several clusters are an exception.
             -- An administrator's test request may select, by a header, a cluster that has no peers. Refuse it here, because over TLS
             -- the pool's fallback server would cause a 502 instead of a 503.
             return upstream.clusters and refuse(get("headgate_peer") or "", UNAVAILABLE)
@@ -542,7 +558,7 @@ function _M.new(deps)
 
     -- Handle a failed try: pick the next peer, or give up. Not every try counts against the policy. For example, a request meets a
     -- dropped connection, then a refused connection, and then a read timeout. It has used only one of its tries.
-    --   failure       "failed" or "next", from ngx.balancer.get_last_failure()
+    --   failure       "failed" or "next", from ngx.balancer.get_last_failure(); "next" means that a response's status caused the retry
     --   last_dropped  the result of was_dropped()
     --   must_give_up  true if the backend policy forbids another try
     local function retry(upstream, failure, status, last_dropped, must_give_up)
@@ -575,7 +591,8 @@ function _M.new(deps)
             -- A dropped connection is no reason to leave a session's peer, or a cluster. So the last peer does not count as tried. If
             -- all tries so far were dropped, no peer does.
             if upstream.affinity then
-                if tries <= dropped.tries + 1 then
+                local all_tries_dropped = tries <= dropped.tries + 1 -- `dropped` does not include the last try
+                if all_tries_dropped then
                     tried = {}
                 end
                 tried[last_address] = nil
@@ -585,11 +602,11 @@ function _M.new(deps)
         -- Work out which of the tries so far count against the policy. Dropped tries and early timeouts are subtracted from `unsent`,
         -- so that no try is discounted twice.
         unsent = unsent - dropped.unsent
-        -- Connection attempts that ended at the short connect timeout do not count as tries.
+        -- An "early timeout" is a connection attempt that ended at the short connect timeout. It does not count as a try.
         local short_timeout = short_connect_timeout(upstream, policy)
         local early_timeouts, last_was_early = 0, false
         if short_timeout then
-            early_timeouts, last_was_early = _M.unanswered(get("upstream_status"), get("upstream_connect_time"))
+            early_timeouts, last_was_early = _M.count_connect_timeouts(get("upstream_status"), get("upstream_connect_time"))
             -- Only the first RECONNECTS of them are exempt.
             if early_timeouts > RECONNECTS then
                 early_timeouts = RECONNECTS
@@ -603,6 +620,9 @@ function _M.new(deps)
         unsent = min(unsent, FREE_TRIES)
         local is_free_refusal = last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
         local is_free = last_was_early or is_free_refusal
+        -- counted_tries still includes the refused connections, because each of them has used up a peer. So the code below compares
+        -- counted_tries with the number of peers, and subtracts `unsent` before it compares with the policy. In the example above
+        -- this function, tries is 3, counted_tries is 2 and unsent is 1.
         local counted_tries = tries - early_timeouts - dropped.tries
         local peer_removed = upstream.reconnect and runtime:has_left(last_address)
         -- first_try() asks for one more try regardless of the policy if the timeout is short, or if nginx grants no extra try for a
@@ -613,7 +633,7 @@ function _M.new(deps)
         if got_extra_try and not last_was_early and failure ~= "next" then
             local earlier_unsent = last_unsent and unsent - 1 or unsent
             local none_untried = counted_tries >= upstream.count and not peer_removed
-            if none_untried or counted_tries - earlier_unsent >= policy.tries then
+            if none_untried or counted_tries - earlier_unsent >= policy.tries then -- no peer is left, or the policy has no try left
                 return refuse(mark, status)
             end
         end
@@ -637,7 +657,7 @@ function _M.new(deps)
         -- Decide whether yet another try may follow this one. Even the last untried peer may need a further try, because it may be a
         -- NodePort that passes the connection to a dead pod.
         local may_reconnect = short_timeout and early_timeouts < RECONNECTS and failure ~= "next"
-        local policy_has_try_left = counted_tries - unsent + 1 < policy.tries
+        local policy_has_try_left = counted_tries - unsent + 1 < policy.tries -- the 1 is the try that starts now
         local allow_more = last_was_early and failure ~= "next" -- An early timeout always allows another try.
         if not allow_more and policy_has_try_left then
             local untried_peer_remains = counted_tries + 1 < upstream.count

@@ -420,8 +420,8 @@ describe("balancer", function()
 
     it("lets an upgraded connection be idle for at least an hour", function()
         assert.same({ connect = 5, send = 3600, read = 3600, tries = 3 },
-            balancer.parse_policy(balancer.OF_TUNNEL))
+            balancer.parse_policy(balancer.TUNNEL_POLICY_PREFIX))
         assert.same({ connect = 1, send = 3600, read = 7200, tries = 4, total = 1.5 },
-            balancer.parse_policy(balancer.OF_TUNNEL .. "1000,2000,7200000,4,1500"))
+            balancer.parse_policy(balancer.TUNNEL_POLICY_PREFIX .. "1000,2000,7200000,4,1500"))
     end)
 end)
