@@ -85,6 +85,7 @@ Exit codes:
 // converter. run derives them from the raw flag values, such as f.inPlace.
 type convertFlags struct {
 	convert.Options
+	// migrationFlags holds the flags that all migrate commands share, such as --kubeconfig, --set and --accept.
 	migrationFlags
 	gateway   string
 	variables []string
@@ -194,7 +195,8 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	}
 	err = cluster.List(ctx, kinds, func(_ framework.Kind, o *unstructured.Unstructured) error {
 		o.SetManagedFields(nil)
-		input.Add(framework.NewObject("", framework.ToMap(o.Object), ""))
+		const noSourceFile, noDefaultNamespace = "", ""
+		input.Add(framework.NewObject(noSourceFile, framework.ToMap(o.Object), noDefaultNamespace))
 		return nil
 	})
 	return clusterError(err)
@@ -202,6 +204,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 
 // readFiles validates the flags, and then reads the input files and folders.
 func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Files, error) {
+	// The names are the output files, which must not be overwritten without --force.
 	if err := f.validate(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", outputdir.SecretsFile); err != nil {
 		return nil, err
 	}

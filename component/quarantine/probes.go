@@ -18,9 +18,12 @@ const (
 	maxParallelProbes = 512
 )
 
-// probeWhileUnconfirmed opens TCP connections to the last known endpoints of clusters that cannot be read. If such a cluster turns out
-// to have been rebuilt, endpoints that were down for a while are quarantined, because other pods may have got their addresses. The
-// probes start during any outage, because the old pods disappear long before the new API server reveals the rebuild.
+// probeWhileUnconfirmed opens TCP connections to the last known endpoints of each cluster that cannot be read, and whose endpoints are
+// therefore unconfirmed. g.probeNeeded is signalled repeatedly while there is such a cluster, and each signal starts a round.
+//
+// If the cluster turns out to have been rebuilt, endpoints that were down for a while are quarantined: they get no more traffic, because
+// other pods may have got their addresses.
+// The probes start during any outage, because the old pods disappear long before the new API server reveals the rebuild.
 func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 	for {
 		select {

@@ -14,6 +14,9 @@ import (
 
 // This file finds the installations of the NGINX Ingress Controller in a cluster. Each has its own ingress class, ConfigMap and
 // address. Their routes must stay separate, because an installation may be meant for internal clients only.
+//
+// A framework.Field is a field of an input object. Close on a field makes its routes fail closed (reject all requests), and Closes
+// reports whether that has happened. c.CloseAll does the same for all routes. Differs only adds a finding to the migration report.
 
 const defaultClass = "nginx"
 
@@ -37,7 +40,7 @@ func (c *converter) findInstallations() {
 	}
 	// Then read the controller's Deployments and DaemonSets.
 	for _, workload := range c.Workloads() {
-		c.ReadExposure(workload)
+		c.ReadExposure(workload) // makes all routes fail closed if the controller is private
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
 			if image := container.Get("image").Text(); strings.Contains(image, "ingress") {
 				c.readFlags(container.Get("args"))
@@ -168,6 +171,7 @@ func (c *converter) gatewayOf(object *framework.Object) string {
 	if class := classOf(object); class != defaultClass && hasSeveralClasses {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
+	// If several installations share the class, SeparateGateway gives each one after the first its own label.
 	return c.SeparateGateway(object, framework.ClassOf(object), label)
 }
 

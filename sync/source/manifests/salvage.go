@@ -20,6 +20,10 @@ import (
 
 // This file repairs YAML syntax errors heuristically. A repaired document is never served. It only reveals which access checks the author
 // asked for, so that the affected paths can reject requests until the file is fixed.
+//
+// For example, an author adds the line `auth-secret users` and forgets the colon. The repair tries several corrections of the lines
+// near the error, and keeps `auth-secret: users`, with which the parser gets furthest. Each try uses up some of y.salvageBudget, the
+// number of bytes that may still be parsed for the file.
 
 const (
 	maxRepairs = 32 // edits per document
@@ -182,7 +186,7 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 		}
 	}
 	if best == nil {
-		best = withLine(d.neighbour(errorLine+1, -1), "") // the last line with content, up to the error
+		best = withLine(d.neighbour(errorLine+1, searchUp), "") // the last line with content, up to the error
 		furthest = y.firstMistake(best)
 	}
 	return best, furthest
@@ -204,7 +208,7 @@ func (y *yamlReader) firstMistake(d repairLines) int {
 		case errors.Is(err, io.EOF):
 			return noMistake
 		case err != nil:
-			return min(textfile.YAMLError(err, text).Line, len(d)) - 1
+			return min(textfile.YAMLError(err, text).Line, len(d)) - 1 // Line counts from 1.
 		}
 	}
 }
@@ -224,6 +228,7 @@ func newRepairLines(text []byte) repairLines {
 		return -1
 	}, debris.ReplaceAllString(string(text), ""))
 	d := repairLines(strings.Split(printable, "\n"))
+	// If the whole document is indented with tabs, each tab becomes two spaces. Otherwise a tab's width is guessed from the nearby lines.
 	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isEmpty(line) })
 	for i, line := range d {
 		indent := line[:indentOf(line)]
@@ -258,7 +263,10 @@ func isEmpty(line string) bool {
 
 func opensBlock(line string) bool { return strings.HasSuffix(strings.TrimSpace(line), ":") }
 
-// neighbour returns the index of the next (step 1) or previous (step -1) line with content, stopping at the ends of the document.
+// These are the directions in which neighbour can search.
+const searchUp, searchDown = -1, 1
+
+// neighbour returns the index of the nearest line with content above or below line i, stopping at the ends of the document.
 func (l repairLines) neighbour(i, step int) int {
 	i += step
 	for i > 0 && i < len(l)-1 && isEmpty(l[i]) {
@@ -269,7 +277,7 @@ func (l repairLines) neighbour(i, step int) int {
 
 // likelyIndent guesses the right indentation of line i from the lines around it.
 func (l repairLines) likelyIndent(i int) int {
-	before, after := l[l.neighbour(i, -1)], l[l.neighbour(i, 1)]
+	before, after := l[l.neighbour(i, searchUp)], l[l.neighbour(i, searchDown)]
 	afterUsesSpaces := !strings.Contains(after[:indentOf(after)], "\t")
 	afterContinuesBlock := afterUsesSpaces && !opensBlock(l[i]) && indentOf(after) > keyIndent(before)
 	switch {
@@ -299,11 +307,11 @@ func (l repairLines) suspects(errorLine int) []int {
 		}
 	}
 	// A previous line with an odd indentation is more likely to be wrong than the line where the parser stopped.
-	before := l.neighbour(errorLine, -1)
+	before := l.neighbour(errorLine, searchUp)
 	if indentOf(l[before])%2 == 1 {
 		return append(list, before, errorLine)
 	}
-	return append(list, errorLine, before, l.neighbour(before, -1))
+	return append(list, errorLine, before, l.neighbour(before, searchUp))
 }
 
 // closers returns the brackets that would close all brackets left open in a line.

@@ -121,6 +121,7 @@ func (b *balancer) pickAmong(peers []*peer, client netip.Addr, eligible func(*pe
 }
 
 // roundRobin is smooth weighted round robin: each peer gains its weight as credit, and the richest is picked and pays the total.
+// For example, the weights A=2 and B=1 give the repeating sequence A, B, A.
 func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 	var best *peer
 	total := 0
@@ -147,6 +148,7 @@ func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *pe
 	highest := -1.0
 	key := hashOf(client.AsSlice())
 	for _, p := range peers {
+		// Mix the hashes of the client and the peer into one pseudo-random number for this pair.
 		h := (key ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
 		// Map the top 53 bits to a uniform value u in [0, 1). The highest weight / -ln(u) selects peers in proportion to their weights.

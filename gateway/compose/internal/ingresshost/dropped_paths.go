@@ -24,7 +24,7 @@ type droppedPaths struct {
 	prefixLength   int
 	servedPrefixes map[string]struct{}     // in lower case
 	lengths        []int                   // the distinct lengths of servedPrefixes, longest first
-	blockedInFull  map[int]struct{}        // indexes of the routes that are short enough to need no cover
+	blockedInFull  map[int]struct{}        // indexes of the dropped routes that are so short that their own path blocks them, without a cover
 	covers         map[model.PathMatch]int // each cover, with the index of the oldest route that it blocks
 	regexCovers    map[string]*coverSet    // by namespace
 }
@@ -87,6 +87,7 @@ func (d *droppedPaths) blockPlainPath(i int, path string) {
 		return
 	}
 	// Prefer a Prefix route as the cover. A host with regexes needs a regex instead, because precedence there depends on the type of match.
+	// For example, the cover text /api/v1/or is cut back to the Prefix /api/v1. With /api served, /api/ord cannot be cut, and needs a regex.
 	lastSlash := strings.LastIndexByte(path[:coverBytes], '/')
 	if lastSlash > servedPrefixBytes && !d.hasRegexes {
 		d.addCover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
@@ -97,7 +98,7 @@ func (d *droppedPaths) blockPlainPath(i int, path string) {
 
 // blockRegex blocks the regex route with index i if it is dropped, or if it could take the requests of a regex that was dropped.
 func (d *droppedPaths) blockRegex(i int, p model.PathMatch) {
-	literalPrefix, _ := model.LiteralStart(p.Value)
+	literalPrefix, _ := model.LiteralStart(p.Value) // such as "/api/v" for the regex /api/v[0-9]+
 	if literalPrefix == "" {
 		literalPrefix = "/"
 	}
@@ -149,6 +150,7 @@ func (s *coverSet) add(text string) {
 
 // mayShadow reports whether a regex could take requests that a cover should block. That is the case if its literal prefix starts with
 // a cover, or if a cover starts with that prefix and the regex is long enough to be tried first.
+// For example, the cover /adm could lose requests to the regex /admin/.* (the first case), and to /a[a-z]+/list (the second case).
 func (s *coverSet) mayShadow(literalPrefix string, regexLength int) bool {
 	if s == nil {
 		return false

@@ -17,10 +17,12 @@ import (
 )
 
 // urlResolver finds the upstream for a URL that the proxy itself calls, such as an auth-url or a mirror target.
+// Through the Builder, it reads the cluster's objects (Inputs), and records its dependencies in SeenServices, so that the route is rebuilt
+// when they change. That list also takes special keys for DNS names and for the ReferenceGrants of a namespace.
 type urlResolver struct {
 	*Builder
-	version  *versions.Version
-	field    string // the field of the object that contains the URL
+	version  *versions.Version // the object that contains the URL
+	field    string            // the field of the object that contains the URL
 	url      *claim.URL
 	problems []problem.Problem
 	// class is the Ingress class whose address the URL points to, if the URL points to this gateway.
@@ -38,7 +40,7 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 	}
 	host := url.Host
 	if strings.Contains(host, model.HostOfRequest) {
-		name := r.dialect.ServedName()
+		name := r.dialect.ServedName() // the hostname of the route that is being built
 		if name == model.AnyHost || name.Wildcard() {
 			return remote, r.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
 		}
@@ -98,9 +100,9 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 		return "", why
 	}
 	backend := claim.Backend{PortNumber: r.url.Port}
-	port, why := upstream.FindPortOf(service, backend, "TCP")
-	if len(service.ClusterIPs) == 0 { // the name of a headless Service resolves to its pods, so the URL may have their port
-		port, why = upstream.FindPort(service, backend)
+	port, why := upstream.FindPortOf(service, backend, "TCP") // accepts only a port of the Service itself
+	if len(service.ClusterIPs) == 0 {                         // the name of a headless Service resolves to its pods, so the URL may have their port
+		port, why = upstream.FindPort(service, backend) // also accepts a targetPort
 	}
 	if why != "" {
 		return "", r.fail(problem.PortNotFound, why, "the URL needs the number")
@@ -124,6 +126,8 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 		}
 	}
 	addresses := r.addressesOf(name)
+	// r.Denied knows the addresses that the proxy must not call. The URL fails if all its addresses are refused, and gets a warning if
+	// only some are.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
 		if r.atGatewayPort() && r.Denied.IsEdge(a) { // The address is this gateway's.

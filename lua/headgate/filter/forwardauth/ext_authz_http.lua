@@ -1,7 +1,7 @@
 --- Envoy's external authorization protocol over HTTP. The server receives a copy of the client's request, and allows it by responding
 -- with 200. ext_authz.lua calls this module, and passes the server's settings as `check`. An "edit" is a header change: { "set", "add"
 -- or "remove", name, value }.
-local joined = require("headgate.pdk.headers").joined
+local joined = require("headgate.pdk.headers").joined -- joined(name, values) combines the values of a repeated header into one string
 
 local _M = {}
 
@@ -12,7 +12,7 @@ local NOT_COPIED = {
     [REMOVE_HEADER] = true,
 }
 
--- Turn a copy of the client's request into the request for the server.
+-- Turn a copy of the client's request into the request for the server. With the prefix "/auth", the target /cart becomes /auth/cart.
 function _M.request(check, _, request)
     request.target = (check.prefix or "") .. request.target
     request.body = request.body or ""
@@ -57,7 +57,8 @@ function _M.result(check, response)
     response.headers.date, response.headers.server = nil, nil
     for name, values in pairs(response.headers) do
         for i, value in ipairs(values) do
-            edits[#edits + 1] = { i == 1 and "set" or "add", name, value }
+            local action = i == 1 and "set" or "add" -- the first value replaces an existing header, and the others are appended
+            edits[#edits + 1] = { action, name, value }
         end
     end
     return { status = status < 300 and 403 or status, response = edits, body = response.body }
