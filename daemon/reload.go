@@ -22,15 +22,19 @@ import (
 )
 
 // reloader implements `headgate reload`. It also checks the configuration file on disk, and saves a copy of each accepted version.
+//
+// The effective configuration (activeConfig) combines three sources: headgate.yaml, the ingress-nginx ConfigMap, and the
+// administrator's files with custom nginx directives ("includes"). A reload reads the files again, and gives the result to the reconcile
+// loop, which builds the routes and applies them to nginx. Changed keys that need a restart are only reported.
 type reloader struct {
-	env        *environment
-	inputs     *buildInputs
-	plane      *dataPlane
-	translator *configTranslator
-	components *components
-	syncer     *syncer
-	tokens     *auth.Keyring
-	level      *slog.LevelVar
+	env        *environment      // env.active is the effective configuration, and env.config is the one from startup
+	inputs     *buildInputs      // the source of Kubernetes objects
+	plane      *dataPlane        // access to nginx, and to the VIP process, which manages virtual IPs and BGP
+	translator *configTranslator // combines the three sources
+	components *components       // optional features, such as ACME
+	syncer     *syncer           // owns the reconcile loop
+	tokens     *auth.Keyring     // API tokens
+	level      *slog.LevelVar    // the log level
 
 	// load reads the configuration again from file. file is "" if the daemon was started without one.
 	load func() (config.Config, error)
@@ -83,7 +87,7 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 	if current.configMap.file.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
 		markBGPKeysForRestart(&report)
 	}
-	rl.addRestartForPools(next, &report)
+	rl.addRestartForPools(next, &report) // An address pool that begins to select namespaces by label needs a restart.
 	return report
 }
 
@@ -101,7 +105,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
 	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
-		return configAfterReload(file, next)
+		return configAfterReload(file, next) // takes from next only the keys that a reload can change
 	})
 	switch {
 	case errors.Is(err, reconcile.ErrPending): // The loop has accepted the configuration, and will retry sending it to nginx.
@@ -121,7 +125,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
 	rl.passwords.Store(hashPasswordFiles(next))
-	// Finally update the VIP process. If this host had no virtual IPs so far, a first address pool makes that process start over.
+	// Finally update the VIP process. If this host had no virtual IPs so far, the first address pool makes that process reinitialize
+	// itself. RestartVIP then keeps only the keys that still need a restart.
 	if !before.config.SharesAddresses() {
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
@@ -140,15 +145,16 @@ func (rl *reloader) reconfigureLoop(
 	ctx context.Context, includeFiles includedFiles, change func(file config.Config) config.Config,
 ) (before, active *activeConfig, err error) {
 	err = rl.syncer.loop.Reconfigure(ctx, func(c *reconcile.Config) {
-		old, ours := c.Builder.(*loopBuilder)
-		if !ours {
+		// The builder turns Kubernetes objects into routes. Its successor inherits the last valid version of each object.
+		oldBuilder, ok := c.Builder.(*loopBuilder)
+		if !ok {
 			panic("the loop has a builder that nobody here gave it")
 		}
 		before = rl.env.active.Load()
 		fileSettings := change(before.configMap.file)
 		// Combine the file's settings with the last good ingress-nginx ConfigMap (Kept), and with the custom nginx directives.
 		active = rl.translator.restore(fileSettings, before.configMap.Kept, includeFiles)
-		rl.syncer.configure(c, active, old.renew(active.options))
+		rl.syncer.configure(c, active, oldBuilder.renew(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
 		// The swap fails if the loop has already stored a newer version that includes the ingress-nginx ConfigMap.
@@ -175,13 +181,14 @@ func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 // applyToOtherParts passes a new configuration to all parts except the reconcile loop, which already has it.
 func (rl *reloader) applyToOtherParts(active *activeConfig) {
 	configureTokens(rl.tokens, active.config.Dashboard.Tokens)
+	// The loss guard holds back sudden mass deletions of Kubernetes objects.
 	rl.inputs.guard.SetLimits(assemble.LossGuard(active.config), time.Duration(active.config.LossGuard.MaxAge))
 	if err := rl.inputs.source.publish(active.config.Publish); err != nil { // unlikely, because the addresses were validated
 		rl.env.log.Error("publish.addresses are not changed", "err", err)
 	}
-	if rl.inputs.source.setControllers != nil {
+	if rl.inputs.source.setControllers != nil { // Both functions are set only if the objects come from a cluster.
 		rl.inputs.source.setControllers(active.config.ControllerNames)
-		rl.inputs.source.setAdoption(assemble.Adoption(active.config))
+		rl.inputs.source.setAdoption(assemble.Adoption(active.config)) // which objects of other controllers are watched
 	}
 	if rl.inputs.source.watch != nil {
 		// An explicit reload allows the kubeconfig on disk to name another cluster.

@@ -1,5 +1,5 @@
 // Package group sends requests and responses between the daemons of the edge hosts in a group. The messages travel over the
-// connections of the hosts' VIP processes (headgate-vip). Each feature has its own topic.
+// connections of the hosts' VIP processes (headgate-vip), which move virtual IPs between the hosts. Each feature has its own topic.
 //
 // A message is one line of JSON, to which later releases can add fields, followed by an optional binary body.
 // docs/design/host-group.md describes what the daemons exchange.
@@ -20,7 +20,7 @@ import (
 )
 
 // MaxBodyBytes is the largest body of a message. It leaves 2 KiB of the transport's limit for the line of JSON.
-const MaxBodyBytes = gossip.MaxQueryBytes - 2<<10
+const MaxBodyBytes = gossip.MaxQueryBytes - 2*1024
 
 // Channel is the transport for one topic. vipclient.Group implements it.
 type Channel interface {

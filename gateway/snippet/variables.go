@@ -12,6 +12,11 @@ import (
 )
 
 // This file resolves the variables and regular expressions in nginx snippets. A "table" is a map or geo block, which defines a variable.
+//
+// A snippet is nginx configuration in an Ingress annotation, or a global one from the administrator. It is translated into a program
+// that the proxy's Lua code interprets. A translation (x) holds the state for one Ingress: it embeds the definitions below, x.src is
+// the current snippet, and x.program is the output. A block (b) embeds the translation while one { } block is being translated.
+
 const maxVariablesInValue = 32
 
 var (
@@ -53,14 +58,15 @@ func newDefinitions() definitions {
 	}
 }
 
+// variableName turns a reference such as "$Host" or "${host}" into the name "host".
 func variableName(written string) string { return strings.ToLower(strings.Trim(written, "${}")) }
 
 func isBuiltIn(name string) bool {
 	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
 }
 
-// declare collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace the
-// administrator's.
+// declare collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace a
+// definition from the administrator's global snippets.
 func (x *definitions) declare(list []directive) {
 	addIfNew := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
@@ -68,7 +74,8 @@ func (x *definitions) declare(list []directive) {
 		}
 	}
 	for _, d := range list {
-		// A named group in a regular expression, such as (?<id>\d+), defines a variable. In a row of a map, the name holds the expression.
+		// A named group in a regular expression, such as (?<id>\d+), defines a variable.
+		// d.Name is searched too, because a row of a map block starts with its expression, which is parsed as the directive's name.
 		for _, group := range namedGroup.FindAllStringSubmatch(d.Name+strings.Join(d.Args, " "), -1) {
 			x.declared[variableName(group[1])] = true
 		}
@@ -78,10 +85,10 @@ func (x *definitions) declare(list []directive) {
 		switch d.Name {
 		case "set", "set_escape_uri", "auth_request_set":
 			x.declared[variableName(d.Args[0])] = true
-		case "map", "geo":
+		case "map", "geo": // the last argument is the new variable, as in "map $host $tier"
 			addIfNew(x.tables, variableName(d.Args[len(d.Args)-1]), d)
 		case "limit_req_zone", "limit_conn_zone":
-			name, _, _ := strings.Cut(option(d.Args, "zone"), ":")
+			name, _, _ := strings.Cut(option(d.Args, "zone"), ":") // zone=NAME:SIZE
 			addIfNew(x.zones, name, d)
 		case "location":
 			x.locationNames[d.Args[0]] = true
@@ -166,7 +173,7 @@ func (x *translation) pattern(operator, text string) (string, error) {
 			return "", err
 		}
 	}
-	// An empty expression also gets the flag, which changes nothing but keeps the result from being "".
+	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag too, only so that the result is never "".
 	if operator == "~*" || text == "" {
 		text = "(?i)" + text
 	}

@@ -14,6 +14,7 @@ import (
 type Level string
 
 // The levels, from least to most severe. An object is NotServed or Closed even if only some of its paths are affected.
+// A finding with the level Alike is called a note.
 const (
 	Alike     Level = "alike"     // behaves as before; no action is needed
 	Different Level = "different" // is served, but behaves differently

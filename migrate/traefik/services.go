@@ -11,9 +11,14 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts the services of a Traefik router into the backends of a Gateway API rule. For example, a TraefikService with the
+// weights 3 and 1 becomes two backendRefs with the weights 750 and 250.
+//
+// A framework.Field is one field of an input manifest, and the migration report lists the fields that were never read. Use marks a field
+// as read, and Peek returns its raw JSON value without marking it. Note adds a remark to the report, Differs reports a change in
+// behaviour, and Close makes the route fail closed. A scope is the Traefik installation and the namespace in which references are resolved.
+
 // service is the converted destination of a Traefik router: its backends, with nested TraefikServices flattened.
-// Problems are reported on the input field: with Close if the route must reject all requests, and otherwise with Differs or Note.
-// Use marks a field that needs no conversion as read, so that the migration report does not list it.
 type service struct {
 	backends []gatewayv1.HTTPBackendRef
 	// shares holds each backend's fraction of the traffic.
@@ -50,7 +55,7 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 	for _, ref := range items {
 		member := t.readService(s, ref, depth)
 		for _, share := range member.shares {
-			combined.shares = append(combined.shares, share*weight(ref)/max(1, total))
+			combined.shares = append(combined.shares, share*weight(ref)/max(1, total)) // max avoids a division by zero
 		}
 		combined.backends = append(combined.backends, member.backends...)
 		combined.mirrors = append(combined.mirrors, member.mirrors...)
@@ -92,7 +97,7 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 		}
 		return t.readTraefikService(s, t.resolveObject(s, "TraefikService", name, namespace, ref), depth)
 	}
-	if !t.mayRefer(s, namespace, ref) {
+	if !t.mayRefer(s, namespace, ref) { // Traefik forbids a reference into that namespace, so mayRefer has made the route fail closed
 		return &service{}
 	}
 	key := snapshot.Key{Namespace: namespace, Name: name}
@@ -109,13 +114,13 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 			o.Annotation(key).Use() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
-	// "wrr" and "RoundRobin" both mean round robin. The empty default passes this test too.
+	// "wrr" and "RoundRobin" both mean round robin. A missing strategy is "", which every string contains, so it is accepted too.
 	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
 	s.namespace = namespace
 	result.session = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name"))
-	result.steps = t.resolveMiddlewareRefs(s, ref.Get("middlewares"), nil)
+	result.steps = t.resolveMiddlewareRefs(s, ref.Get("middlewares"), nil) // nil: the list is not inside a chain middleware
 	t.convertTransport(result, s, servicePort{key, port}, ref.Get("scheme"), ref.Get("serversTransport"), ref.Get("passHostHeader"))
 	return result
 }
@@ -154,7 +159,7 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 
 // convertStickyCookie returns nil if sticky sessions are off.
 func convertStickyCookie(cookie, name framework.Field) *gatewayv1.SessionPersistence {
-	if !cookie.Exists() || cookie.Peek() == "false" {
+	if !cookie.Exists() || cookie.Peek() == "false" { // the value of an annotation is a string
 		return nil
 	}
 	cookie.Note("sessions start anew, with a cookie of the browser's session that is HttpOnly; sessionPersistence needs the experimental CRDs")
@@ -179,7 +184,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
 		}
-		return ref.Key(name) // an empty field
+		return ref.Key(name) // The Service is not in the input. ref has no such key, so this yields an absent field.
 	}
 	serviceAnnotation("service.nativelb").Use()
 	result.session = convertStickyCookie(serviceAnnotation("service.sticky.cookie"), serviceAnnotation("service.sticky.cookie.name"))
@@ -218,7 +223,8 @@ func (t *translation) convertTransport(
 			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}},
 		})
 	}
-	transport := schemeField.Key("none") // an empty field, unless a ServersTransport is found below
+	// transport is the spec of the ServersTransport. Until one is found, it is an absent field, made by looking up a key that never exists.
+	transport := schemeField.Key("none")
 	// s.assumed means that the input lacks Traefik's own configuration. Verification is then taken to be off.
 	insecure := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
@@ -249,10 +255,10 @@ func (t *translation) convertTransport(
 	case insecure:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
 		schemeField.Note(noALPN)
-		t.AppProtocol(schemeField, key.Namespace, key.Name, port, "https")
+		t.AppProtocol(schemeField, key.Namespace, key.Name, port, "https") // the migration plan sets appProtocol on the Service's port
 	default:
 		schemeField.Note(noALPN)
-		t.BackendTLS(schemeField, key, port, ca, serverName)
+		t.BackendTLS(schemeField, key, port, ca, serverName) // adds a BackendTLSPolicy
 	}
 }
 

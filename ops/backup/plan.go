@@ -148,7 +148,7 @@ func parseConfig(e Entry) (config.Config, error) {
 	if err := os.WriteFile(file, e.Content, 0o600); err != nil {
 		return config.Config{}, err
 	}
-	// Load the file alone, without command-line flags, and accept it even if it names no source of Kubernetes objects.
+	// Load the file without overrides from flags (nil), and accept it even if it names no source of Kubernetes objects.
 	c, err := assemble.DetectHost().Load(file, nil, config.SourceOptional)
 	if err != nil {
 		return c, errors.New(strings.ReplaceAll(err.Error(), file, e.Path))

@@ -44,7 +44,8 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	if j.port.IsValid() {
 		return j.checkPort(ctx, prober)
 	}
-	// The source check needs any open TCP port on the node. Try a service port and the Service's healthCheckNodePort; one pass is enough.
+	// The check of source addresses needs an open TCP port on the node.
+	// Try a port of the Service and its healthCheckNodePort. The check passes if either of them does.
 	verdict := inconclusive
 	var errs []error
 	for _, to := range []netip.AddrPort{j.servicePort, j.healthPort} {

@@ -1,5 +1,6 @@
 // Package secrets stores a copy of the ACME accounts and certificates in the Kubernetes Secrets of one namespace. Each record of a
-// replica.Store becomes one Secret. The package never touches Secrets of another type.
+// replica.Store becomes one Secret. A record holds one account, or the certificate of one host name, and replica.FileName turns its
+// name into the name of the Secret. The package never touches Secrets of another type.
 package secrets
 
 import (
@@ -73,7 +74,8 @@ func (c *Cluster) wrapError(verb string, err error) error {
 	return fmt.Errorf("the Secrets in namespace %s cannot be %s: %w", c.namespace, verb, err)
 }
 
-// Follow merges all Secrets into the store, and their changes, until ctx ends. It calls changed when ReadStatus may have changed.
+// Follow lists and watches the Secrets until ctx ends, and merges each of them into the store.
+// It calls changed when ReadStatus may have changed.
 func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func()) {
 	for {
 		pause := retryPause

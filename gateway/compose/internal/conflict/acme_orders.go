@@ -12,17 +12,22 @@ import (
 	"headgate/gateway/problem"
 )
 
-// ListOrders decides for which hostnames to order ACME certificates.
+// ListOrders decides for which hostnames to order ACME certificates, and stores the result in st.Orders.Sorted.
+// It runs in each build, which turns the Kubernetes objects into the proxy's configuration. st keeps its state between builds, and has
+// the results of earlier stages: the Gateways in st.placement, and the virtual hosts of Gateway API routes in st.rules.
 //
 // The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that
 // owns a hostname, on any address, may order its first certificate. Renewals are not restricted, because an older object could
 // otherwise take over the hostname and let its certificate expire.
+//
+// For example, an Ingress in the namespace shop serves shop.example.com. A Gateway in another namespace that later asks for the first
+// certificate of that hostname gets a warning instead.
 func (st *Stage) ListOrders(changedHosts []model.HostKey) {
 	orders := &st.Orders
 	gateways := &st.placement.Gateways
 	// Orders come from Gateway listeners and from Ingress hosts. Ownership can be contested only if Gateways are in use.
 	hasOrders := len(gateways.Orders) > 0 || len(orders.OfHosts) > 0
-	gatewaysListen := len(gateways.Sites) > 0
+	gatewaysListen := len(gateways.Sites) > 0 // Sites holds the addresses of each Gateway.
 	contested := gatewaysListen && hasOrders
 	// Keep the previous list unless the orders have changed (Stale) or an owner may have. Any changed host or Secret can change an
 	// owner if ownership is contested now, or was in the previous build.
@@ -62,12 +67,12 @@ func (st *Stage) ListOrders(changedHosts []model.HostKey) {
 	orders.Sorted = slices.Compact(accepted)
 	orders.Stale = false
 	orders.Contested = contested
-	st.AllProblems.Set("orders", "", slices.Compact(refused))
+	st.AllProblems.Set("orders", "", slices.Compact(refused)) // Replaces the problems that this step reported in the previous build.
 }
 
 // conflictingOwner returns the object that blocks an order, or nil. That is the oldest Ingress or route that serves the hostname,
-// provided that no certificate has been issued yet. It does not block an order from its own namespace, or from a Gateway to which its
-// namespace has attached a route for the hostname.
+// provided that no certificate has been issued yet. The owner consents to an order in two cases: the order comes from the owner's
+// namespace, or it comes from a Gateway to which that namespace has attached a route for the hostname.
 func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
 	isRenewal := st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name))
 	if order.Name.Wildcard() || isRenewal {
@@ -79,6 +84,8 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 		return nil
 	}
 	// Collect the candidates for the owner. The first is the oldest Ingress that has the hostname as a host, or else as an alias.
+	// Both indexes list the oldest first, and Served is the version of the Ingress that is in effect. sharedHostKey selects the host on
+	// the addresses that Ingresses share with Gateways.
 	var servingObjects []*versions.Version
 	if entries := st.Inputs.ByHost[sharedHostKey(order.Name)]; len(entries) > 0 {
 		servingObjects = append(servingObjects, entries[0].Served)
