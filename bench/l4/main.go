@@ -17,8 +17,8 @@ import (
 
 // bench holds the state that all parts share.
 type bench struct {
-	headgate string // path of the binary
-	stage    *stage.Stage
+	headgate string       // path of the binary
+	stage    *stage.Stage // owns the temporary directory and the child processes
 	out      io.Writer
 	// result is printed as JSON on the last line. Each part adds its own keys.
 	result map[string]any
@@ -37,10 +37,14 @@ func parts() []part {
 func main() {
 	// The part "cpu" starts this program again, to act as a simple Go proxy for comparison.
 	if len(os.Args) == 4 && os.Args[1] == spliceCommand {
-		_, _ = fmt.Fprintln(os.Stderr, goSplice(netip.MustParseAddrPort(os.Args[2]), netip.MustParseAddrPort(os.Args[3])))
+		listenAddress := netip.MustParseAddrPort(os.Args[2])
+		backendAddress := netip.MustParseAddrPort(os.Args[3])
+		err := goSplice(listenAddress, backendAddress)
+		_, _ = fmt.Fprintln(os.Stderr, err)
 		return
 	}
 	b := &bench{result: map[string]any{}}
+	// Main parses the flags, stores the flag -headgate in b.headgate, and calls b.run in a new network namespace.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-l4", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&b.headgate)}, Run: b.run,
 	}.Main())

@@ -19,6 +19,9 @@ import (
 // kernel implements speaker.Kernel: it adds virtual IPs (VIPs) to the host's network interfaces, and removes them.
 // While no other host could take over, it also maintains a marker file that tells Cleanup to leave the addresses in place.
 //
+// Each address has a lifetime in the kernel, and expires unless it is refreshed. The lifetime is normally short, so that a failed host
+// soon stops responding for a VIP that another host takes over. A host without a possible successor uses longLifetime instead.
+//
 // An interface is "mute" if replies from its IPv4 VIPs cannot reach the clients. That happens if a VIP is a /32, and the host has no
 // address of its own in that network.
 type kernel struct {
@@ -30,7 +33,7 @@ type kernel struct {
 	hasIPv4VIPs  map[string]bool       // the interfaces that have IPv4 VIPs
 	slash32VIPs  map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
 	muteReasons  map[string]string     // the most recently logged reason, by interface
-	muteStates   map[string]muteState  // by interface
+	muteStates   map[string]muteState  // by interface; tracks the grace period before an interface counts as mute
 	recheckTimer *time.Timer           // checks the mute interfaces again
 }
 
@@ -140,7 +143,8 @@ func (k *kernel) muteReason(name string, vip netip.Addr) string {
 		k.recheckTimer.Reset(muteRecheckInterval)
 	}
 	// Tolerate a brief loss of the address, as during a reconfiguration of the interface, so that it causes no failover.
-	state := k.muteStates[name].next(why != "", time.Now())
+	isMute := why != ""
+	state := k.muteStates[name].next(isMute, time.Now())
 	k.muteStates[name] = state
 	if state.inGracePeriod {
 		why = ""

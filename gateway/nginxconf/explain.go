@@ -22,6 +22,9 @@ const explainedSocket = "explained.sock"
 
 // writeExplainServers writes one server per scheme for `headgate explain`, with the same routing, certificates and body limits as a real
 // listener. It forwards to a fake backend, and does not wait for a body that is announced but never sent.
+//
+// w.block takes the body first and the block's name last: w.block(body, "server") writes "server { ... }". The types path, literal
+// and prefix (a CIDR) determine how a directive's argument is formatted.
 func (c conf) writeExplainServers(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.explainedSocket.text}, literal("max_fails=0"))
@@ -44,7 +47,7 @@ func (c conf) writeExplainServers(w *writer) {
 		c.writeLargerHeaderBuffers(w)
 		w.lines(
 			"# What nginx would refuse as a peer, another peer might take.",
-			"error_page 400 = /;",
+			"error_page 400 = /;", // Report even a request that nginx finds malformed, because a real backend might accept it.
 			"location / {",
 			`    content_by_lua_block { headgate.explained() }`,
 			"}",
@@ -82,8 +85,8 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 			"keepalive_timeout 0;",
 			"add_header X-Headgate-Explain $headgate_explain always;",
 			"add_header X-Headgate-Reason $headgate_reason always;",
-			cookieHeader,
-			c.routerDirective("explain", scheme),
+			cookieHeader,                         // sends the cookie of a sticky session
+			c.routerDirective("explain", scheme), // runs the Lua router
 			"proxy_request_buffering off;",
 			"proxy_buffering off;",
 			"proxy_buffer_size 64k;",

@@ -14,13 +14,19 @@ import (
 
 // This file reproduces Kong's matching of paths, methods, headers and hosts with Gateway API matches. Field.Close reports a match that
 // cannot be converted, and makes its rule fail closed.
+//
+// The migration framework first converts an Ingress into HTTPRoutes without knowledge of Kong (the generic conversion), and the
+// functions here correct the result. A route's Source is the original object, and a Field is a position in that object's YAML.
+// Field.Text reads a value and marks it as converted, whereas peekText only reads it.
+
 var (
 	// patternSyntax matches regex metacharacters. The dot is excluded, because in a path it is usually meant literally.
 	patternSyntax = regexp.MustCompile(`[*+?()[\]{}|\\^$]`)
 	hostName      = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$`)
 )
 
-// prefixRegexMatch converts one of Kong's path regexes, which are anchored only at the start.
+// prefixRegexMatch converts one of Kong's path regexes, which are anchored only at the start. headgate anchors a regex at both ends,
+// so the result allows any suffix: "/v[12]" becomes "(?:/v[12])(?s).*".
 func prefixRegexMatch(pattern string) *gatewayv1.HTTPPathMatch {
 	return framework.Regex("(?:" + pattern + ")(?s).*").Path
 }
@@ -75,6 +81,7 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 		return prefixRegexMatch(strings.TrimRight(pattern, "/") + "/")
 	case kind == "Prefix" && hasMetacharacters:
 		path = strings.TrimRight(path, "/")
+		// Match either the whole path as a regex, or anything below the literal path: "/a+" gives `/a+$|/a\+/`.
 		return prefixRegexMatch(path + "$|" + regexp.QuoteMeta(path) + "/")
 	case kind == "Exact" && hasMetacharacters:
 		return prefixRegexMatch(path + "$")
@@ -106,6 +113,7 @@ func closeLostPatterns(r *framework.Route, marker string) {
 			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
 			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {
 				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
+				// The match "/" is a placeholder. matchIngress replaces it with the regex from pathField.
 				r.Rules = append(r.Rules, &framework.Rule{
 					From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}},
 				})

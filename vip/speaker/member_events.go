@@ -7,6 +7,10 @@ import (
 
 // handleMemberEvent processes an event from the failure detector about a member, which is another host that shares the virtual IPs
 // (VIPs). The event carries either the member's published state, or the news that the member has failed or left.
+//
+// A member's state (lastMessage) has one entry per VIP, whose Claim says how the member relates to the VIP: it owns the VIP
+// (claimActive), does not own it (claimNone), or has found it in its kernel after a restart (claimAdopting). In contrast, vip.state is
+// this host's own relation to the VIP, and is Active while this host owns it.
 func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 	if event.Host == m.Host {
 		return
@@ -39,14 +43,14 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 
 // reannounceAfterLoss repeats the ARP or NDP announcements of this host's VIPs when a member fails during a handover. As the
 // successor, the member may have taken the address without reporting it. As the old owner, it may not have removed the address. In
-// both cases, its kernel responds until the address expires.
+// both cases, its kernel responds until the address expires after Timing.Lifetime, so the announcements continue for that long.
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
 		e := peer.lastMessage.find(vip.id)
 		if vip.state != Active || !peer.alive { // This host must own the VIP, and the member must have been alive until now.
 			continue
 		}
-		isSuccessor := vip.offer.to == peer.host
+		isSuccessor := vip.offer.to == peer.host // This host has offered to hand the VIP over to the member.
 		stillClaimsOwnership := e != nil && e.Claim == claimActive
 		if isSuccessor || stillClaimsOwnership {
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
@@ -102,7 +106,8 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		peer.decodeError = err.Error()
 		return
 	}
-	m.markIndependent(state) // flags the entries of VIPs that need no proxy
+	// A host can own an independent VIP without a working proxy. Messages lack that flag, so copy it from the local configuration.
+	m.markIndependent(state)
 	old, isNewer := peer.updateState(now, state, bytes.Clone(encoded))
 	if !isNewer {
 		return
@@ -135,7 +140,9 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		case after.Claim == claimAdopting && !wasAdopting: // the member's previous process may have announced the VIP
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
 		case gaveUp || abandonedAdoption:
-			vip.scheduleAnnounces(now, 0) // the other host has removed the addresses: tell the neighbours at once
+			// The member has removed the address, so the announcements need not continue until it expires there.
+			const noRemainingLifetime = 0
+			vip.scheduleAnnounces(now, noRemainingLifetime)
 		}
 	}
 }

@@ -24,15 +24,18 @@ func Services(w io.Writer, list services.List) error {
 		portColumns := "-\t-\t-"    // PORT, PODS and METHOD
 		connectionColumns := "-\t-" // OPEN and TOTAL
 		// If the port does not come from a plain Service, add a hint to the name: the kind of object, the TLS server name or the backend.
-		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.MoreServerNames > 0 {
+		backend, _, _ := strings.Cut(s.Upstream, "#") // "shop/web/80" for the upstream ID "shop/web/80#tcp4"
+		switch {
+		case s.MoreServerNames > 0:
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
-		} else if s.Listener != "" { // a Gateway API route
+		case s.Listener != "": // a Gateway API route
 			name += " (" + strings.TrimSpace(s.Kind+" "+s.ServerName) + ")"
-		} else if s.Kind != "Service" {
+		case s.Kind != "Service":
 			name += " (" + cmp.Or(s.ServerName, backend, s.Kind) + ")"
 		}
 		if s.State != services.Pending { // a pending service is not being served yet, so these columns stay empty
-			portColumns = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, s.Ready, s.Peers, s.Way) // ready and total pods
+			readyPods, totalPods, forwardingMethod := s.Ready, s.Peers, s.Way
+			portColumns = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, readyPods, totalPods, forwardingMethod)
 		}
 		if s.Traffic != nil {
 			connectionColumns = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
@@ -44,8 +47,8 @@ func Services(w io.Writer, list services.List) error {
 		if s.Clusters != nil { // the traffic is divided among several clusters
 			s.Reason = strings.TrimPrefix(s.Reason+"; "+formatClusterShares(s.Clusters), "; ")
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",
-			name, cmp.Or(s.Address, "-"), portColumns, connectionColumns, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
+		stateColumn := strings.TrimSuffix(string(s.State)+": "+s.Reason, ": ") // only the state, if there is no reason
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), portColumns, connectionColumns, stateColumn)
 	}
 	if len(list.Pools) > 0 {
 		fmt.Fprintln(table, "\nPOOL\tUSED\tADDRESSES")

@@ -78,7 +78,7 @@ func refKey[N, O ~string](defaultNamespace string, namespace *N, name O) snapsho
 // safeName returns a valid object name unchanged, and quotes any other name. References can hold arbitrary text, which ends up in
 // messages.
 func safeName[T ~string](name T) string {
-	if len(validation.IsDNS1123Subdomain(string(name))) > 0 {
+	if violations := validation.IsDNS1123Subdomain(string(name)); len(violations) > 0 {
 		return problem.Quote(string(name))
 	}
 	return string(name)

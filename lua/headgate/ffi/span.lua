@@ -6,6 +6,9 @@
 -- A "text" is either a Lua string or, from 128 bytes on, a span. Both support #, ==, tostring, and the methods byte, sub, lower and
 -- find (without patterns). A span is never truncated, and the string.* functions reject it. A span does not own its memory,
 -- and cannot be a table key; use look_up() instead.
+--
+-- Some functions assign a result to a local variable only to return it. That avoids a tail call of a built-in function, which
+-- LuaJIT cannot compile.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -15,9 +18,10 @@ local pairs, tonumber, tostring, type = pairs, tonumber, tostring, type
 
 local _M = {}
 
-local LONG = 128
+local LONG = 128 -- the length in bytes from which a text is a span
 _M.LONG = LONG
 
+-- pcall ignores a conflict with another module that has declared the same C function.
 pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 pcall(ffi.cdef, "void *memchr(const void *data, int wanted, size_t length);")
 pcall(ffi.cdef, "const uint8_t *memmem(const void *text, size_t n, const void *wanted, size_t m);")
@@ -104,13 +108,14 @@ function methods:find(wanted, init, plain)
     end
     local found = C.memchr(data + (init - 1), byte(wanted), length - init + 1)
     if found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
-        found = C.memmem(found, length - (cast(BYTES, found) - data), wanted, #wanted)
+        local remaining_bytes = length - (cast(BYTES, found) - data)
+        found = C.memmem(found, remaining_bytes, wanted, #wanted)
     end
     if found == nil then
         return nil
     end
-    local before = tonumber(cast(BYTES, found) - data)
-    return before + 1, before + #wanted
+    local offset = tonumber(cast(BYTES, found) - data)
+    return offset + 1, offset + #wanted
 end
 
 local lowered = buffer.new()
@@ -156,7 +161,9 @@ end
 
 -- Caches a trie of the long keys of each table that look_up() has searched for a span. The first level of the trie branches on
 -- the key's length. Further levels branch on successive 127-byte pieces, which are cheap strings, until only one key is left.
-local long_keys = setmetatable({}, { __mode = "k" })
+-- For example, one key of 200 bytes and two keys of 300 bytes that differ in their first piece give:
+--   { [200] = key1, [300] = { [first piece of key2] = key2, [first piece of key3] = key3 } }
+local tries_by_table = setmetatable({}, { __mode = "k" })
 local PIECE_BYTES = LONG - 1
 local EMPTY_TRIE = {} -- the shared trie of all tables without long keys
 
@@ -179,14 +186,14 @@ local function insert(node, branch, key, position)
 end
 
 local function build_trie(index)
-    local keys = {}
+    local trie = {}
     for key in pairs(index) do
         if type(key) == "string" and #key >= LONG then
-            insert(keys, #key, key, 1)
+            insert(trie, #key, key, 1)
         end
     end
-    long_keys[index] = next(keys) and keys or EMPTY_TRIE
-    return keys
+    tries_by_table[index] = next(trie) and trie or EMPTY_TRIE
+    return trie
 end
 
 --- Return index[text], even if text is a span. The table's keys must not change after the first call, because they are cached.
@@ -194,7 +201,7 @@ function _M.look_up(index, text)
     if type(text) == "string" then
         return index[text]
     end
-    local trie = long_keys[index] or build_trie(index)
+    local trie = tries_by_table[index] or build_trie(index)
     local node = trie[text.length]
     local position = 1
     while type(node) == "table" do
@@ -209,7 +216,7 @@ end
 -- of the same length, and then overwrite nginx's copy of the filler with the real bytes.
 -- @param text must contain no character that the setter would escape
 -- @tparam function set the setter, which takes one string
--- @tparam function get reads an nginx variable; see variable.lua
+-- @tparam function get reads an nginx variable: get(name, convert) returns convert(pointer, length) for the variable's value
 -- @tparam string variable the name of the nginx variable that points to the copy
 function _M.store(text, set, get, variable)
     if type(text) ~= "string" then

@@ -10,7 +10,8 @@ local mt = { __index = _M }
 local STEP_MULTIPLIER = 400
 -- LuaJIT's "pause" is the heap size at which the next cycle starts, in percent of the live data. A small heap may triple.
 -- For a large heap, a pause of 160 costs 0.8% of a core at 20,000 requests per second, compared with 0.4% for the default.
-local SMALL_HEAP_PAUSE, SERVING_PAUSE = 300, 160
+local SMALL_HEAP_PAUSE = 300
+local LARGE_HEAP_PAUSE = 160
 local SMALL_HEAP_KIB = 8192
 -- Decoding configuration objects creates more garbage than requests do, and fragments the heap, which never shrinks.
 -- So the collector runs almost continuously while many objects are decoded. That costs 14 microseconds per object.
@@ -25,19 +26,20 @@ local LOADING_THRESHOLD = 500
 -- @treturn table
 function _M.new(deps)
     deps.collect("collect")
-    return setmetatable({ collect = deps.collect, built = deps.built, last_decoded_count = 0, pause = 0 }, mt)
+    return setmetatable({ collect = deps.collect, count_decoded = deps.built, last_decoded_count = 0, pause = 0 }, mt)
 end
 
 --- Call this when a worker starts.
 function _M:start()
-    self.last_decoded_count = self.built()
+    self.last_decoded_count = self.count_decoded()
     self.collect("setstepmul", STEP_MULTIPLIER)
     self:tick()
 end
 
 --- Choose the pause that fits the current workload. Call this once a second.
 function _M:tick()
-    local decoded_count, pause = self.built(), SERVING_PAUSE
+    local decoded_count = self.count_decoded()
+    local pause = LARGE_HEAP_PAUSE
     if decoded_count - self.last_decoded_count >= LOADING_THRESHOLD then
         pause = LOADING_PAUSE
     elseif self.collect("count") < SMALL_HEAP_KIB then

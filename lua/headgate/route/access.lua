@@ -67,8 +67,9 @@ function _M.build(filters, list_owner)
     local first = PASSED
     -- Build the list from its end, by putting each step in front. Steps without hooks are left out.
     for owner = _M.ROUTE, _M.CONFIGURATION, -1 do
+        -- The positions rise in running order: 2 and 3 for the first owner, 4 and 5 for the second, and so on.
         local limits = { owner = owner, position = 2 * owner }
-        add_hooks(limits, filters, "prepare")
+        add_hooks(limits, filters, "prepare") -- these hooks change request headers before the owner's checks see them
         add_hooks(limits, filters, "limit")
 
         local checks = { owner = owner, position = 2 * owner + 1 }
@@ -113,6 +114,8 @@ function _M.decide_exemption(entry, r)
     end
 end
 
+--- Run `step` and its successors, until a check responds (true) or the steps up to last_owner are done (false).
+-- The owner of PASSED is infinite, so the recursion always ends there.
 local function run_from(step, r, last_owner)
     r.step = step
     if step.owner > last_owner then

@@ -55,6 +55,7 @@ func (ib *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //no
 }
 
 // recordSolvers records whether a host that was just built has a solver: an Ingress path that responds to an ACME HTTP-01 challenge.
+// A later stage adds these paths to the listeners of Gateways, so that a challenge also succeeds if a Gateway serves the hostname.
 func (st *Stage) recordSolvers(key model.HostKey) {
 	hasSolver := func(e *core.Entry) bool {
 		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsSolver)

@@ -1,6 +1,8 @@
 --- Responds to errors with the static error pages of an EdgePolicy (errorpages.Pages in Go). A page has a name such as "404.html" or
 -- "5xx.json". Error pages from a configuration snippet or from the annotation custom-http-errors take precedence.
--- docs/internals/pdk.md describes the hooks and the request object `r`.
+--
+-- The hook `build` runs once per configuration (conf), `first` at the start of each request, and `error` when nginx looks for an
+-- error page. docs/internals/pdk.md describes the hooks and the request object `r`.
 local handler = require "headgate.filter.errorpages.handler"
 
 local find, floor, gsub, lower = string.find, math.floor, string.gsub, string.lower
@@ -35,27 +37,27 @@ local function find_page(pages, status, format)
     return pages[status .. "." .. format] or pages[floor(status / 100) .. "xx." .. format]
 end
 
---- Return the union of the pages' statuses and `others`, the statuses that other filters intercept. conf.joined caches the result.
+--- Return the union of the pages' statuses and `others`, the statuses that other filters intercept. The result is cached.
 local function merge_statuses(conf, others)
-    local all = conf.joined[others]
+    local all = conf.merged_statuses[others]
     if not all then
-        all = handler.statuses(conf.statuses)
+        all = handler.statuses(conf.statuses) -- parses a list such as "404,503" into a set
         for status in pairs(others) do
             all[status] = true
         end
-        conf.joined[others] = all
+        conf.merged_statuses[others] = all
     end
     return all
 end
 
 function _M.new(pdk)
-    local ngx, get = ngx, pdk.get
+    local ngx, get = ngx, pdk.get -- get reads an nginx variable
     -- page_sets looks up the pages that the headgate daemon has pushed, by name and configuration version (r.stamp).
     local page_sets = pdk.setting(index_by_name)
     local hooks = { header = handler.correct_status } -- reports a timeout as 504 where nginx says 502
 
     function hooks.build(conf)
-        conf.joined = setmetatable({}, { __mode = "k" })
+        conf.merged_statuses = setmetatable({}, { __mode = "k" }) -- the cache of merge_statuses, with weak keys
     end
 
     function hooks.first(conf, r)

@@ -2,6 +2,9 @@
 --   set      pairs of a header name and a value; an empty value removes the header
 --   edits    a list of { "set", "add" or "remove", name, value }
 --   summary  describes the edits for `headgate explain`
+--
+-- The hook `build` prepares these settings (conf) once, `first` runs at the start of each request r, and `header` runs for
+-- each response.
 local _M = {}
 
 function _M.new()

@@ -5,6 +5,9 @@
 -- session.late is the deadline for the next confirmation, and session.began is the time of the login.
 --
 -- Each worker caches decrypted sessions. r.stamp is the version of the proxy's configuration; a new version invalidates the cache.
+--
+-- For each request, withhold_sessions first hides the session cookie from the backend. identify then returns the user's claims.
+-- Without a valid session, sign_in redirects a page load to the provider, and refuse supplies the 401 for any other request.
 -- docs/design/login.md explains the design, and docs/internals/pdk.md describes the hooks.
 local base64url = require "headgate.filter.authenticate.base64url"
 local clients = require "headgate.filter.authenticate.oidc.client"
@@ -23,9 +26,10 @@ local tokens = require "headgate.filter.authenticate.oidc.tokens"
 
 local max, min = math.max, math.min
 
+-- title names the method in messages. The gateway responds to `paths` itself, through the hook `serve`.
 local _M = { title = "a login", paths = { page.CALLBACK, page.LOGOUT } }
 
--- How long a worker caches a decrypted session. This is also the longest delay before the worker notices a logout.
+-- For how many seconds a worker caches a decrypted session. This is also the longest delay before the worker notices a logout.
 local CACHE_TTL = 5
 -- The shorter cache time for a session whose refresh is overdue.
 local OVERDUE_CACHE_TTL = 1
@@ -71,12 +75,14 @@ local function is_early(conf)
     return not conf.forwardTokens
 end
 
+--- Return the status and the WWW-Authenticate challenge for a request without a valid session.
 local function refuse()
     return 401, 'Cookie realm="login"'
 end
 
 -- Create the method's hooks. `pdk` (plugin development kit) holds the services that the proxy offers to filters.
 function _M.new(pdk)
+    -- The dependencies that the login, logout and refresh modules share. deps.client sends the requests to the identity provider.
     local deps = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
         now = pdk.now, group = pdk.group,
@@ -137,11 +143,12 @@ function _M.new(pdk)
             until_refresh = OVERDUE_CACHE_TTL
         end
         local seconds = min(CACHE_TTL, until_end, until_refresh)
+        local estimated_bytes = 2 * #header
         cache:set(key, r.stamp, {
             header = header, other_cookies = cookies.without_sessions(header), claims = claims,
             scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
             recheck_due = recheck.is_due(session),
-        }, max(0, seconds), 2 * #header) -- the last argument estimates the entry's size in bytes
+        }, max(0, seconds), estimated_bytes)
         return claims
     end
 
@@ -166,6 +173,7 @@ function _M.new(pdk)
             return nil
         end
         local cached = cache:get(key, r.stamp)
+        -- The key is only a part of the cookie, so a hit counts only if the whole Cookie header is the same.
         if cached and header == cached.header and cache_entry_applies(cached, conf, r) then
             return cached.claims
         end
@@ -189,6 +197,7 @@ function _M.new(pdk)
         end
     end
 
+    -- Prepare a route that uses this method. This runs once, before the route's first request.
     local function build(conf, route, entry)
         prepare_conf(pdk, conf, entry)
         tokens.declare(conf, route)
@@ -215,7 +224,8 @@ function _M.new(pdk)
             r:note(("the gateway answers this path for the login of policy %s; register %s%s as a "
                 .. "redirect URI at its provider"):format(confs[1].policy, page.origin(r) or "",
                 page.CALLBACK))
-            return r:answer(r.path == page.CALLBACK and 400 or 200, "unauthenticated")
+            local status = r.path == page.CALLBACK and 400 or 200
+            return r:answer(status, "unauthenticated")
         elseif r.path == page.CALLBACK then
             return login.finish(confs, r)
         end
