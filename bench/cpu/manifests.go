@@ -11,6 +11,9 @@ func objectMeta(name string) object { return object{"name": name, "namespace": "
 
 // manifests returns the Kubernetes objects that make headgate serve the benchmark's site, as a List in JSON.
 // Each hostname gets its own Ingress or HTTPRoute.
+//
+// A site is a workload. s.hosts and s.upstreams are counts, and both are identified by index: host 0 has the Ingress h0, and upstream 0
+// is the Service s0. A feature is a headgate feature whose CPU cost is measured, such as CORS.
 func (s site) manifests() ([]byte, error) {
 	items := []object{{
 		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": "headgate"},
@@ -30,6 +33,7 @@ func (s site) manifests() ([]byte, error) {
 	for i, f := range s.unusedFeatures {
 		items = append(items, s.ingresses(s.hosts+i, &f)...)
 	}
+	// A section is a path prefix of the first host that has a feature of its own.
 	items = append(items, s.sectionIngresses()...)
 	for i, chain := range s.chains {
 		items = append(items, object{
@@ -37,7 +41,7 @@ func (s site) manifests() ([]byte, error) {
 			"data": object{"tls.crt": chain.Certificates, "tls.key": chain.Key},
 		})
 	}
-	if s.hasFeatures() {
+	if s.hasFeatures() { // Add the objects that the annotations for response headers and basic authentication refer to.
 		items = append(items,
 			object{
 				"apiVersion": "v1", "kind": "ConfigMap", "metadata": objectMeta("headers"),
@@ -102,7 +106,8 @@ func (s site) ingresses(host int, f *feature) []object {
 	case f == nil:
 		return []object{s.ingress(name, host, s.routesOf(host), nil)}
 	case f.canary:
-		return []object{s.ingress(name, host, s.routesOf(host), nil), s.ingress(name+"-canary", host, []route{{"/", prefix, 1}}, f.annotations)}
+		canaryRoutes := []route{{path: "/", kind: prefix, upstream: 1}}
+		return []object{s.ingress(name, host, s.routesOf(host), nil), s.ingress(name+"-canary", host, canaryRoutes, f.annotations)}
 	}
 	return []object{s.ingress(name, host, s.routesOf(host), f.annotations)}
 }

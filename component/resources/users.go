@@ -76,11 +76,14 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	return users
 }
 
-// sharedDicts names the largest namespace for the two nginx shared dicts that grow with the number of endpoints and routes. The
-// namespace's amount is 0, because its size in bytes is not known.
+// sharedDicts returns the usage of the nginx shared dicts "peers" and "metrics" if they are at least half full, together with their
+// largest user. That is the namespace with the most endpoints or routes. Its amount is 0, because its size in bytes is not known.
+// A sample holds the inputs of one measurement: s.proxy is what nginx has reported, and s.model is the served configuration.
 func (s *sample) sharedDicts() map[string]luapush.Usage {
 	usages := map[string]luapush.Usage{}
-	for dict, count := range map[string]func(*model.Model) map[string]int64{"peers": endpointsByNamespace, "metrics": routesByNamespace} {
+	type namespaceCounter func(*model.Model) map[string]int64
+	counterByDict := map[string]namespaceCounter{"peers": endpointsByNamespace, "metrics": routesByNamespace}
+	for dict, count := range counterByDict {
 		usage := s.proxy.Usage["shared-dict"][dict]
 		if s.model == nil || !worthNamingUsers(usage) {
 			continue

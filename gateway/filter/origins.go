@@ -8,6 +8,9 @@ import (
 
 // Origins lists the EdgePolicies that have contributed to a filter, from the most general (such as a Gateway's) to the most specific.
 // It is empty for a filter that comes from annotations or from a Gateway API rule.
+//
+// An Origin names a policy, such as "shop/login", and lists in Except the requests that are exempt from it. A filter embeds it either
+// directly, or once in each of its entries if several policies apply. Filters have many different types, so reflection finds them.
 func Origins(f any) []Origin { return appendOrigins(nil, reflect.ValueOf(f)) }
 
 // appendOrigins searches v recursively for structs that embed Origin. Consecutive entries of the same policy are listed once.
@@ -47,7 +50,7 @@ func (o Origin) Exceptions() string {
 		var from string
 		if exception.From != nil {
 			// From limits the exception to some client IPs. The real methods are then in From.Methods, and exception.Methods holds only
-			// the placeholder NoMethod.
+			// the placeholder NoMethod, which matches no request and is not shown.
 			methods = slices.Concat(methods, exception.From.Methods)
 			methods = slices.DeleteFunc(methods, func(method string) bool { return method == NoMethod })
 			from = "from " + exception.From.Summary
@@ -63,7 +66,7 @@ func (o Origin) Exceptions() string {
 func (o Origin) ExemptLists() (names []string) {
 	for _, e := range o.Except {
 		if e.From != nil {
-			names = append(names, e.From.Addresses)
+			names = append(names, e.From.Addresses) // Addresses holds the name of the list, not its networks.
 		}
 	}
 	return names

@@ -177,9 +177,8 @@ func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string
 // setListeners makes headgate listen on the ports that clients use today. These can differ from --http-port and --https-port, which
 // are the ports inside the pod.
 func (m *migration) setListeners() {
-	for _, listener := range [][2]string{{"http", "80"}, {"https", "443"}} {
-		scheme := listener[0]
-		defaultPort := listener[1]
+	for _, listener := range []struct{ scheme, defaultPort string }{{"http", "80"}, {"https", "443"}} {
+		scheme, defaultPort := listener.scheme, listener.defaultPort
 		ports, known := m.externalPorts(corev1.ProtocolTCP, m.controller.flag(scheme+"-port"))
 		origin := "the ports at which clients reach --" + scheme + "-port"
 		switch {
@@ -199,6 +198,7 @@ func (m *migration) setListeners() {
 					addresses = append(addresses, "[::]:"+port)
 				}
 			}
+			// setKey writes a key of the generated headgate.yaml. origin tells the user where the value comes from.
 			m.setKey("listeners."+scheme, origin, addresses...)
 		}
 	}
@@ -282,13 +282,14 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 	if !slices.ContainsFunc(networks, whole.Overlaps) {
 		return []netip.Prefix{whole}
 	}
-	// one network contains all of whole
-	if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Bits() <= whole.Bits() && n.Overlaps(whole) }) {
+	containsWhole := func(n netip.Prefix) bool { return n.Bits() <= whole.Bits() && n.Overlaps(whole) }
+	if slices.ContainsFunc(networks, containsWhole) {
 		return nil
 	}
 	// whole is partly covered, so recurse into its two halves. Setting the first bit after the prefix gives the upper half.
 	bytes := whole.Addr().AsSlice()
-	bytes[whole.Bits()/8] |= 0x80 >> (whole.Bits() % 8)
+	byteIndex, bitsFromLeft := whole.Bits()/8, whole.Bits()%8
+	bytes[byteIndex] |= 0b1000_0000 >> bitsFromLeft
 	upper, _ := netip.AddrFromSlice(bytes) // cannot fail, because bytes came from an address
 	lowerHalf := netip.PrefixFrom(whole.Addr(), whole.Bits()+1)
 	upperHalf := netip.PrefixFrom(upper, whole.Bits()+1)
@@ -343,7 +344,9 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 		return
 	}
 	// Both ConfigMaps have the same format, so the reader of tcp-services finds the backends of either.
-	services.PortMaps{TCP: key}.NewReader().Read(m.objects, func(_ claim.Key, entries *claim.Claim) {
+	// It passes the parsed ConfigMap to the callback as a Claim, which has one stream for each forwarded port.
+	reader := services.PortMaps{TCP: key}.NewReader()
+	reader.Read(m.objects, func(_ claim.Key, entries *claim.Claim) {
 		for _, stream := range entries.Streams {
 			m.reviewPortBackend(protocol, stream)
 		}

@@ -28,6 +28,9 @@ func (q Query) parsePortURL(transport model.Transport, hostPort string) (parsedQ
 
 // explainConnection explains what happens to a new connection to a TCP or UDP port. The port belongs either to a stream, which is the
 // model's name for a forwarded TCP or UDP service, or to an HTTP listener of the proxy.
+//
+// The explainer reads e.input, the user's query, and e.Result, the built configuration, which is nil before the first build. It writes
+// the explanation into its own fields: Outcome, and for a failure the code Reason and the sentence Why. e.hint adds a line of advice.
 func (e *explainer) explainConnection(ctx context.Context) {
 	e.Outcome = Failure
 	if e.Result == nil {
@@ -80,13 +83,13 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 		return !address.IsValid() || a.Addr() == address || coveredByWildcard
 	}
 	var candidates []*model.Stream
-	// Closed streams are included, so that the user learns why they are not served.
+	// ClosedStreams are left out of the model until they have endpoints. Include them, so that the user learns why they are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
 		isTLSRoute := len(s.ServerNames) > 0 // the caller handles these separately
 		if s.Transport != e.input.transport || !covers(s.Address) || isTLSRoute {
 			continue
 		}
-		isIngressPassthrough := s.ServerName != ""
+		isIngressPassthrough := s.ServerName != "" // an Ingress with ssl-passthrough, which has a single server name
 		hasExactAddress := !isIngressPassthrough && s.Address.Addr() == address
 		if hasExactAddress || strings.EqualFold(string(s.ServerName), e.input.urlHost) {
 			return s, nil
@@ -118,7 +121,7 @@ const maxListed = 10
 
 // explainStream describes how a stream is forwarded, lists its endpoints and problems, and decides whether the connection succeeds.
 func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
-	var observe services.Observer
+	var observe services.Observer // provides the live state of the services; may stay nil
 	if e.Observe != nil {
 		observe = e.Observe(ctx, e.Result.Model)
 	}
@@ -126,14 +129,14 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(service.Upstream))
 	e.Stream = &service
 	e.Listener = fmt.Sprintf("%s, method: %s", services.URL(stream), service.Way)
-	e.Filters = services.Features(stream)
+	e.Filters = services.Features(stream) // e.Filters holds lines of text that describe how the connection is treated
 	e.Source = &Source{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}
 	if stream.Listener != "" { // The stream belongs to a Gateway.
 		e.addSource(*e.Source)
 		e.addGatewayListener(stream.Listener)
 		e.Filters = append(e.Filters, services.Targets(stream)...)
 	}
-	if service.Way == services.Direct {
+	if service.Way == services.Direct { // Way is the forwarding method, and Direct is direct server return.
 		e.Filters = append(e.Filters, "direct return: pods see the address of the client, and nodes answer it themselves")
 	} else if service.NotDirect != "" {
 		e.hint("it is served without direct return, because %s", service.NotDirect)
@@ -153,8 +156,9 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 		}
 	}
 	e.Why = service.Reason
+	allowedClients := model.NewIPAllowList(stream.Sources, nil) // a stream has no deny list
 	switch {
-	case !model.NewIPAllowList(stream.Sources, nil).Contains(e.input.client):
+	case !allowedClients.Contains(e.input.client):
 		e.Reason = ClientRefused
 		e.Why = fmt.Sprintf("the client %s is in none of the source ranges", e.input.client)
 		if e.input.clientOmitted {

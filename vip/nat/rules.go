@@ -18,11 +18,15 @@ import (
 // services on the wildcard address, keyed by protocol and port.
 //
 // A rule is a list of parts, which are nftables matches and actions. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP
-// packet. isServiceFlow matches the connections that these rules have translated. The package vip/drain has its own table, which
-// passes the packets of unknown connections to another host, such as a VIP's previous owner.
-//
+// packet. isServiceFlow matches the connections that these rules have translated.
 // For example, addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed")) is "ip daddr @service_addresses goto closed".
 // regFirst is the nftables register that carries the loaded value to the match.
+//
+// The package vip/drain has its own table, which passes the packets of unknown connections to another host, such as a VIP's previous
+// owner. The rules here guide it by two bits of the packet mark:
+//   - drain.Exempt: the kernel forwards the packet, so it needs no local socket.
+//   - drain.Foreign: the packet belongs to no connection of this host.
+//   - drain.Unclassified (both bits): nothing is decided yet.
 const (
 	pooledSet   = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
 	sharedSet   = "shared_addresses"   // all VIPs, pooled or configured
@@ -35,13 +39,13 @@ const (
 	anyAddress  = "_any"
 )
 
-// These are the names of the table's global counters. The type Totals explains their meanings.
+// These are the names of the table's global counters.
 const (
-	unprotectedCounter = "unprotected"
-	uncopiedCounter    = "uncopied"
-	unrecordedCounter  = "unrecorded"
-	offeredCounter     = "before_firewall"
-	passedCounter      = "after_firewall"
+	unprotectedCounter = "unprotected"     // connections with this host's address as their NAT source, which a failover breaks
+	uncopiedCounter    = "uncopied"        // TCP connections that arrived in mid-stream without a replicated conntrack entry
+	unrecordedCounter  = "unrecorded"      // packets with direct server return that found their flow table full
+	offeredCounter     = "before_firewall" // new connections before the host's firewalls have seen them
+	passedCounter      = "after_firewall"  // new connections that the firewalls have let through
 )
 
 const (
@@ -111,7 +115,9 @@ func (t *table) addInheritedServices() {
 func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName string, condition part) {
 	addRule(condition, dispatch(t.loadServiceKey(end), mapName))
 
-	ipOffset := t.sourceOffset + uint32(end)*t.address.Bytes // In the IP header, the destination address follows the source address.
+	// In the IP header, the destination address (end is 1) follows the source address (end is 0).
+	ipOffset := t.sourceOffset + uint32(end)*t.address.Bytes
+	// t.loopback holds the leading bytes of every loopback address, such as 127 for IPv4. Load only that many bytes.
 	startOfIP := part{&expr.Payload{
 		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopback)),
 	}}
@@ -128,7 +134,8 @@ func (t *table) preferLocalListeners(addRule func(...part)) {
 	for _, inKernel := range []part{
 		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress),
 	} {
-		addRule(inKernel, notInSet(t.loadIP(destination, regFirst), sharedSet), hasSocket(), accept())
+		notToVIP := notInSet(t.loadIP(destination, regFirst), sharedSet)
+		addRule(inKernel, notToVIP, hasSocket(), accept())
 	}
 }
 
@@ -155,7 +162,8 @@ func (t *table) writeExemption() {
 // writeMarks writes the chains that clear the packet marks for vip/drain, and then set the marks for routing rules.
 func (t *table) writeMarks() {
 	addRule := t.resetBaseChain("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.LatePriority+1)
-	addRule(anyBit(meta(expr.MetaKeyMARK, regFirst), markBits), inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(0))
+	isMarked := anyBit(meta(expr.MetaKeyMARK, regFirst), markBits)
+	addRule(isMarked, inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(0))
 	t.writeRoutingMarks()
 }
 
@@ -164,6 +172,7 @@ const markBits = drain.Exempt | drain.Foreign
 
 // setDrainMark sets the two bits of the packet mark that vip/drain reads, and keeps all other bits.
 func setDrainMark(bits uint32) part {
+	// masked(value, mask, xor) computes (value & mask) ^ xor.
 	computeMark := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^markBits), nativeEndian(bits))
 	storeMark := &expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true}
 	return append(computeMark, storeMark)
@@ -190,8 +199,9 @@ func (t *table) writeScreen() {
 	// vip/drain cannot detect an unknown connection by socket lookup if a process listens on the VIP itself, so mark such packets
 	// Foreign. A process may listen on any port of a pooled address, and on a service's port of a configured VIP.
 	for _, listens := range []part{inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet)} {
-		addRule(unknown, syn(expr.CmpOpNeq), listens, notInSet(t.loadServiceKey(destination), kernelSet),
-			inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(drain.Foreign))
+		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
+		toDrainableVIP := inSet(t.loadIP(destination, regFirst), keptSet)
+		addRule(unknown, syn(expr.CmpOpNeq), listens, notForwardedByKernel, toDrainableVIP, setDrainMark(drain.Foreign))
 	}
 	t.dispatchToService(addRule, destination, screenMap, nil)
 	// No service has matched. All other ports of a pooled address are closed, but a configured VIP may serve any local program.
@@ -231,8 +241,9 @@ func (t *table) writeTranslation() {
 	addRule(isLocal(destination, expr.CmpOpNeq), accept())
 	t.dispatchToService(addRule, destination, pickMap, nil)
 
-	// Count the new connections that all firewalls have let through, by using a late priority.
-	addRule = t.resetBaseChain("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, 1000)
+	// Count the new connections that all firewalls have let through.
+	const afterFirewalls = 1000
+	addRule = t.resetBaseChain("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, afterFirewalls)
 	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(passedCounter))
 }
 
@@ -240,12 +251,12 @@ func (t *table) writeTranslation() {
 // otherwise. It runs before any masquerade rule of the host, which would tie all connections to this host.
 func (t *table) writeSource(returns []Return) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
-	serviceAddress := ct(expr.CtKeyDST)
+	serviceAddress := ct(expr.CtKeyDST) // the connection's original destination, from conntrack
 	masquerade := part{&expr.Masq{}}
 	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), syn(expr.CmpOpEq)) // avoids needless conntrack events
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)         // the client is this host itself
-	// A flow without the bit Active must not get a VIP as its source. The bit replaces a set lookup of the original destination, which
-	// would crash "nft list" in the form in which the library encodes it.
+	// Only a connection to a VIP may get that VIP as its source. Such connections have the bit Active in their conntrack mark. Looking up
+	// the original destination in a set would be more direct, but the nftables library encodes that in a form that crashes "nft list".
 	activeBit := masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0))
 	notActive := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(isServiceFlow(), notActive, masquerade)
@@ -255,8 +266,8 @@ func (t *table) writeSource(returns []Return) {
 	for _, addresses := range t.unanswered {
 		addRule(isServiceFlow(), addresses.matches(serviceAddress), count(unprotectedCounter), masquerade)
 	}
-	// Each Return names an interface and the VIPs to which its backends can reply; the zero value means all. The chain "movable" makes
-	// the VIP the source.
+	// Each entry names an interface and the VIPs to which its backends can reply; the zero value means all. The chain "movable" makes
+	// the VIP the source, so that the connection can move to another host with the VIP.
 	for _, r := range returns {
 		if r == (Return{}) {
 			addRule(isServiceFlow(), goTo("movable"))
@@ -275,8 +286,8 @@ func (t *table) writeForward(scope forwardingScope) {
 	// "translated" sees the packets of services before any firewall does.
 	addRule := t.resetChain(&nftables.Chain{Name: "translated"})
 	addRule(ctState(expr.CtStateBitNEW), count(offeredCounter))
-	t.unmarkRouted(addRule)
-	t.addStateEventRules(addRule)
+	t.unmarkRouted(addRule)       // clears the routing marks, because the route has been chosen
+	t.addStateEventRules(addRule) // suppresses the conntrack events for intermediate TCP states
 
 	const beforeFirewalls = -1000
 	addRule = t.resetBaseChain(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, beforeFirewalls)

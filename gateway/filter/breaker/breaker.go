@@ -11,10 +11,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Kind describes the filter. filter.Open means that it is no access check, and has nothing to do with an open breaker.
+// Kind returns the filter's registration: its Go type, the Lua module that runs it, and the reader of its EdgePolicy block.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", readBlock),
+		Zero:      Filter{},
+		Access:    filter.Open, // the filter is not an access check
+		Module:    "breaker.handler",
+		Skippable: true, // the proxy may skip it when it calls an authentication server behind this gateway
+		Policy:    filter.ReadsBlock("breaker", readBlock),
 	}
 }
 
@@ -33,11 +37,11 @@ func (Spec) Doc() string {
 
 // Filter holds the settings of a route's breaker.
 type Filter struct {
-	filter.Origin
-	Percent     int   `json:"percent"`
-	WindowMs    int64 `json:"windowMs"`
-	MinRequests int   `json:"minRequests"`
-	PauseMs     int64 `json:"pauseMs"`
+	filter.Origin       // names the EdgePolicy, in the field Policy
+	Percent       int   `json:"percent"`
+	WindowMs      int64 `json:"windowMs"`
+	MinRequests   int   `json:"minRequests"`
+	PauseMs       int64 `json:"pauseMs"`
 }
 
 const (
@@ -46,7 +50,8 @@ const (
 	maxMinRequests = 1_000_000
 )
 
-// readBlock validates the block, and adds its filter to b.
+// readBlock validates the block, and adds its filter to b. b.Refuse records an invalid field, which makes the whole policy invalid.
+// Reading continues after it, so that all mistakes are reported at once.
 func readBlock(b *filter.Block, spec *Spec) {
 	digits, isPercentage := strings.CutSuffix(spec.Failures, "%")
 	percent, err := strconv.Atoi(digits)
@@ -63,6 +68,7 @@ func readBlock(b *filter.Block, spec *Spec) {
 	})
 }
 
+// readMilliseconds parses a duration between one second and maxDuration.
 func readMilliseconds(b *filter.Block, field, text string, maxDuration time.Duration) int64 {
 	if text == "" {
 		b.Refuse(field, "it is empty; write a time such as 10s, or remove the field")

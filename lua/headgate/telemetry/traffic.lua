@@ -6,9 +6,11 @@ local ffi = require "ffi"
 local metrics = require "headgate.telemetry.metrics"
 local outbox = require "headgate.telemetry.outbox"
 
--- The positions of the counters in an entry of metrics.lua. The buckets of the duration histogram follow DURATION.
+-- The positions of the counters in an entry, the array in which metrics.lua counts the traffic of one route.
+-- RECEIVED and SENT count bytes. The buckets of the duration histogram follow DURATION.
 local RECEIVED, SENT, DURATION = metrics.RECEIVED, metrics.SENT, metrics.DURATION
 local BUCKETS = metrics.BUCKETS
+-- A "code" packs a status and a method into one number: status * RADIX + the method's index. So codes are ordered by status.
 local FIRST_4XX_CODE, FIRST_5XX_CODE = 400 * metrics.RADIX, 500 * metrics.RADIX
 
 local _M = {}
@@ -25,28 +27,32 @@ typedef struct {
 local RECORD_BYTES = ffi.sizeof("headgate_traffic")
 -- If the queue has less free space than this, all routes are merged into one record, so that at least the totals stay complete.
 local MIN_FREE_BYTES = 4 * 1024 * 1024
-local MERGED_LABEL = "\1"
+local MERGED_LABEL = "\1" -- marks that merged record for the daemon
 
 --- @tparam table deps
 --   dict: the queue to the daemon (outbox.lua)
 --   now: returns the wall-clock time
 -- @treturn table call its functions in this order, without yielding in between:
 --   begin()
---   code(code, n): adds n requests to the current route; a code is status * RADIX + method
+--   code(code, n): adds n requests with this code to the current route
 --   route(entry): adds the route's bytes and durations, and moves on to the next route
 --   send()
 function _M.new(deps)
-    local record, records = ffi.new("headgate_traffic"), buffer.new()
-    local self, second, per_route = {}, 0, true
+    local record = ffi.new("headgate_traffic") -- the record that is being filled
+    local records = buffer.new() -- the finished records of this flush
+    local second = 0 -- the Unix time of this flush
+    local per_route = true -- false if all routes are merged into one record
+    local self = {}
 
     local function append_record(label)
         record.second, record.label_bytes = second, #label
         records:putcdata(record, RECORD_BYTES):put(label)
-        ffi.fill(record, RECORD_BYTES)
+        ffi.fill(record, RECORD_BYTES) -- zeroes the record for the next route
     end
 
     function self.begin()
-        second, per_route = math.floor(deps.now()), deps.dict:free_space() > MIN_FREE_BYTES
+        second = math.floor(deps.now())
+        per_route = deps.dict:free_space() > MIN_FREE_BYTES
     end
 
     function self.code(code, n)
@@ -59,7 +65,8 @@ function _M.new(deps)
     end
 
     function self.route(entry)
-        record.received, record.sent = record.received + entry[RECEIVED], record.sent + entry[SENT]
+        record.received = record.received + entry[RECEIVED]
+        record.sent = record.sent + entry[SENT]
         for bucket = 1, BUCKETS do
             record.durations[bucket - 1] = record.durations[bucket - 1] + entry[DURATION + bucket]
         end

@@ -1,7 +1,8 @@
 --- The circuit breaker (breaker.Filter in Go). If too many requests to a backend fail, the circuit opens, and the backend gets no more
 -- requests. After a pause, one trial request is let through; if it succeeds, the circuit closes.
 --
--- All workers share the state in conf.store. docs/internals/pdk.md describes the hooks and the request object `r`.
+-- Each hook gets `conf`, the breaker settings of one policy, and the request object `r`. `build` prepares conf, `choose` runs before a
+-- request is sent, `header` when the response begins, and `log` at the end. All workers share the state in conf.store.
 -- The filter keeps this state in the request:
 --   breaker          the circuit of the request's backend
 --   breaker_trial    true if this is the trial request
@@ -15,8 +16,9 @@ local _M = {}
 -- or an error page can still respond.
 local NO_UPSTREAM = "breaker is open"
 local CLIENT_CLOSED, SERVER_ERROR, UNAVAILABLE = 499, 500, 503
--- The sliding window consists of BUCKETS time buckets. Each bucket packs two counters into one number, so one atomic increment updates
--- both: requests + failures * FAILURE_UNIT.
+-- The sliding window consists of BUCKETS complete time buckets, plus the current bucket.
+-- Each bucket packs two counters into one number, so that one atomic increment updates both:
+-- requests + failures * FAILURE_UNIT. For example, 10 requests of which 3 have failed are stored as 10 + 3 * FAILURE_UNIT.
 local BUCKETS = 5
 local FAILURE_UNIT = 2 ^ 27
 -- An open breaker that gets no request for this long is forgotten.
@@ -125,8 +127,10 @@ function _M.new(pdk)
         if not pause_ends then -- the circuit is closed
             return
         end
+        -- After the pause, the request that gets the lock becomes the trial.
         -- The lock expires after one pause, so a new trial can start if this request hangs or its worker dies.
-        r.breaker_trial = pause_ends <= pdk.now() and conf.store:add(circuit.trial_key, true, conf.pause)
+        local pause_is_over = pause_ends <= pdk.now()
+        r.breaker_trial = pause_is_over and conf.store:add(circuit.trial_key, true, conf.pause)
         if not r.breaker_trial then
             circuit.count_refusal()
             r.breaker_wait = max(1, ceil(pause_ends - pdk.now()))
@@ -165,7 +169,8 @@ function _M.new(pdk)
         if last_status then
             -- r.status holds the original status if an error page, perhaps of another upstream, is sent instead. real_status
             -- translates the 502 that nginx reports whenever the load balancer gives up.
-            record_result(conf, r, r:real_status(r.status or last_status) >= SERVER_ERROR)
+            local failed = r:real_status(r.status or last_status) >= SERVER_ERROR
+            record_result(conf, r, failed)
         end
         end_trial(conf, r)
     end
@@ -175,7 +180,7 @@ function _M.new(pdk)
     function hooks.log(conf, r)
         local client_gave_up = not r.breaker_counted and ngx.status == CLIENT_CLOSED
         if client_gave_up and reached_backend(r) and pdk.builtin.hang_detector:is_hung(r.breaker.id, pdk.get) then
-            record_result(conf, r, true)
+            record_result(conf, r, true) -- a failure
         end
         end_trial(conf, r)
     end
