@@ -76,7 +76,7 @@ func annotationText(name string, value any) string {
 	case []netip.Prefix:
 		return "" // IP lists are passed separately, as Allow and Deny
 	case []int:
-		return strings.ReplaceAll(strings.Trim(fmt.Sprint(v), "[]"), " ", ",")
+		return strings.ReplaceAll(strings.Trim(fmt.Sprint(v), "[]"), " ", ",") // Sprint gives "[404 503]"
 	case Size:
 		return strconv.FormatInt(int64(v), 10)
 	case bool:
@@ -106,7 +106,8 @@ func describeAnnotationType(field reflect.Type) string {
 // validateIngressDefaults validates each changed value with the parser of its annotation.
 func (checker *checker) validateIngressDefaults(d *IngressDefaults) {
 	// reader knows the parsers of all annotations. It writes into a throwaway value, because only its error matters.
-	changed, reader := d.Annotations().Values, all.NewReader("")
+	changed := d.Annotations().Values
+	reader := all.NewReader("")
 	d.forEachField(func(key, name string, value any) {
 		if list, isIPList := value.([]netip.Prefix); isIPList {
 			checker.validateNetworkCount(key, list)
@@ -139,7 +140,7 @@ func (c Config) asAnnotations() map[string]string {
 	seconds := func(d Duration) string { return strconv.FormatInt(int64(math.Ceil(time.Duration(d).Seconds())), 10) }
 	u := c.Upstreams
 	values := map[string]string{
-		"proxy-body-size":             annotationText("", c.MaxBodySize),
+		"proxy-body-size":             annotationText("proxy-body-size", c.MaxBodySize),
 		"proxy-connect-timeout":       seconds(u.ConnectTimeout),
 		"proxy-read-timeout":          seconds(u.ReadTimeout),
 		"proxy-send-timeout":          seconds(u.SendTimeout),

@@ -37,16 +37,16 @@ type contender interface {
 // headgate implements contender with headgate's VIP process.
 type headgate struct{ lab *viplab.Lab }
 
-func (headgate headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
-func (headgate headgate) Stop(t testing.TB, h *viplab.Host)     { h.StopVIP(t) }
-func (headgate headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
-func (headgate headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
-func (headgate headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
-func (headgate headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
-func (headgate headgate) Talk() viplab.ControlTraffic           { return viplab.Heartbeats }
+func (headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
+func (headgate) Stop(t testing.TB, h *viplab.Host)     { h.StopVIP(t) }
+func (headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
+func (headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
+func (headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
+func (headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
+func (headgate) Talk() viplab.ControlTraffic           { return viplab.Heartbeats }
 
-func (headgate headgate) Settled(t testing.TB) {
-	waitUntil(t, "the first host owns the VIP again", func() bool { return headgate.lab.AwaitSettled(t) == headgate.lab.Hosts[0] })
+func (hg headgate) Settled(t testing.TB) {
+	waitUntil(t, "the first host owns the VIP again", func() bool { return hg.lab.AwaitSettled(t) == hg.lab.Hosts[0] })
 }
 
 // keepalived implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.
@@ -95,6 +95,7 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 			t.Fatal(err)
 		}
 	}
+	// The check script succeeds while nginx's process exists.
 	text := fmt.Sprintf("#!/bin/sh\nkill -0 \"$(cat %s)\"\n", filepath.Join(h.Dir(), "run", "nginx.pid"))
 	writeFile(t, script, text, 0o700)
 	version := 2
@@ -162,6 +163,7 @@ func (k *keepalived) Settled(t testing.TB) {
 		if slices.Equal(ipv4Holders, first) && slices.Equal(ipv6Holders, first) && isMaster(t, host) {
 			return
 		}
+		// Give up after the deadline, or as soon as a keepalived has exited.
 		late := time.Now().After(deadline)
 		for h, p := range k.running {
 			if late || !p.Running() {
@@ -180,9 +182,9 @@ func isMaster(t testing.TB, h *viplab.Host) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newest := strings.LastIndex(string(text), ") Entering MASTER STATE")
-	return newest > max(strings.LastIndex(string(text), "Starting Keepalived"), strings.LastIndex(string(text), ") Entering BACKUP"),
-		strings.LastIndex(string(text), ") Entering FAULT"))
+	lastPosition := func(message string) int { return strings.LastIndex(string(text), message) }
+	lastOtherState := max(lastPosition("Starting Keepalived"), lastPosition(") Entering BACKUP"), lastPosition(") Entering FAULT"))
+	return lastPosition(") Entering MASTER STATE") > lastOtherState
 }
 
 // waitTimeout limits the wait for a stable state. It is long, because with keepalived, clients can be black-holed for 46 s after a

@@ -1,6 +1,7 @@
 package annotations
 
 // affinityFamily declares the Ingress annotations that enable sticky sessions by cookie.
+// Word builds a parser that accepts only the listed words, and passes the chosen word to a function that stores it in the parsed Values.
 func affinityFamily() []Annotation {
 	return []Annotation{{
 		Name: "affinity",

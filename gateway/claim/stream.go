@@ -7,7 +7,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stream asks for the TCP connections or UDP datagrams of a port to be sent to a backend.
+// Stream asks for the TCP connections or UDP datagrams of a port to be sent to a backend. It is part of a Claim, which lists everything
+// that one Kubernetes object asks the gateway to serve. For example, port 5432 of a LoadBalancer Service is a Stream with OnAllocated,
+// and a TCPRoute gives a Stream with OnGateway.
 type Stream struct {
 	// Field is the field path in the Kubernetes object, for error messages.
 	Field     string
@@ -28,7 +30,7 @@ type Stream struct {
 	// With OnGateway, Listener is used instead of Port, and Backends instead of Backend.
 	Listener model.ListenerID
 	Backends []StreamBackend
-	// ServerNames are for a TLS listener, and sorted. See model.ServerNamePatterns.
+	// ServerNames are the SNI hostnames that select this stream on a TLS listener, sorted. See model.ServerNamePatterns.
 	ServerNames []model.HostName
 	// Policies are the EdgePolicies of the Gateway to which Listener belongs.
 	Policies []PolicyRef
@@ -50,9 +52,9 @@ type StreamBinding uint8
 
 // The values of StreamBinding.
 const (
-	OnAllocated StreamBinding = iota // the addresses allocated for Claim.Addresses
+	OnAllocated StreamBinding = iota // the addresses that the object gets from an address pool
 	OnListeners                      // the addresses of the proxy's listeners
-	OnHTTPS                          // the https listeners themselves, by SNI; gateway/compose makes these from Listener.Passthrough
+	OnHTTPS                          // the proxy's HTTPS listeners, selected by SNI; used for the TLS passthrough of Ingresses
 	OnGateway                        // the addresses of a Gateway's listener
 )
 

@@ -47,13 +47,14 @@ type Profile struct {
 	InterceptErrors bool     `json:"InterceptErrors"`
 	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
 	AutoHTTP bool     `json:"AutoHTTP"`
-	Firewall Firewall `json:"Firewall"`
-	Tuning   Tuning   `json:"Tuning"`
+	Firewall Firewall `json:"Firewall"` // the ModSecurity settings
+	Tuning   Tuning   `json:"Tuning"`   // further directives, such as those that snippets set
 	// NoBrotli turns off Brotli compression even if it is enabled globally. Tuning has the same switch for gzip.
 	NoBrotli bool `json:"NoBrotli,omitzero"`
 	// Calls marks a profile for the requests that filters send themselves. It serves no clients.
 	Calls bool `json:"Calls,omitzero"`
-	// Supervised leaves retries and backend TLS to the Lua filter "delivery". Without that filter, every TLS handshake fails.
+	// Supervised leaves retries and backend TLS to the Lua filter "delivery", which sets them for each request. Such a profile fails
+	// closed: if that filter does not run, every TLS handshake with the backend fails.
 	Supervised bool `json:"Supervised,omitzero"`
 	// Filters marks a profile for routes with Gateway API filters. Unlike basic authentication, those filters never hash passwords, so
 	// they need no thread pool.
@@ -127,7 +128,7 @@ type Identity struct {
 	CA     []byte `json:"CA"`
 	Verify bool   `json:"Verify"`
 	Depth  uint8  `json:"Depth"` // proxy_ssl_verify_depth; 0 means 1
-	// Name is compared with the peer's certificate and, with ServerName, sent as SNI; "" means the name of the pool.
+	// Name is compared with the peer's certificate and, with ServerName, sent as SNI; "" means the name of the upstream block.
 	Name       HostName `json:"Name"`
 	ServerName bool     `json:"ServerName"`
 	// Protocols is a subset of TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3. Empty means TLSv1.2 and TLSv1.3.
@@ -151,7 +152,7 @@ type FastCGI struct {
 type FastCGIParam struct {
 	Name     string `json:"Name"`
 	Variable string `json:"Variable"` // an nginx variable, without "$"; if it is "", Value is used
-	Value    string `json:"Value"`    // a "$" occurs only in "${name}" of FastCGIVariables
+	Value    string `json:"Value"`    // text that may refer to the variables in FastCGIVariables as "${name}"; it has no other "$"
 }
 
 // Name returns the name of the profile's location in nginx.conf, without the leading "@". It contains a hash of the profile,

@@ -102,6 +102,7 @@ func (p *peer) advertise() error {
 // repeatAdvertisement sends a router advertisement during a session. It only logs an error, because the hold timer and BFD already
 // detect a failed link.
 func (p *peer) repeatAdvertisement() {
+	// InNamespace calls the function in the network namespace of the BGP speaker.
 	if err := p.speaker.InNamespace(p.advertise); err != nil {
 		p.log.Debug("router advertisement not sent", "iface", p.Interface(), "err", err)
 	}

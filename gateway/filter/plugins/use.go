@@ -55,7 +55,7 @@ func (u Use) Describe() filter.Settings {
 			scheme = "https://"
 		}
 		reachedBy := fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS)
-		s = s.Add(name, scheme+e.Host, "")
+		s = s.Add(name, scheme+e.Host, "") // "" is the setting's default
 		s = s.Derived(name+" is reached by", strings.TrimSpace(reachedBy))
 	}
 	return s
@@ -64,7 +64,7 @@ func (u Use) Describe() filter.Settings {
 // useBuilder holds the state while a Use is being built.
 type useBuilder struct {
 	env *filter.Env
-	ca  []byte
+	ca  []byte // the CA bundle with which https URLs are verified
 	use Use
 	// err is the first error that env has reported.
 	err error
@@ -95,6 +95,7 @@ func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, sp
 }
 
 // lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives.
+// b points to the value's field in the policy. The methods of b take a relative field path, so "" below means that field itself.
 func (u *useBuilder) lookUp(b *filter.Block, kind, text string) string {
 	if kind == "secret" {
 		return u.readSecret(b, text)

@@ -21,10 +21,11 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 	if !p.findMaster(ctx) {
 		return ErrNotRunning
 	}
-	oldChild := p.child
+	oldChild := p.child // the current master, or nil if this process has not started it
 	inherited := inheritedSockets{workers: children(p.master.pid), master: p.master}
 	defer inherited.close()
-	if err := inherited.copyFrom(p.master, map[string]bool{}); err != nil { // the map lists addresses to skip: none
+	addressesToSkip := map[string]bool{}
+	if err := inherited.copyFrom(p.master, addressesToSkip); err != nil {
 		return fmt.Errorf("pass the listening sockets to the new nginx: %w", err)
 	}
 	// Finish the switch even if the daemon is being stopped. Aborting after the old workers have exited would cause an outage. The empty

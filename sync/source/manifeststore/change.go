@@ -17,6 +17,9 @@ import (
 	"headgate/sync/source/pluginfile"
 )
 
+// An Overlay adds the manifests that `headgate apply` has stored on this host to the base, which is the objects from the cluster or from
+// the manifest folders. A change takes two steps: Put, Delete or Rollback validates it and returns a Draft, and Commit stores that Draft.
+
 // Request describes a change by `headgate apply`, `delete` or `rollback`. Name is the stored manifest, and By is the user.
 type Request struct {
 	Name, By string
@@ -182,7 +185,7 @@ func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 func checkParsed(objects []manifests.Object, faults []snapshot.Fault) error {
 	var mistakes []string
 	for _, f := range faults {
-		if !f.Warning || len(objects) == 0 {
+		if !f.Warning || len(objects) == 0 { // If there are no objects, the warnings may explain why.
 			mistakes = append(mistakes, strings.TrimSpace(f.Origin+" "+f.Kind+" "+f.Key.String())+": "+f.Message)
 		}
 	}
@@ -225,10 +228,11 @@ func (o *Overlay) Commit(d *Draft) error {
 	// Ignore errors while removing old versions; a later change tries again.
 	_ = o.disk.prune(d.Version.Name, keptVersions)
 	// Keep the history of only the most recently deleted manifests.
-	deleted := slices.DeleteFunc(slices.Collect(maps.Values(d.next)), manifest.exists)
+	const keepNoVersions = 0
+	deleted := slices.DeleteFunc(slices.Collect(maps.Values(d.next)), manifest.exists) // leaves only the deleted manifests
 	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) })
 	for _, m := range deleted[min(keptDeleted, len(deleted)):] {
-		if err := o.disk.prune(m.Name, 0); err == nil {
+		if err := o.disk.prune(m.Name, keepNoVersions); err == nil {
 			delete(d.next, m.Name)
 		}
 	}
@@ -251,7 +255,8 @@ func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 	m := record{Version: Version{Name: "what-if", Time: time.Now()}, Text: string(text)}.parse()
 	for _, object := range alsoIn(served, m.objects) {
 		kind, _ := snapshot.KindNamed(object.Kind)
-		*object.Metadata() = *kind.Find(served, object.Metadata().Key).Metadata()
+		existing := kind.Find(served, object.Metadata().Key)
+		*object.Metadata() = *existing.Metadata()
 	}
 	return patch(served, m.objects, m.faults), nil
 }

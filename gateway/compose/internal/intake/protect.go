@@ -13,6 +13,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// An entry is the state of one Ingress or route. Newest is its newest version, and Served is the version in use, which may be the last
+// good one. Its Checks are a fingerprint of its access control, or "" if it has none. A version's Withheld is the reason why all its paths
+// fail closed, for example because its access control cannot be enforced.
+
 // enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
 // good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.
 //
@@ -31,8 +35,8 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 		return nil
 	}
 	if !entry.Served.StandsInFor(newest) {
-		// The older version is not a safe substitute. Close its paths too, because the newest manifest could be read only in part, and some
-		// of its paths may be missing.
+		// The older version is not a safe substitute, so serve the newest version with all paths closed.
+		// Add the older version's paths too, because the newest manifest could be read only in part, and may lack some paths.
 		entry.Served = newest.WithClosedPathsOf(entry.Served, anyPath)
 		entry.Closed = versions.UnservedVersion
 		entry.Clients = newest.Clients
@@ -65,7 +69,8 @@ func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 		return v
 	}
 	if before := st.lastRegexes[v.ID()]; before != nil {
-		return v.WithClosedPathsOf(before, func(p *claim.Path) bool { return p.Regex && !p.HasOnlyPlainCharacters() })
+		usesRegexSyntax := func(p *claim.Path) bool { return p.Regex && !p.HasOnlyPlainCharacters() }
+		return v.WithClosedPathsOf(before, usesRegexSyntax)
 	}
 	return v
 }
@@ -78,7 +83,7 @@ func (st *Stage) protectedServices(entry *core.Entry) (services []snapshot.Key) 
 	if entry.Served == nil {
 		return nil
 	}
-	for _, v := range slices.Compact([]*versions.Version{entry.Served, entry.Newest}) {
+	for _, v := range slices.Compact([]*versions.Version{entry.Served, entry.Newest}) { // Visit a version only once if the two are the same.
 		v.EachBackendPath(func(p *claim.Path) {
 			if v.Canary != nil || len(v.Policies) > 0 || st.ChecksOfPath(entry, p) != "" {
 				services = collection.AppendChanged(services, v.ServiceOf(p.Backend))

@@ -100,9 +100,9 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 		return "", why
 	}
 	backend := claim.Backend{PortNumber: r.url.Port}
-	port, why := upstream.FindPortOf(service, backend, "TCP") // accepts only a port of the Service itself
-	if len(service.ClusterIPs) == 0 {                         // the name of a headless Service resolves to its pods, so the URL may have their port
-		port, why = upstream.FindPort(service, backend) // also accepts a targetPort
+	port, why := upstream.FindPortOf(service, backend, "TCP")
+	if len(service.ClusterIPs) == 0 { // the name of a headless Service resolves to its pods, so the URL may have their port
+		port, why = upstream.FindPort(service, backend) // unlike FindPortOf, this also accepts a targetPort
 	}
 	if why != "" {
 		return "", r.fail(problem.PortNotFound, why, "the URL needs the number")

@@ -128,7 +128,8 @@ function _M.json_items(emit, decode)
     local function close_bracket(chunk, pos)
         depth = depth - 1
         ended = depth == 0
-        if depth + 1 == list_depth then
+        local closes_list = depth + 1 == list_depth
+        if closes_list then
             -- The list ends, so emit its remaining items.
             list_depth = nil
             return emit_all(consume(chunk, pos))
@@ -147,15 +148,15 @@ function _M.json_items(emit, decode)
             local c = byte(chunk, pos)
             if c == OPEN_ARRAY or c == OPEN_OBJECT then
                 err = open_bracket(chunk, pos)
-            elseif c ~= COMMA then
+            elseif c == CLOSE_ARRAY or c == CLOSE_OBJECT then
                 err = close_bracket(chunk, pos)
                 if not list_depth then -- the list has ended
                     last_comma = nil
                 end
-            elseif depth == list_depth then
+            elseif depth == list_depth then -- a comma between two items of the list
                 last_comma = pos
             elseif depth == 1 then
-                consume(chunk, pos) -- a member that is not a list
+                consume(chunk, pos) -- a comma between members of the top-level object; discard the text before it
             end
             pos = next_punctuation(scan, chunk, pos + 1)
         end
