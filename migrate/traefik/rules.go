@@ -16,7 +16,7 @@ import (
 // is the rewrite or redirect that the steps cause together. A branch is a request match with its effect. For example, a router for all
 // paths with stripPrefix /api has one branch for /api, which removes that prefix, and one branch without effect for the other paths.
 //
-// A rule's From lists the input fields from which it was converted: first the router, and then its middlewares.
+// A rule's From lists the input fields from which it was converted. From[0] is the router's field, and the middlewares follow.
 
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
 // the route already has an otherwise identical rule, only the match is added to that rule. Note and Differs add a line about an input
@@ -88,7 +88,6 @@ func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 // which case Gateway API allows it only one match.
 func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) bool {
 	path, convertible := b.pathModifier()
-	routerField := routeRule.From[0]
 	redirects := b.status != 0
 	if redirects {
 		// The request is redirected, so it reaches neither the later middlewares nor a backend.
@@ -103,10 +102,10 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
-			routerField.Close(
+			routeRule.From[0].Close(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
-			routerField.Note("its authentication server gets the headers before they are changed")
+			routeRule.From[0].Note("its authentication server gets the headers before they are changed")
 		}
 		routeRule.From = append(routeRule.From, middleware.from) // Findings about the middleware then affect the rule.
 		if scheme == "https" {
@@ -138,7 +137,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
-		routerField.Key("rewrite").
+		routeRule.From[0].Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case redirects:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(path))
