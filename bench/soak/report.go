@@ -26,6 +26,9 @@ type result struct {
 // report prints three tables: failed requests by kind of client, the changes that were made, and memory growth by process.
 // A "budget" is the highest acceptable value.
 func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
+	const mebibyte = 1 << 20
+	// The first third of the run is a warm-up. Growth compares a window at the start of the remaining time with a window at its end.
+	measuredDuration := opts.duration * 2 / 3
 	heading := figure.Heading{
 		Command: stage.Command("bench-soak"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
@@ -33,7 +36,7 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 			fmt.Sprintf("%s of load; a client repeats a request only if its kept connection was closed before any answer", opts.duration),
 			fmt.Sprintf(
 				"memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time",
-				opts.window(), opts.duration*2/3),
+				opts.window(), measuredDuration),
 		},
 	}
 	summary := result{Minutes: figure.Round(opts.duration.Minutes(), 1), Events: results.events, Growth: map[string]float64{}}
@@ -41,7 +44,8 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	clients.Row("clients", "requests", "failed (budget 0)")
 	for _, stats := range results.clients {
 		clients.Row(stats.name, fmt.Sprint(stats.requests), fmt.Sprint(stats.failed))
-		summary.Requests, summary.Failed = summary.Requests+stats.requests, summary.Failed+stats.failed
+		summary.Requests += stats.requests
+		summary.Failed += stats.failed
 	}
 	events.Row("event", "times")
 	for _, name := range slices.Sorted(maps.Keys(results.events)) {
@@ -50,13 +54,15 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	memory.Row("process", "first MiB", "last MiB", "growth % (budget 2)", "replaced")
 	for _, g := range results.memory {
 		percent := figure.Round(g.percent(), 2)
-		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/(1<<20)), fmt.Sprintf("%.2f", g.after/(1<<20)),
-			fmt.Sprintf("%+.2f", percent), fmt.Sprint(g.pids-1))
-		summary.Growth[g.process], summary.MaxGrowth = percent, max(summary.MaxGrowth, percent)
+		timesReplaced := g.pids - 1 // pids counts the processes that have had this role. For example, a reload replaces an nginx worker.
+		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/mebibyte), fmt.Sprintf("%.2f", g.after/mebibyte),
+			fmt.Sprintf("%+.2f", percent), fmt.Sprint(timesReplaced))
+		summary.Growth[g.process] = percent
+		summary.MaxGrowth = max(summary.MaxGrowth, percent)
 	}
 	errs := []error{heading.Write(out)}
 	for _, table := range []*figure.Table{&clients, &events, &memory} {
-		table.Row()
+		table.Row() // an empty line after the table
 		errs = append(errs, table.Write(out))
 	}
 	return errors.Join(append(errs, figure.Result(out, summary))...)

@@ -28,9 +28,13 @@ func Keys() []Key {
 	return all
 }
 
-// mapKey maps the ConfigMap key name to settings, a space-separated list of settings in headgate.yaml. convert translates the value:
-// verbatim copies it, verbatimUnless(x) copies any value but x, and boolTo(a, b) turns true into a and false into b, where "" sets
-// nothing.
+// mapKey declares that a ConfigMap key controls one or more settings of headgate.yaml, which are separated by spaces. For example,
+// mapKey("use-gzip", "gzip.enabled", toBool) turns use-gzip: "true" into gzip.enabled: true. convert translates the value:
+//
+//   - toBool, toSize, toDuration and similar converters parse a value of that type.
+//   - verbatim copies the value.
+//   - verbatimUnless(x) copies any value but x.
+//   - boolTo(a, b) turns true into a, and false into b. If that result is "", the setting is left unchanged.
 func mapKey(name, settings string, convert converter) Key {
 	return Key{Name: name, Settings: strings.Fields(settings), convert: convert}
 }
@@ -47,6 +51,7 @@ func (k Key) restricts(kind restriction) Key {
 	return k
 }
 
+// allowEmpty marks a key whose empty value is meaningful. For all other keys, an empty value counts as an absent key.
 func (k Key) allowEmpty() Key {
 	k.mayBeEmpty = true
 	return k

@@ -101,16 +101,16 @@ func (v *Validator) Sync(ctx context.Context, state State, now time.Time) {
 	if len(v.testedProfiles)+len(v.testedServers)+len(v.unverifiedRegexes) > maxCachedChecks {
 		*v = *New(v.config)
 	}
-	v.markTested(state.Served.Model)
+	v.markTested(state.Served.Model) // Settings that nginx already runs need no test.
 	// Catch up on the regular expressions that nginx could not check earlier.
 	v.recheckUnverifiedRegexes(ctx)
 	// Give the Builder the same facts about this host as the daemon has: the addresses that no backend may use, the ports that cannot
 	// be opened, and the UDP ports that other programs use.
-	v.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil)
+	v.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil) // nil: no further addresses of edge hosts
 	v.builder.RefusePorts(state.Served.RefusedPorts)
 	v.builder.ReportTakenUDP(state.Served.TakenUDP)
 	result := v.builder.Build(state.Objects, now)
-	needsRebuild := v.checkNewRegexes(ctx, result, &Verdict{})
+	needsRebuild := v.checkNewRegexes(ctx, result, &Verdict{}) // No object is under review, so the verdict is discarded.
 	if needsRebuild {
 		v.builder.Build(state.Objects, now)
 	}
@@ -130,6 +130,8 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata())
+	// relevantProblems picks problems from its first build: all problems of the subject, and any others in the subject's namespace that
+	// the second build does not have. pathTypeProblems adds the violations of Config.StrictPathTypes.
 	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
 	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
 	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
@@ -186,6 +188,7 @@ func (v *Validator) withoutHistory(object snapshot.Object) snapshot.Object {
 		return nil
 	}
 	v.trials++
+	// The object is a pointer to a struct of any kind, so a shallow copy needs reflection.
 	copied := reflect.New(reflect.TypeOf(object).Elem())
 	copied.Elem().Set(reflect.ValueOf(object).Elem())
 	object = copied.Interface().(snapshot.Object)

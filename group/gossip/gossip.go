@@ -122,6 +122,7 @@ func (c Config) validate() error {
 }
 
 func validName(text string) bool {
+	// Trim leaves nothing only if every character is in the allowed set.
 	return text != "" && len(text) <= maxNameLength &&
 		strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
 }
@@ -230,7 +231,7 @@ func (g *Gossip) open() error {
 	for _, s := range secrets {
 		accepted = append(accepted, s.Key(gossipLabel))
 	}
-	g.encryptionKeys, err = memberlist.NewKeyring(accepted, accepted[0])
+	g.encryptionKeys, err = memberlist.NewKeyring(accepted, accepted[0]) // The first key encrypts, and all keys decrypt.
 	if err != nil {
 		return fmt.Errorf("keyring: %w", err)
 	}
@@ -273,7 +274,8 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.PushPullInterval = 15 * time.Second
 	// Equal intervals save wake-ups of an idle process. Urgent updates are sent faster by Gossip.spread.
 	conf.GossipInterval = conf.ProbeInterval
-	// With a multiplier of 3, memberlist would wait for more confirmations of a failure than three hosts can give.
+	// SuspicionMult also sets how many other hosts should confirm a failure. With 3 instead of 2, memberlist would wait for more
+	// confirmations than a group of three hosts can give.
 	conf.SuspicionMult = 2
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second

@@ -14,6 +14,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file translates Gateways and their ListenerSets into claims, the kind-independent form that the rest of headgate uses. A fault is
+// an error in such an object, which appears in its status.
+//
+// The reader works incrementally, and translates only "stale" objects, which have changed or depend on an object that has. markChanged
+// makes the dependents of an object stale. For example, a new listener makes the routes of its Gateway stale. The sets in r.statuses
+// list the objects whose status must be computed again.
+
 // parent is an object that routes attach to: a Gateway that headgate serves, or a ListenerSet of such a Gateway.
 type parent struct {
 	claim      *claim.Claim // the translated object, with its problems
@@ -41,6 +48,7 @@ func (p *parent) sameForRoutes(other *parent) bool {
 	if !reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) {
 		return false
 	}
+	// A listener's field foreign is an access rule for another gateway product, which makes the listener's routes fail closed.
 	return slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
 		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
 	})
@@ -100,13 +108,15 @@ func (r *reader) readGateways() {
 	r.updateDefaultGateways()
 }
 
-// dropParent withdraws a parent that is no longer served, and has its routes translated again. warning may be nil.
+// dropParent withdraws a parent that is no longer served, and has its routes translated again.
+// warning is nil, or a claim that serves nothing and only tells the user why.
 func (r *reader) dropParent(key claim.Key, warning *claim.Claim) {
 	r.publish(key, warning)
 	r.markChanged(key.Kind, key.Key)
 	r.statuses.staleParents[key] = struct{}{}
 }
 
+// updateDefaultGateways refreshes the list of default Gateways, oldest first. A route can attach to them without naming them in parentRefs.
 func (r *reader) updateDefaultGateways() {
 	var defaults []snapshot.Key
 	for key, g := range r.gateways {
@@ -117,7 +127,7 @@ func (r *reader) updateDefaultGateways() {
 	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
 	if !slices.Equal(defaults, r.defaults) {
 		r.defaults = defaults
-		r.markChanged(defaultGateways, snapshot.Key{})
+		r.markChanged(defaultGateways, snapshot.Key{}) // Routes depend on the list as a whole, so there is no key.
 	}
 }
 
@@ -139,8 +149,10 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	// headgate serves the Gateways of its own classes, and the "adopted" Gateways that headgate.yaml lists.
 	adopted := r.findAdopted(key)
 	if adopted == nil && !r.controls(class) {
+		firstControllerName := cmp.Or(r.ControllerNames...)
 		message := fmt.Sprintf("headgate has no GatewayClass %s; create it with the controllerName %s",
-			problem.Quote(className.Name), cmp.Or(r.ControllerNames...))
+			problem.Quote(className.Name), firstControllerName)
+		// orphanWarning warns only about manifest files, because a Gateway in a cluster may be meant for another controller.
 		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, message))
 	}
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
@@ -154,7 +166,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		addresses = g.adoptAddresses(adopted)
 	} else {
 		addresses, g.refused = g.readAddresses()
-		g.refused = cmp.Or(g.refused, checkParameters(class, obj))
+		g.refused = cmp.Or(g.refused, checkParameters(class, obj)) // cmp.Or keeps the first fault.
 	}
 	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
 	// An invalid edit must not take down a Gateway that is already in service.
@@ -189,6 +201,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	return g, nil
 }
 
+// checkParameters rejects a parametersRef on the Gateway or on its class, because headgate supports neither.
 func checkParameters(class *snapshot.GatewayClass, o *snapshot.Gateway) *fault {
 	switch {
 	case o.Spec.Infrastructure != nil && o.Spec.Infrastructure.ParametersRef != nil:

@@ -12,6 +12,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file decides which certificates a Gateway listener gets from an ACME CA, such as Let's Encrypt. For example, with ACME turned on,
+// an HTTPS listener for *.shop.test without certificateRefs can get a certificate for the hostname of each route, such as a.shop.test.
+//
+// In these functions, l.spec is the listener as the user wrote it, and l.translated is the result. The claim c is the translation of the
+// listener's Gateway or ListenerSet, and collects its problems. A lookup reads other objects. Its method dependOn has the Gateway
+// translated again when such an object changes.
+
 // useACME sets up automatic certificates for a listener that terminates TLS. It orders a certificate for the listener's host name,
 // or for the host names of its routes if the listener has a wildcard or no host name. It also lists the matching certificates that
 // were already issued and stored. It reports whether the listener works without Secrets of its own.
@@ -19,7 +26,8 @@ import (
 // Even a listener that orders nothing may use stored certificates, unless its Gateway opts out of ACME. So it keeps its
 // certificates when the annotation is removed, when its domain is removed from the configuration, or when ACME is turned off.
 //
-// preference comes from the Gateway's annotation. The results go into these fields of l.translated:
+// preference says whether the Gateway's annotation asks for ACME (ACMEWanted), opts out (ACMERefused), or is absent (ACMEUnset).
+// The results go into these fields of l.translated:
 //   - Order: the name to order a certificate for, or "".
 //   - OrdersForRoutes: each route's host name gets its own certificate.
 //   - OnlyListed: those orders are limited to the domains and namespaces that the administrator has listed.
@@ -41,6 +49,7 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		l.translated.OrdersForRoutes = true
 		l.translated.OnlyListed = preference != claim.ACMEWanted
 	}
+	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
 	if preference == claim.ACMEWanted || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, why := acme.NameFor(l.host)
 		l.translated.Order = name
@@ -75,7 +84,7 @@ func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 // hasStoredCertificateUnder reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
 // Stored certificates appear in the snapshot as Secrets in the namespace claim.IssuedNamespace.
 func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
-	l.dependOn(storedNames, snapshot.Key{})
+	l.dependOn(storedNames, snapshot.Key{}) // a dependency on the whole list of stored certificates, so it has no key
 	secrets := l.index.last.Secrets
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
 	// Secrets are sorted by namespace, so jump to the first Secret of that namespace. Its Secrets are named after their hosts.
@@ -106,7 +115,7 @@ func (l *listener) addStoredCertificates(objects *lookup) {
 func (l *listener) waitForACME(c *claim.Claim, field string) {
 	const waits = "the listener waits for its certificate from ACME; see headgate certificates"
 	l.waitsForACME = true
-	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, waits)
+	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, waits) // makes the condition ResolvedRefs false
 	// This is only a warning: a Gateway that is rejected for an error could never get its certificate.
 	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, waits))
 	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
@@ -124,7 +133,8 @@ func (l *listener) lacksCertificate() bool {
 // hasSecret reports whether any reference to a certificate resolves.
 func (l *listener) hasSecret(objects *lookup, c *claim.Claim) bool {
 	return l.spec.TLS != nil && slices.ContainsFunc(l.spec.TLS.CertificateRefs, func(ref gatewayv1.SecretObjectReference) bool {
-		_, f := objects.tlsSecret(c.Key(), "", ref, "")
+		const noField, noReason = "", "" // They would only describe the error, which is not reported here.
+		_, f := objects.tlsSecret(c.Key(), noField, ref, noReason)
 		return f == nil
 	})
 }

@@ -2,6 +2,9 @@
 --
 -- A worker that is killed cannot decrement its counts. So each key includes an epoch number, which changes when a worker dies with
 -- requests in flight. The remaining workers then count their open requests again under the new keys.
+--
+-- Two kinds of shared memory are involved. A `store` works like an nginx shared dict, and has the count of each client. `counters` has
+-- the total of each worker, which is only needed to notice that a worker has died with requests in flight.
 local _M = {}
 local mt = { __index = _M }
 
@@ -9,7 +12,8 @@ local DEFAULT_COUNTER_NAME = "in flight"
 -- Each worker publishes its total in a shared counter (a "cell"). Unused cells expire, so the cell is looked up again at this interval.
 local RENEW_SECONDS = 60
 
---- @tparam table deps
+--- Create a limiter. Call enter() when a request begins, and leave() when it ends.
+-- @tparam table deps
 --   counters: the counters that workers share (shared/counters.lua)
 --   place: returns a key that identifies the current request
 --   now: returns the time in seconds
@@ -17,16 +21,19 @@ local RENEW_SECONDS = 60
 function _M.new(deps)
     return setmetatable({
         counters = deps.counters, request_key = deps.place, now = deps.now, name = deps.name or DEFAULT_COUNTER_NAME,
-        -- This worker's open requests: the client key and the store of each, by request key, and their number.
-        keys = {}, stores = {}, count = 0,
+        keys = {}, -- the client key of each open request of this worker, by request key
+        stores = {}, -- the store in which each of these requests is counted, by request key
+        count = 0, -- the number of these requests
         epoch = 0, renew_at = 0,
     }, mt)
 end
 
--- Remember (change = 1) or forget (change = -1) the store and key under which the current request is counted.
+-- Remember the store and key under which the current request is counted, and add `change` to this worker's total.
+-- To forget the request, pass nil for the store and the key, and a change of -1.
 local function track_request(self, store, key, change)
     if self.count == 0 and self.now() >= self.renew_at then
-        self.cell, self.renew_at = self.counters:find(self.name), self.now() + RENEW_SECONDS
+        self.cell = self.counters:find(self.name)
+        self.renew_at = self.now() + RENEW_SECONDS
     end
     local request_key = self.request_key()
     self.stores[request_key] = store
@@ -38,7 +45,8 @@ local function track_request(self, store, key, change)
     end
 end
 
---- @treturn number|nil the new count; nil if the store has no room for another client
+--- Increment a client's count.
+-- @treturn number|nil the new count; nil if the store has no room for another client
 local function acquire(self, store, key)
     key = key .. self.epoch
     local count = store:incr(key, 1, 0) -- a missing key starts at 0
@@ -48,10 +56,12 @@ local function acquire(self, store, key)
     return count
 end
 
+--- Decrement a client's count, but not below zero.
 local function release(self, store, key)
     key = key .. self.epoch
-    -- The count may be missing if the store was full when a new epoch began.
-    if (store:incr(key, -1) or 0) < 0 then
+    -- If the store was full when a new epoch began, this request was not counted again. The count may then be missing or too low.
+    local remaining = store:incr(key, -1)
+    if remaining and remaining < 0 then
         store:incr(key, 1)
     end
 end

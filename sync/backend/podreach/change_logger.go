@@ -16,8 +16,9 @@ type changeLogger struct {
 
 type nodeFamily struct{ node, family string }
 
-// logFreeze logs when the planner freezes or resumes. It freezes if most nodes become unreachable at once, because the fault is then
-// probably this host's. why is empty while it is not frozen.
+// logFreeze logs when the planner, which chooses the way to each node, freezes or resumes. why is empty while it is not frozen.
+// The planner freezes if most nodes become unreachable at once, because the fault is then probably this host's. It keeps the endpoints of
+// those nodes in use, and the host is "graded down": it reports worse health, so that a healthier host can take over its traffic.
 func (l *changeLogger) logFreeze(why string) {
 	switch {
 	case why != "" && !l.frozen:

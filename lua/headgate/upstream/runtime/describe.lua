@@ -1,8 +1,11 @@
 --- Adds the reporting methods to an upstream's runtime state (upstream/runtime.lua). They describe the health and load of the
 -- upstream and its peers (endpoints), for GET /v1/peers on the proxy's control socket.
+-- A peer is "down" if it fails its health checks. It is "ejected" while it is taken out of rotation because requests to it have failed.
 --
 -- They read these fields of the runtime:
 --   registry   the worker's clock, the ejections of all workers, and load(peer), which is the number of requests in flight
+--   ready      the normal peers
+--   draining   the peers that get new requests only if no ready peer can
 --   tracked    whether requests in flight are counted at all
 --   observer   the load-balancing algorithm, if it measures response times
 --   admission  enforces the concurrency limits, and has the queue
@@ -10,7 +13,7 @@ local base = require "headgate.upstream.runtime"
 
 local ceil, ipairs, max = math.ceil, ipairs, math.max
 
-local runtime = base.class
+local runtime = base.class -- the table of methods that all runtimes share
 local key_of = base.key_of
 
 --- Describe one peer. In the result, ejectedMs is the remaining time of its ejection, share is its progress through slow start,
@@ -38,7 +41,8 @@ function runtime:describe_clusters()
         return nil
     end
     local function effective_weight(cluster)
-        -- A cluster is `serving` if it currently gets first tries. A standby that has taken over may have weight 0, which counts as 1.
+        -- A cluster is `serving` if it currently gets new requests, and not only retries. `size` is its number of peers.
+        -- A standby cluster that has taken over may have weight 0, which counts as 1.
         if cluster.serving and cluster.size > 0 then
             return max(cluster.weight, 1)
         end
