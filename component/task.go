@@ -15,15 +15,17 @@ import (
 // retryInterval is the pause before a failed task starts again. A start is cheap, so the pause does not grow.
 const retryInterval = 2 * time.Second
 
-// supervisor runs one Task and restarts it after a failure.
+// supervisor runs one Task and restarts it after a failure. A Task is background work of a daemon component. It has two optional
+// functions: Start acquires resources, such as a port, and Run does the work until the context ends.
 type supervisor struct {
 	task      Task
 	component string
-	stage     Stage
+	stage     Stage // the step of the daemon's shutdown in which the task is stopped
 	log       *slog.Logger
 	failure   atomic.Pointer[string] // nil while the task works
 }
 
+// start calls the task's Start once, and records the outcome in s.failure.
 func (s *supervisor) start(ctx context.Context) {
 	if s.task.Start != nil {
 		if err := s.task.Start(ctx); err != nil {

@@ -11,10 +11,14 @@ import (
 )
 
 // TypeScript generates the TypeScript types of the API. The module has an interface for each Go struct, and the interfaces Operations
-// and Events, which map each operation or event ID to its types.
+// and Events, which map each operation or event ID to its types. An entry of Operations has this form:
+//
+//	/** SUMMARY */
+//	ID: { method: "GET"; path: "PATH"; query: { name?: string; }; body: undefined; response: Status; };
 func TypeScript(apiOperations []api.Operation) []byte {
-	schemas := registry{}
+	schemas := registry{} // schemaOf adds the OpenAPI schema of each named struct that it meets to this map.
 	var operations, events strings.Builder
+	// api.Reset is the built-in event that tells a client that it has missed other events.
 	for _, o := range slices.Concat(apiOperations, []api.Operation{api.Reset()}) {
 		if o.IsEvent() {
 			fmt.Fprintf(&events, "  /** %s */\n  %s: %s;\n", o.Summary, propertyName(o.ID), schemas.schemaOf(o.Response).typeScript("  "))
@@ -68,7 +72,7 @@ func (s *schema) typeScript(indent string) string {
 		text = "(" + s.Items.typeScript(indent) + ")[]"
 	case s.Items != nil:
 		text = s.Items.typeScript(indent) + "[]"
-	case s.Values != nil:
+	case s.Values != nil: // a map
 		text = "Record<string, " + s.Values.typeScript(indent) + ">"
 	case s.Type == "object":
 		text = s.typeScriptObject(indent)

@@ -19,21 +19,24 @@ const (
 
 type measurements struct {
 	events   []*event
-	planning planning.Results
+	planning planning.Results // how long the daemon takes to compute how it reaches the pods
 }
 
 // event is a failure or recovery in the cluster, together with its measurements.
 type event struct {
-	key, name     string
+	key           string // a short identifier
+	name          string // the description for people
 	trigger       func()
 	wantEndpoints string // how the gateway must reach the pods afterwards, in the format of allRouted
 
-	seconds []float64 // the gateway's reaction time in each repetition
-	traffic load.Segment
+	seconds []float64    // the gateway's reaction time in each repetition
+	traffic load.Segment // the results of the requests during all repetitions
 }
 
+// events returns two failures of the node n3, each followed by its recovery.
 func events(lab *cnilab.Lab, edge *cnilab.Edge) []*event {
 	node := lab.Nodes[2]
+	// block adds an nftables rule on the node that drops the gateway's packets to pod addresses. node.Accept removes it.
 	block := func() { node.Drop("ip saddr %s ip daddr %s", edge.IPv4, lab.PodNetwork()) }
 	return []*event{
 		{key: "nodeDies", name: "a node dies", trigger: node.Cut, wantEndpoints: "n1 route, n2 route"},
@@ -43,11 +46,14 @@ func events(lab *cnilab.Lab, edge *cnilab.Edge) []*event {
 	}
 }
 
+// measure times how quickly a gateway host (the edge) adapts to each event, while clients send requests through it. The lab is a
+// cluster of the three nodes n1 to n3, with one pod each behind the NodePort Service and the Ingress host "web".
 func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, error) {
 	results := &measurements{planning: planning.Measure(opts.repeats)}
 	return results, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		lab := cnilab.New(t, cnilab.Config{Headgate: opts.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
-		edge := lab.Local.AddEdge("").Start()
+		const noExtraSettings = ""
+		edge := lab.Local.AddEdge(noExtraSettings).Start()
 		edge.AwaitPeers("web", allRouted)
 		traffic := lab.StartTraffic(edge.IPv4, "web")
 		results.events = events(lab, edge)
@@ -57,7 +63,7 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, 
 				began := time.Now()
 				edge.AwaitPeers("web", e.wantEndpoints)
 				e.seconds = append(e.seconds, time.Since(began).Seconds())
-				e.traffic.Add(traffic.Count())
+				e.traffic.Add(traffic.Count()) // Count returns the results since its last call.
 				if e.wantEndpoints == allRouted {
 					replacePod(lab.Nodes[2], edge, traffic)
 				}
@@ -69,6 +75,7 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, 
 // replacePod replaces the node's pod before the next failure. Passive health checks double a pod's ejection time with each failure, so
 // reusing the pod would distort later measurements.
 func replacePod(node *cnilab.Node, edge *cnilab.Edge, traffic *cnilab.Traffic) {
+	// The pod keeps serving until the callback returns, which is when the gateway has stopped using it.
 	node.Pods[0].Evict(func() { edge.AwaitPeers("web", "n1 route, n2 route") })
 	traffic.AwaitPods(edge.IPv4, node.AddPod())
 	traffic.Count() // Discard the requests that were sent during the replacement.

@@ -35,6 +35,8 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 
 // Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that are pushed
 // to the proxy. A "check" is a filter that decides whether a request is allowed.
+//
+// The struct tag show:"plain" marks a string that holds no secret, and may therefore be displayed.
 type Origin struct {
 	// Policy is "namespace/name".
 	Policy string `json:"policy" show:"plain" stored:"no"`
@@ -42,8 +44,9 @@ type Origin struct {
 	Except []Exception `json:"except,omitzero"`
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
-	// Stored names the shared value that holds the entry, if it is large (see StoreIfLarge). Encode then writes only that name, and the
-	// fields with the tag stored:"no". A field that is set separately for each route (see Fitter) needs this tag.
+	// Stored is "" for a small entry. A large entry is pushed only once, as a value that all its routes share, and Stored is the name of
+	// that value. Each route's JSON then holds only this name, and the fields with the tag stored:"no". A field whose value can differ
+	// between routes therefore needs that tag.
 	Stored string `json:"-"`
 }
 
@@ -76,10 +79,12 @@ func (o Owner) String() string {
 type Exception struct {
 	Host string `json:"host,omitzero" show:"plain"`
 	Path string `json:"path,omitzero" show:"plain"`
-	// Methods is nil for all methods. If From is set, it holds only NoMethod, and the methods are in From. Workers of release 0.3, which
-	// still run for a while after an upgrade, do not know From. NoMethod makes them exempt nobody instead of everybody.
-	Methods []string       `json:"methods,omitzero" show:"plain"`
-	From    *ExemptClients `json:"from,omitzero"`
+	// Methods is nil for all methods. If From is set, the real methods are in From.Methods, and this list holds only NoMethod.
+	// The reason is that nginx workers of release 0.3 still run for a while after an upgrade, and ignore From. They would exempt every
+	// client IP. With NoMethod, they exempt no request.
+	Methods []string `json:"methods,omitzero" show:"plain"`
+	// From limits the exception to some client IPs. It is nil for all clients.
+	From *ExemptClients `json:"from,omitzero"`
 }
 
 // NoMethod is a placeholder that matches no request's method.
@@ -109,9 +114,10 @@ type Block struct {
 type Outcome struct {
 	Filters  []Filter
 	Problems []problem.Problem
-	// Invalid is set by any error. Unknown is set by an error that may hide a misplaced or misspelled access check, such as an
-	// unknown field.
-	Invalid, Unknown bool
+	// Invalid is set by any error.
+	Invalid bool
+	// Unknown is set by an error that may hide a misplaced or misspelled access check, such as an unknown field.
+	Unknown bool
 	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.
 	AdmitsAnonymous bool
 }
@@ -150,7 +156,7 @@ func (b *Block) problem(field string, reason problem.Reason, message string) pro
 	return problem.New(problem.ObjectOf(snapshot.KindEdgePolicy, b.Policy), b.Field+field, reason, message)
 }
 
-// Setting returns a reference to a field, so that a filter's Resolve can later report problems about it.
+// Setting returns a reference to a field, so that a filter can report problems about it after parsing, such as a missing Secret.
 func (b *Block) Setting(field string) claim.Setting {
 	return claim.Setting{Name: b.Field + field, Title: b.Field + field, Field: b.Field + field}
 }

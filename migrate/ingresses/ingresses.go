@@ -22,10 +22,11 @@ import (
 
 // Options say what to read and what to write.
 type Options struct {
-	// Source parses the annotations. Its class settings are not used to select Ingresses.
+	// Source is the daemon's parser for Ingresses and their annotations. Its own class settings are ignored; Class selects the Ingresses.
 	Source ingress.Source
 	// Class is a comma-separated list of the Ingress classes to convert. If it is "", all Ingresses must have the same class.
-	Class        string
+	Class string
+	// Gateway and GatewayClass are the name and the class of the Gateway to generate.
 	Gateway      snapshot.Key
 	GatewayClass string
 }
@@ -36,10 +37,12 @@ const NoClass = "-"
 // Migration is the result of Translate.
 type Migration struct {
 	Objects []Object `json:"objects"`
-	// Closed lists the rules that return 500. Lost lists the other features that were not translated. Notes lists small differences.
+	// Closed lists the rules that could not be translated safely. They fail closed, and return 500.
 	Closed []string `json:"closed"`
-	Lost   []string `json:"lost"`
-	Notes  []string `json:"notes"`
+	// Lost lists the other features that were not translated.
+	Lost []string `json:"lost"`
+	// Notes lists small differences in behaviour.
+	Notes []string `json:"notes"`
 }
 
 // Object is a manifest.
@@ -65,7 +68,8 @@ func (m *Migration) YAML() ([]byte, error) {
 			out = fmt.Appendf(out, "# %s:\n", title)
 		}
 		for _, line := range lines {
-			out = fmt.Appendf(out, "#   %s\n", strings.Join(strings.Fields(line), " "))
+			singleLine := strings.Join(strings.Fields(line), " ") // A line break would end the YAML comment.
+			out = fmt.Appendf(out, "#   %s\n", singleLine)
 		}
 	}
 	comment("Closed: these rules return 500 until you replace their ExtensionRef filter", m.Closed)
@@ -121,8 +125,9 @@ func Translate(s *snapshot.Snapshot, o Options) (*Migration, error) {
 
 // readIngresses selects the Ingresses by class, and returns their parsed form (claims), oldest first.
 func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error) {
+	// Faults lists the problems with the input files. Stop at any error, because the file might hold an Ingress that protects a path.
 	for _, f := range s.Faults {
-		if !f.Warning { // The unreadable file might hold an Ingress that protects a path.
+		if !f.Warning {
 			return nil, fmt.Errorf("%s: %s", f.Origin, f.Message)
 		}
 	}

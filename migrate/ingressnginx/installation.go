@@ -16,13 +16,17 @@ import (
 // It lists no global access checks or certificate issuers, because they need no conversion. headgate reads the controller's ConfigMap
 // and serves its ingress class, so they keep applying, even to Ingresses that are added later.
 func (m *migration) installation() *framework.Installation {
+	// ExposureOf needs the controller's Services and its pod template as generic objects. Their origin is only used in messages.
+	const noOrigin = ""
 	var services []*framework.Object
 	for _, key := range slices.SortedFunc(maps.Keys(m.input.services), snapshot.Key.Compare) {
-		if s := m.input.services[key]; m.controller.selectedBy(s) || s == m.exposure.service {
-			services = append(services, framework.NewObject("", framework.ToMap(s), s.Namespace))
+		s := m.input.services[key]
+		isMainService := s == m.exposure.service // the Service through which clients reach the controller
+		if m.controller.selectedBy(s) || isMainService {
+			services = append(services, framework.NewObject(noOrigin, framework.ToMap(s), s.Namespace))
 		}
 	}
-	pods := framework.NewObject("", framework.ToMap(m.controller.pod), m.controller.Namespace)
+	pods := framework.NewObject(noOrigin, framework.ToMap(m.controller.pod), m.controller.Namespace)
 	exposure, _ := framework.ExposureOf(services, pods.Field)
 	return &framework.Installation{
 		Product: "ingress-nginx", Name: m.controller.Name, Exposure: exposure,
@@ -42,7 +46,8 @@ func (m *migration) keepPrivate() {
 			return
 		}
 		// Write the key into headgate.yaml, and add a finding that stays until the user overrides that key with --set.
-		m.setKey(key, "all networks, because "+m.controller.String()+" is private", "0.0.0.0/0", "::/0")
+		explanation := "all networks, because " + m.controller.String() + " is private"
+		m.setKey(key, explanation, "0.0.0.0/0", "::/0")
 		m.askForKey(key, NotServed, m.controller.String(),
 			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
 				"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
@@ -57,6 +62,7 @@ func (m *migration) keepPrivate() {
 // key block.cidrs would block the public classes too. Instead, the class references an EdgePolicy that does not exist yet, so it fails
 // closed until the user creates that policy.
 func (m *migration) blockClass() {
+	// m.file is the generated headgate.yaml. The policy belongs in headgate's own namespace, where its Lease is too.
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-private"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
 	m.addFinding(NotServed, m.controller.String(),

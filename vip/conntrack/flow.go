@@ -64,6 +64,7 @@ func (f Flow) Movable() bool { return f.Source.Addr() == f.Service.Addr() }
 
 // Messages and attributes of linux/netfilter/nfnetlink_conntrack.h.
 const (
+	// A message type has the subsystem in its high byte, and the operation (IPCTNL_MSG_CT_*) in its low byte.
 	msgNew        = unix.NFNL_SUBSYS_CTNETLINK << 8
 	msgGet        = msgNew + 1
 	msgDelete     = msgNew + 2
@@ -80,18 +81,38 @@ const (
 	ctaDestinationNAT = 13
 	ctaMarkMask       = 21
 
-	// The attributes that are nested in a tuple, in a NAT range, or in the protocol information.
-	tupleIP, tupleProto                        = 1, 2
-	ipSource4, ipSource6                       = 1, 3 // add 1 for the destination address
-	protoNumber, protoSource, protoDestination = 1, 2, 3
-	natMin4, natPorts, natMin6                 = 1, 3, 4
-	natPortMin, natPortMax                     = 1, 2
-	infoTCP, tcpState                          = 1, 1
-	tcpFlagsOriginal, tcpFlagsReply            = 4, 5
+	// ctaOriginal and ctaReply each hold a tuple: the addresses and ports of one direction.
+	tupleIP    = 1
+	tupleProto = 2
+	// These attributes are nested in tupleIP.
+	ipSource4 = 1
+	ipSource6 = 3
+	// These attributes are nested in tupleProto: the protocol number and the two ports.
+	protoNumber      = 1
+	protoSource      = 2
+	protoDestination = 3
 
-	seenReply, assured, confirmed = 2, 4, 8 // bits of ctaStatus
+	// ctaSourceNAT and ctaDestinationNAT hold the first IPv4 or IPv6 address of a range, and its ports.
+	natMin4  = 1
+	natPorts = 3
+	natMin6  = 4
+	// These attributes are nested in natPorts.
+	natPortMin = 1
+	natPortMax = 2
+
+	// ctaProtoInfo holds infoTCP, in which the other three attributes are nested.
+	infoTCP          = 1
+	tcpState         = 1
+	tcpFlagsOriginal = 4
+	tcpFlagsReply    = 5
+
+	// These are bits of ctaStatus.
+	seenReply = 2
+	assured   = 4
+	confirmed = 8
 )
 
+// decodeFlow decodes one conntrack entry. At returns a nested attribute, and Number reads it as an integer, which is 0 if it is missing.
 func decodeFlow(m nfnetlink.Message) Flow {
 	var f Flow
 	for kind, value := range m.Attributes.All {
@@ -118,7 +139,7 @@ func decodeTuple(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrP
 	ips := tuple.At(tupleIP)
 	ports := tuple.At(tupleProto)
 	source, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family)))
-	destination, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family) + 1))
+	destination, _ := netip.AddrFromSlice(ips.At(destinationIPAttribute(family)))
 	sourcePort := uint16(ports.At(protoSource).Number())
 	destinationPort := uint16(ports.At(protoDestination).Number())
 	return netip.AddrPortFrom(source, sourcePort), netip.AddrPortFrom(destination, destinationPort)
@@ -132,6 +153,10 @@ func sourceIPAttribute(family uint8) uint16 {
 	return ipSource6
 }
 
+// destinationIPAttribute returns the type of the attribute that holds a tuple's destination address. In both IP families, its number
+// follows that of the source address.
+func destinationIPAttribute(family uint8) uint16 { return sourceIPAttribute(family) + 1 }
+
 func (k Key) family() uint8 {
 	if k.Service.Addr().Is4() {
 		return unix.AF_INET
@@ -141,10 +166,10 @@ func (k Key) family() uint8 {
 
 // encodeTuple encodes the key as a conntrack tuple from Client to Service. kind is ctaOriginal or ctaReply.
 func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
-	source := sourceIPAttribute(k.family())
+	family := k.family()
 	ips := nfnetlink.Nested(tupleIP,
-		nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...),
-		nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...))
+		nfnetlink.Attribute(sourceIPAttribute(family), k.Client.Addr().AsSlice()...),
+		nfnetlink.Attribute(destinationIPAttribute(family), k.Service.Addr().AsSlice()...))
 	ports := nfnetlink.Nested(tupleProto,
 		nfnetlink.Attribute(protoNumber, k.Protocol),
 		encodePort(protoSource, k.Client),

@@ -9,8 +9,9 @@ import (
 	"headgate/vip/ether"
 )
 
-// Gateway hosts probe each other through their VXLAN tunnel. Only the hosts that reply are part of the ring along which packets of
-// unknown connections are forwarded. Independently of the probes, a host counts as alive while its heartbeats arrive.
+// After a virtual IP has moved, its new owner receives packets of connections that another gateway host still serves. The hosts pass
+// such packets on in a ring, through a VXLAN tunnel. They probe each other through that tunnel, and only the hosts that reply are part
+// of the ring. Independently of the probes, a host counts as alive while its heartbeats arrive.
 const (
 	// A host is probed every probeInterval. fastProbeInterval applies while it is joining, or while it is in the ring but not alive.
 	probeInterval     = time.Second
@@ -30,7 +31,7 @@ type peer struct {
 	inRing      bool      // its kernel replies to probes
 	includesUs  bool      // its last probe said that this host is in its ring
 	since       time.Time // when it became known, or became alive again
-	joinStarted time.Time // like since, but also reset by each probe that it sends while outside the ring
+	joinStarted time.Time // starts a second of fast probing; set with since, and by each of its probes while it is outside the ring
 	lastReply   time.Time
 	lastProbe   time.Time // zero if a probe is due immediately
 	misses      int       // probes sent since the last reply
@@ -63,7 +64,8 @@ func (p *peer) lost(now time.Time) bool {
 //
 // A small probe also crosses a network that drops IP fragments, but a client's full-size packet does not. So once a second, a host
 // sends a second probe that is padded to full size, and announces it with one extra byte in the small probe. The kernel's replies to
-// both probes look the same, so it is the receiver that counts the missing full-size probes. Release 0.3 announces no such probes.
+// both probes look the same, so it is the receiver that counts the missing full-size probes. A host that still runs release 0.3
+// announces no full-size probes, so none of them count as missing.
 const (
 	headerBytes        = 14     // the Ethernet header
 	hardwareBytes      = 6      // a MAC address
@@ -74,13 +76,19 @@ const (
 	arpRequest         = 1
 )
 
+// probeFrame builds a small probe for the peer p, whose ID is to.
 func probeFrame(from, to hostID, p *peer) []byte {
 	target := make([]byte, hardwareBytes)
 	if p.inRing {
 		target = to.macAddress()
 	}
-	// The header has the EtherType, the hardware type (Ethernet), the protocol type (IPv4), both address lengths, and the operation.
-	header := []byte{arpType >> 8, arpType & 0xff, 0, 1, 0x08, 0, hardwareBytes, 4, 0, arpRequest}
+	header := []byte{
+		arpType >> 8, arpType & 0xff, // the EtherType, high byte first
+		0, 1, // the hardware type: Ethernet
+		0x08, 0, // the protocol type: IPv4
+		hardwareBytes, 4, // the lengths of a MAC address and of an IPv4 address
+		0, arpRequest, // the operation
+	}
 	return slices.Concat(
 		to.macAddress(), from.macAddress(), // the Ethernet destination and source
 		header,
@@ -100,7 +108,8 @@ type probeMessage struct {
 
 // receiveProbes decodes the frames from the socket and sends them to messages, until the socket is closed.
 func receiveProbes(ctx context.Context, socket *ether.Socket, messages chan<- probeMessage) {
-	var frame [arpBytes + 2]byte // enough to tell the three sizes apart
+	// A small probe has arpBytes, or one byte more if it announces a full-size probe. Only a full-size probe fills this buffer.
+	var frame [arpBytes + 2]byte
 	for {
 		length, err := socket.Receive(frame[:])
 		if err != nil {
@@ -187,7 +196,7 @@ func (t *Tunnel) sendDueProbes(now time.Time) time.Time {
 	for id, p := range t.peers {
 		if !p.nextProbeTime().After(now) {
 			p.lastProbe = now
-			p.misses++
+			p.misses++ // The probe counts as missed until a reply resets the counter.
 			t.sendProbes(id, p, now)
 		}
 		if p.nextProbeTime().Before(next) {

@@ -28,11 +28,11 @@ type Summary struct {
 	// AsOf is the last time at which the state was known to be up to date, on the clock that the Trackers share.
 	AsOf   time.Duration `json:"asOf"`
 	Routes uint32        `json:"routes"`
-	// Shares is a hash of how the host divides traffic among clusters. The command `headgate clusters` changes that division, and Shift
-	// is the serial number of the last such command that the host has applied.
+	// Shares is a hash of how the host divides traffic among clusters, for example 90% to one cluster and 10% to another.
 	Shares uint32 `json:"shares"`
-	Shift  uint64 `json:"shift"`
-	// Unread has one bit set for each source that the host cannot read; see Source.Bit.
+	// Shift is the serial number of the last change of that division that the host has applied. `headgate clusters` makes such changes.
+	Shift uint64 `json:"shift"`
+	// Unread has one bit set for each source that the host cannot read. HomeBit is the bit of the main source.
 	Unread uint32 `json:"unread"`
 	Flags  Flags  `json:"flags"`
 }
@@ -132,7 +132,15 @@ func compareAge(a, b Summary) int {
 		return 0
 	}
 	// If the times are equal, a host that is waiting for a change has the older state.
-	return cmp.Or(cmp.Compare(a.AsOf, b.AsOf), cmp.Compare(b.Flags&Waiting, a.Flags&Waiting))
+	switch {
+	case a.AsOf != b.AsOf:
+		return cmp.Compare(a.AsOf, b.AsOf)
+	case a.Is(Waiting) && !b.Is(Waiting):
+		return -1
+	case b.Is(Waiting) && !a.Is(Waiting):
+		return 1
+	}
+	return 0
 }
 
 // compareGrades compares hosts by their grade alone. It is used if their states are not comparable, as with different releases.
@@ -141,7 +149,9 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		return Unrelated // one host cannot reach the nodes, and the other does not know whether it can
+		// Compare has already handled an ordinary difference in being down. Here, one host cannot reach the nodes, and the other host
+		// does not probe them, so it may have the same problem.
+		return Unrelated
 	case own.Level < other.Level:
 		return Worse
 	case own.Level == grade.Impaired.Level():
@@ -193,7 +203,7 @@ func (h *Host) withoutDaemon() bool {
 // Blind reports whether the host is not probing the cluster's nodes, so that it would not notice if they became unreachable.
 func (h *Host) Blind() bool { return h.withoutDaemon() || h.Grade.Has(grade.Starting) }
 
-// lacksFilesOf reports whether h is missing installed files while other is not.
+// lacksFilesOf reports whether h is missing files of its installation while other has all of them.
 func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.Files) && !other.Grade.Has(grade.Files)
 }

@@ -13,7 +13,7 @@ int headgate_set_session_context(void *ssl, const char *context, unsigned int le
     asm("SSL_set_session_id_context");
 ]])
 
-local SET_TICKET_KEY_CALLBACK = 72
+local SET_TICKET_KEY_CALLBACK = 72 -- OpenSSL's SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB
 -- The session ID context must be equal on all hosts, so that a client can resume its session on any of them. nginx's default
 -- differs, because it derives from each host's own default certificate. Servers that verify client certificates never use this context.
 local CONTEXT = "headgate group"
@@ -41,19 +41,23 @@ local function callbacks(interface, exports)
 
     exports = ffi.cast("headgate_tickets *", exports)
 
+    -- Replace all keys. `keys` points to the concatenated ticket keys, and `bytes` is their total length.
     exports.set = function(keys, bytes)
         by_name = {}
         -- Iterate backwards, so that the first key ends up as the encryption key.
         for at = bytes - TICKET_KEY_BYTES, 0, -TICKET_KEY_BYTES do
-            encryption_key = {
-                name = ffi.string(keys + at, NAME_BYTES), aes = ffi.string(keys + at + NAME_BYTES, KEY_BYTES),
+            local key = {
+                name = ffi.string(keys + at, NAME_BYTES),
+                aes = ffi.string(keys + at + NAME_BYTES, KEY_BYTES),
                 hmac = ffi.string(keys + at + NAME_BYTES + KEY_BYTES, KEY_BYTES),
             }
-            by_name[encryption_key.name] = encryption_key
+            by_name[key.name] = key
+            encryption_key = key
         end
     end
 
-    -- OpenSSL calls this to choose the key that encrypts a new ticket or decrypts a client's ticket.
+    -- OpenSSL calls this to choose the key that encrypts a new ticket or decrypts a client's ticket. `encrypt` is 1 for a new
+    -- ticket, and 0 otherwise. `cipher` and `hmac` are the contexts to initialize with the key. OpenSSL's functions return 1 on success.
     exports.choose = ffi.cast("int (*)(void *, char *, void *, void *, void *, int)",
         function(_, name, iv, cipher, hmac, encrypt)
             local key = encrypt == 1 and encryption_key or by_name[ffi.string(name, NAME_BYTES)]
@@ -76,6 +80,7 @@ local function callbacks(interface, exports)
         end)
 end
 
+-- get_callbacks() returns the C struct with `set` and `choose`. Its first call creates the separate Lua state, and runs callbacks() there.
 local get_callbacks = native.loader(callbacks, "headgate_tickets")
 
 --- Replace the keys of this worker.
@@ -87,7 +92,7 @@ end
 --- Use the keys for the current handshake. Call this in the ClientHello phase, after set().
 -- If our C declarations do not match the running nginx, nginx keeps using its own keys.
 function _M.use()
-    local ssl = handshake.current()
+    local ssl = handshake.current() -- OpenSSL's connection object, or nil if the declarations do not match
     if ssl then
         C.SSL_CTX_callback_ctrl(C.SSL_get_SSL_CTX(ssl), SET_TICKET_KEY_CALLBACK, get_callbacks().choose)
         C.headgate_set_session_context(ssl, CONTEXT, #CONTEXT)

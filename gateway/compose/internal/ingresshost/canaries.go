@@ -18,6 +18,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file attaches canary Ingresses to the routes of one host. For example, the Ingress shop serves /cart, and the Ingress shop-next
+// has the same path with the annotations canary: "true" and canary-weight: "10". shop-next gets no route of its own. Instead, shop's
+// route gets a filter that sends a tenth of its requests to shop-next's Service.
+//
+// An ingressBuild holds the state while that host is built. A candidate is one path of one Ingress: its Entry identifies the Ingress,
+// Version is the served version of that Ingress, and Fields() locates the path for problem reports. Guards and PolicyGuards are
+// fingerprints of the access checks from annotations and from EdgePolicies, and are empty if there are none.
+
 const (
 	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
 	maxCanaries = 100
@@ -36,7 +44,7 @@ type canaryKey struct {
 
 // canaryKey returns the key of a candidate, which is one path of one Ingress on the host. A prefix's trailing slash is ignored.
 func (c *candidate) canaryKey() canaryKey {
-	key := canaryKey{c.Version.Meta.Namespace, c.Path.Value, c.Path.Exact, c.Path.IsFallback()}
+	key := canaryKey{namespace: c.Version.Meta.Namespace, path: c.Path.Value, exact: c.Path.Exact, fallback: c.Path.IsFallback()}
 	if !key.exact {
 		key.path = urlmatch.WithoutSlash(key.path)
 	}
@@ -141,7 +149,7 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 // buildCanary resolves one canary, and returns false if it cannot be used. A canary's requests pass only the access control of the
 // main Ingress, so a canary that needs more protection is left out.
 func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
-	// Restricted is set if the canary restricts access itself, for example with an nginx snippet.
+	// A canary that restricts access itself, for example with an nginx snippet, must not get the requests of a public path.
 	if c.Version.Canary.Restricted && main.isPublic() {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
@@ -167,6 +175,7 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 		return canary.Canary{}, false
 	}
 	// Choose how the canary's endpoints are balanced. A sticky cookie is limited to the main path, unless that path is a regex.
+	// The cookie also depends on the port as the user wrote it, such as "http" or 80, as it does in ingress-nginx.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := ib.ChooseBalancing(balancing, service)
 	if choice.Cookie && main.matching != byPattern {
@@ -190,7 +199,7 @@ func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) 
 		return nil, 0
 	}
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: c.Path.Backend.Service}
-	ib.SeenServices = append(ib.SeenServices, key)
+	ib.SeenServices = append(ib.SeenServices, key) // Rebuild this host when the Service appears or changes.
 	service := ib.Inputs.Services[key]
 	if service == nil {
 		p := c.Version.Problem(c.Fields().Service, problem.BackendNotFound,
@@ -213,7 +222,7 @@ func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) 
 // canaryBalancing returns the canary's balancing settings, with the sticky cookie of the main path added. The cookie gets a mark that
 // identifies the canary, so that a session stays with it.
 func canaryBalancing(c, main *candidate) *claim.Balancing {
-	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{})
+	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{}) // a copy, or the zero value if the canary has no such settings
 	inherited := main.Path.Settings.Balancing
 	if stickyCookieName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
 		b.Affinity = true

@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first.
+// addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first. Such a stream
+// forwards the TLS connections for one server name (SNI) to the backend without decrypting them. Its Entry identifies the Ingress.
 func (s *streamBuild) addPassthroughStreams() {
 	oldestFirst := func(a, b *ingresshost.Passthrough) int {
 		return cmp.Or(
@@ -26,6 +27,7 @@ func (s *streamBuild) addPassthroughStreams() {
 		// Compute the allowed client ranges only once per Ingress. The sorting keeps its hosts together.
 		firstHostOfIngress := i == 0 || p.Entry != all[i-1].Entry
 		if firstHostOfIngress {
+			// A client must pass both the Ingress's IP allow-list and the global allow-list. A nil list allows all clients.
 			sources = p.Entry.Clients.Intersect(s.globalAllowList()).Prefixes()
 		}
 		s.addStreams(p.Entry, &p.Stream, sources)
