@@ -13,9 +13,11 @@ type object = map[string]any
 
 // OpenAPI returns the OpenAPI document for the operations, as JSON. It uses version 3.0, which most client generators support.
 func OpenAPI(operations []api.Operation) ([]byte, error) {
-	schemas := registry{}
+	schemas := registry{} // schemaOf adds each named struct to this map, which becomes components.schemas
 	paths := map[string]object{}
 	events := object{}
+	// An operation is either an HTTP endpoint or a type of server-sent event. Two are always present: the endpoint GET /events (Stream),
+	// and the event that tells a client that it has missed events (Reset).
 	for _, o := range slices.Concat(operations, []api.Operation{api.Stream(), api.Reset()}) {
 		if o.IsEvent() {
 			events[o.ID] = object{"description": o.Summary, "schema": schemas.schemaOf(o.Response)}
@@ -64,7 +66,7 @@ func (r registry) describeOperation(o api.Operation) object {
 	}}
 	switch o.RequiredRole {
 	case api.Anonymous:
-		out["security"] = []object{}
+		out["security"] = []object{} // an empty list overrides the document's default, so no token is needed
 	case api.Local:
 		out["description"] = "Served on the admin socket only."
 	default:

@@ -9,8 +9,12 @@ import (
 
 // A profile is a set of proxy settings with its own nginx location. This file writes the extra configuration of "supervised" profiles,
 // in which Lua instead of nginx controls the retries and the TLS settings of each backend connection.
+// For example, if an attempt ends in 502, error_page sends the request to the profile's retry location, where Lua can start another one.
+//
+// The types literal and number mark values that are safe to write into nginx.conf, and join concatenates such values.
+// w.block(body, name, values...) writes "name values { body }".
 
-// upstream/policy/pools.lua relies on both values.
+// Keep both values in step with the Lua module upstream/policy/pools.lua, which relies on them.
 const (
 	// dynamicTLSPools is the number of keepalive pools for connections whose TLS settings come from Lua.
 	dynamicTLSPools = 32
@@ -25,7 +29,7 @@ func (p profile) hasDynamicTLS() bool {
 
 // writeBackendTLS writes the TLS settings for backend connections; module is "proxy" or "grpc".
 func (p profile) writeBackendTLS(w *writer, module literal) {
-	p.identity.writeDirectives(w, module)
+	p.identity.writeDirectives(w, module) // the proxy's client certificate, and how it verifies the backend
 	if p.Supervised {
 		// Fail closed: require verification but trust no CA, so that a handshake fails unless ffi/hooks.lua has configured it.
 		w.lines(module + "_ssl_conf_command VerifyMode Peer;")
@@ -33,6 +37,7 @@ func (p profile) writeBackendTLS(w *writer, module literal) {
 }
 
 // writeDynamicTLSPools writes one nginx upstream block for each keepalive pool: headgate_https_1, headgate_https_2 and so on.
+// Lua picks the endpoint. If it has none, nginx connects to c.unavailableTLSSocket, which responds with 503.
 func (c conf) writeDynamicTLSPools(w *writer) {
 	if !slices.ContainsFunc(c.profiles, profile.hasDynamicTLS) {
 		return
@@ -70,7 +75,7 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 	if !p.Supervised || !runsLuaFilters { // retries are run by a Lua filter
 		return
 	}
-	if p.uploadCopy != "" { // see retryLocation
+	if p.uploadCopy != "" { // a copy for streaming uploads uses the retry location of its original
 		return
 	}
 	w.block(func() {
@@ -80,10 +85,10 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 		if !p.limited {
 			w.lines("lua_check_client_abort on;")
 		}
-		c.writeResponsePhasesWith(w, c.bufferingCall(p))
+		c.writeResponsePhasesWith(w, c.bufferingCall(p)) // the Lua hooks for the response, with a call that reserves disk space for it
 		writeBodyFilter(w, p)
 		writeRetryErrorPages(w, p)
-		c.enableFirewall(w, p)
+		c.enableFirewall(w, p) // ModSecurity
 		c.writeLocationCompression(w, p)
 		c.writeLocationBody(w, p)
 	}, "location", p.retryLocation())

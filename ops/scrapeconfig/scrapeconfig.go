@@ -183,6 +183,7 @@ func (s *Scrape) targets() []object {
 // dashboard expects. "namespace" becomes the controller's namespace, and "exported_namespace" the Ingress's namespace. headgate's own
 // metrics are not changed. The arguments are the two YAML keys that the Operator and prometheus.yml spell differently.
 func relabelings(sourceLabelsKey, targetLabelKey string) []object {
+	// Prometheus joins the source labels with ";" before matching, and writes the first capture group into the target label.
 	const ingressNginxMetric = "nginx_ingress_controller_.+;(.+)"
 	return []object{
 		{sourceLabelsKey: []string{"__name__", "namespace"}, "regex": ingressNginxMetric, targetLabelKey: "exported_namespace"},

@@ -19,7 +19,8 @@ import (
 type Status struct {
 	// Synced is true once all objects have been read from the source.
 	Synced bool
-	// Ready is true if nginx has the result of the last pass. Virtual hosts whose new settings are still being tested do not count.
+	// Ready is true if nginx has the result of the last pass.
+	// It can be true while some virtual hosts still wait for a test of whether nginx accepts their new settings.
 	Ready bool
 	// LastKnownGood is true while nginx serves the state stored on disk, because the source has not been read completely yet.
 	LastKnownGood bool
@@ -50,7 +51,7 @@ type Status struct {
 	Err error
 	// LastPass is when the last successful pass ended.
 	LastPass time.Time
-	// LastReload is zero when there was none.
+	// LastReload is the most recent reload of nginx, or the zero value if there was none.
 	LastReload Reload
 
 	// These counters start at zero with the daemon. Failures counts failed passes. Reloads counts reloads by reason, so a reload with two
@@ -73,6 +74,7 @@ func (l *Loop) Status() Status { return *l.status.Load() }
 
 // publish makes the loop's current state visible to Status.
 func (l *Loop) publish() {
+	// The loop updates l.nextStatus as it works. Complete a copy of it; l.applied is the last known state of nginx.
 	s := l.nextStatus
 	s.Applied = l.applied.Revision
 	s.Pushed = l.applied.State
@@ -85,6 +87,7 @@ func (l *Loop) publish() {
 	if l.lastBuild != nil {
 		s.Problems = l.lastBuild.Problems
 	}
+	// Clone the collections, so that the loop's later changes do not reach the published status.
 	s.Reloads = maps.Clone(l.nextStatus.Reloads)
 	s.TooLarge = slices.Clone(l.nextStatus.TooLarge)
 	l.status.Store(&s)

@@ -50,6 +50,9 @@ type Config struct {
 }
 
 // Drainer manages this host's connection draining in both roles: forwarding packets as a new owner, and keeping VIPs as an old owner.
+// For example, when a VIP moves from host A to host B, A calls Keep, which puts the VIP on its loopback interface (a "kept" VIP), and
+// B calls Forward with A's address. Each IP family has one nftables table, with the forwarding targets and a set of the kept VIPs.
+//
 // It is safe for concurrent use, but must be called from the network namespace in which New ran.
 type Drainer struct {
 	log        *slog.Logger
@@ -146,8 +149,9 @@ func (d *Drainer) Available(vip netip.Addr) error {
 	return fam.checkKernelSupport()
 }
 
-// Ring describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. The zero value is a
-// chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
+// Ring describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. For example,
+// with three hosts, a packet travels from A to B to C until one of them has its connection, and otherwise returns to A.
+// The zero value means a chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
 type Ring struct {
 	Hosts int // the number of hosts including this one, at most [MaxHosts]
 	// Copies allows packet copies. A host that is unsure whether a packet is its own then processes the packet, and also sends a marked
@@ -167,8 +171,8 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // A further call replaces the host and the deadline atomically.
 //
 // oldOwner is the other host's address on a shared network, in the same family as the VIPs. A link-local address needs this host's
-// interface as its zone, so a link-local IPv4 address must be IPv4-mapped. The error wraps [ErrNotOnLink] if the host is behind a
-// router.
+// interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as in ::ffff:169.254.0.2%eth0.
+// The error wraps [ErrNotOnLink] if the host is behind a router.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
 func (d *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
@@ -398,12 +402,13 @@ func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 }
 
 // keptElementExpiry returns a time well after the address expires, so that the next move need not update the set element.
+// The element gets twice the address's remaining lifetime, plus expiryMargin.
 func keptElementExpiry(until time.Time) time.Time { return until.Add(expiryMargin + time.Until(until)) }
 
 // updateKeptSet makes sure that the nftables set "kept" contains the addresses for at least as long as they are on the loopback.
 func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
-	old := map[netip.Addr]time.Time{}
-	keptElements := map[netip.Addr]time.Time{}
+	old := map[netip.Addr]time.Time{}          // the elements to delete from the set, because they would expire too early
+	keptElements := map[netip.Addr]time.Time{} // the elements to add, with their new expiry
 	for _, a := range addresses {
 		minExpiry := d.loopbackDeadlines[a.IP].Add(expiryMargin)
 		// Skip addresses of the other IP family, and addresses whose set element already lives long enough.
@@ -505,7 +510,7 @@ func (d *Drainer) sweep() error {
 	for _, fam := range families() {
 		next := d.activeTargets(fam)
 		if len(next)+len(d.desiredKeptElements(fam)) == 0 && fam.tableExists() {
-			errs = append(errs, d.rewriteTable(fam, next))
+			errs = append(errs, d.rewriteTable(fam, next)) // with nothing to write, this removes the table
 		}
 	}
 	return errors.Join(errs...)

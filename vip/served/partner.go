@@ -61,7 +61,8 @@ func (t *Tracker) findOrAddPartner(name string) *partner {
 
 func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.members, p.name) }
 
-// canCompare reports whether both states are known and have the same Scope (release and watched objects), and the partner is fit.
+// canCompare reports whether both states are known and have the same Scope (release and watched objects). It also rules out an
+// Unfit partner, which should not serve traffic, for example because it reads the wrong cluster.
 func (t *Tracker) canCompare(p *partner) bool {
 	own := &t.memory.State
 	bothKnown := own.Sums != nil && p.State.Sums != nil
@@ -105,12 +106,13 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	p.differences[bucket] = diff
 
 	missed := p.missed[bucket]
-	// Find the newest missed change that is settled: this host now has its sum, has made a listing since, or has already passed through
-	// the partner's current sum after the change was reported.
+	// Find the newest missed change that this host no longer waits for.
 	for i, change := range slices.Backward(missed) {
 		hasItsSum := change.sum == ours
 		listedSince := change.asOf <= t.listedAt
-		passedPartner := t.history[bucketSum{bucket, theirs}] > change.receivedAt
+		// This host has overtaken the partner if it had the partner's current sum after the change was reported, and has moved on since.
+		hadPartnerSumUntil := t.history[bucketSum{bucket, theirs}] // 0 if this host did not have that sum recently
+		passedPartner := hadPartnerSumUntil > change.receivedAt
 		if hasItsSum || listedSince || passedPartner {
 			missed = missed[i+1:] // this host has caught up with that change, and so with the earlier ones
 			break
@@ -140,7 +142,8 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	case hadSameSum:
 		// This host had the partner's sum earlier, so usually the partner is behind. The exception is a state that has gone back, because
 		// etcd was restored or a new object was deleted again.
-		provenByListing := p.Listed > hadUntil
+		provenByListing := p.Listed > hadUntil // The partner has re-read the cluster since this host left that sum.
+		// The partner had this host's current sum in its previous report, so its new sum must be the later one.
 		justLeftOurSum := justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
 		return provenByListing || justLeftOurSum
 	}
@@ -179,8 +182,8 @@ func (t *Tracker) missedFor(p *partner, clock time.Duration) (longest time.Durat
 	return longest
 }
 
-// needsListing reports whether a difference has lasted so long that only a new listing can settle it. Differences from a partner that
-// is known to be behind do not count.
+// needsListing reports whether a difference has lasted so long (listAfter) that only a new listing can settle it.
+// Differences from a partner that is known to be behind do not count.
 func (t *Tracker) needsListing(clock time.Duration) bool {
 	for _, p := range t.partners {
 		if t.missedFor(p, clock) >= listAfter {

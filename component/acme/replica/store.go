@@ -18,7 +18,8 @@ import (
 // Store holds this host's ACME records in memory, and saves each record in a file. A record has the certificate and the order state of
 // one host name, and is replicated between the gateway hosts. Store is safe for concurrent use.
 type Store struct {
-	dir, host string
+	dir  string
+	host string // the name of this gateway host, which Edit records as the writer
 	// changed is called after each change. It must not block or modify the Store.
 	changed func()
 
@@ -136,7 +137,7 @@ func (s *Store) Merge(theirs *Record) *Record {
 	defer s.writing.Unlock()
 	ours := s.lookup(theirs.Name)
 	merged := merge(ours, theirs)
-	if merged == ours {
+	if merged == ours { // merge returns the same pointer if the other copy adds nothing
 		return merged
 	}
 	newButExpired := ours == nil && s.expired != nil && s.expired(merged)
@@ -155,14 +156,16 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	if err := change(&next); err != nil {
 		return nil, err
 	}
+	// Issued is the record's certificate, and its Number increases with each new certificate. leaf caches the parsed certificate.
 	if next.Issued.Number != before.Issued.Number {
 		next.leaf = nil // the certificate is new, so finalize must parse it
 	}
-	// These three fields decide which state wins when hosts merge their copies.
+	// When hosts merge their copies, these three fields decide which order state wins: first the number of the certificate that the
+	// writer had (After), then the version, and finally the writer's name.
 	next.State.After = next.Issued.Number
 	next.State.Version = before.State.Version + 1
 	next.State.Writer = s.host
-	if err := next.finalize(); err != nil {
+	if err := next.finalize(); err != nil { // computes the digest, and validates the certificate
 		return nil, err
 	}
 	s.put(&next)

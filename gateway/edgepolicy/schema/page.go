@@ -28,7 +28,8 @@ func Page() []byte {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(pageIntroduction, "'", "`"))
 	for _, f := range fieldsOfSpec() {
-		// A check is a block that can deny access. Each block is implemented by one kind of filter.
+		// A top-level field of the spec is called a block, and a block that can deny access is a check. Find the kind of filter that
+		// implements the block: it is a check unless its Access is Open, which means that it never denies access.
 		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Policy.Name == f.Name && k.Access != filter.Open })
 		checkNote := ""
 		if isCheck {
@@ -52,7 +53,7 @@ func markdownDescription(f filter.SpecField) string {
 // tableRows returns a Markdown table row for each field of a type, including nested fields.
 // In the path of a field, "[]" stands for a list element and "NAME" for a map key.
 func tableRows(path string, t reflect.Type) (table string) {
-	schemaType, t := openAPIType(t)
+	schemaType, t := openAPIType(t) // This also replaces a pointer type t with the type that it points to.
 	switch {
 	case schemaType == arrayType:
 		if path != "" { // A list at the top level adds nothing to the path.

@@ -38,8 +38,12 @@ func (e Election) Run(ctx context.Context) {
 		case <-tick.After(defaultRetryPeriod):
 		}
 	}
-	// The first callback could annotate the Lease before each write, which is not needed here. The second gets errors, and nil after a
-	// recovery.
+	annotateLease := func(*coordinationv1.Lease) {} // This election adds no annotations to the Lease.
+	reportError := func(err error) {
+		if err != nil { // nil means that the Lease is usable again
+			e.OnError(err)
+		}
+	}
 	config := electionConfig(Config{
 		Client: func() kubernetes.Interface {
 			if newest := e.Client(); newest != nil {
@@ -49,11 +53,7 @@ func (e Election) Run(ctx context.Context) {
 		},
 		LeaseNamespace: e.Lease.Namespace, LeaseName: e.Lease.Name, Identity: e.Identity,
 		LeaseDuration: defaultLeaseDuration, RenewDeadline: defaultRenewDeadline, RetryPeriod: defaultRetryPeriod,
-	}, func(*coordinationv1.Lease) {}, func(err error) {
-		if err != nil {
-			e.OnError(err)
-		}
-	})
+	}, annotateLease, reportError)
 	var mu sync.Mutex // serializes the calls of OnLeadershipChange: client-go may report the start of leadership after its end
 	config.Callbacks.OnStartedLeading = func(term context.Context) {
 		mu.Lock()

@@ -87,6 +87,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 	sendCtx, cancelSend := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelSend()
 	// Fetching has its own goroutine, so that it continues while an export is being retried.
+	// retry.Sleep and retry.SleepOrWake return false once ctx is canceled, which ends both loops.
 	var fetcher sync.WaitGroup
 	fetcher.Go(func() {
 		for retry.Sleep(ctx, min(fetchInterval, time.Duration(e.config.Settings().Interval))) {
