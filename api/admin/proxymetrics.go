@@ -23,6 +23,9 @@ import (
 	"headgate/internal/metric"
 )
 
+// A scrape combines the daemon's metrics with a report from nginx. The report has two parts. Its Text is already in Prometheus's text
+// format. The counters of the routes and upstreams come in a compact form, which the daemon must expand into Prometheus series.
+
 const (
 	proxyPrefix = proxymetrics.Prefix
 	proxyUp     = proxyPrefix + "up"
@@ -55,7 +58,8 @@ func (m *Metrics) IncludeForHost(collect func(context.Context) Collector) {
 	m.includedForHost = append(m.includedForHost, collect)
 }
 
-// Translator writes the proxy's metrics a second time, under other names. The report is empty if the proxy gave none.
+// Translator writes the proxy's metrics a second time, under other names, such as those of ingress-nginx.
+// The report is empty if the proxy gave none.
 type Translator func(*proxymetrics.Writer, proxymetrics.Report)
 
 // SetTranslator adds the output of translate to each scrape. Call it before Serve.
@@ -176,7 +180,8 @@ func (m *Metrics) expandToFamilies(report proxymetrics.Report) ([]*dto.MetricFam
 	}
 	text := bytes.NewBuffer(make([]byte, 0, size))
 	m.expandReport(text, report)
-	families, err := parseFamilies(text.Bytes(), "")
+	const anyPrefix = "" // The translator's names have a prefix of their own.
+	families, err := parseFamilies(text.Bytes(), anyPrefix)
 	return families, err == nil
 }
 
@@ -208,6 +213,7 @@ func (m *Metrics) queryProxy(ctx context.Context) (families []*dto.MetricFamily,
 	return append(families, upFamily(1)), report
 }
 
+// proxyUpMetric declares the gauge headgate_proxy_up. A metric.Table derives its metrics from a value, which here is the 0 or 1 itself.
 func proxyUpMetric() metric.Table[float64] {
 	return metric.Table[float64]{metric.Gauge(proxyUp, proxyUpHelp, func(up float64) float64 { return up })}
 }

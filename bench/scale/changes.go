@@ -82,7 +82,8 @@ func cpuPerChange(
 	// checkSettled passes once all routes are served, and there was at least one push for every two changes.
 	checkSettled := func(now admin.Status) error {
 		pushes = now.Pushes - statusBefore.Pushes
-		pending := servesRoutes(results.routes)(now)
+		checkRouteCount := servesRoutes(results.routes)
+		pending := checkRouteCount(now) // says what is still missing, or is nil
 		if pushes < uint64(max(1, changes/2)) {
 			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
@@ -94,7 +95,7 @@ func cpuPerChange(
 	if err := gateway.Await(ctx, checkSettled); err != nil {
 		return 0, err
 	}
-	return (cpuAfter - cpuBefore) / time.Duration(pushes), err
+	return (cpuAfter - cpuBefore) / time.Duration(pushes), err // err is from the last reading of the CPU time.
 }
 
 // changeIngressPath gives the last path of the i-th Ingress a new, unique value.

@@ -66,7 +66,7 @@ func kinds() []kind {
 	}
 }
 
-// resources measures and rates the resources of all kinds.
+// resources measures and rates the resources of all kinds. A sample is one round of measurements, and s.proxy is nginx's report for it.
 func (s *sample) resources() (all []admin.Resource) {
 	for _, k := range kinds() {
 		usages := map[string]luapush.Usage{}

@@ -80,7 +80,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	first := true
 	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	var echoes *echoSession // the previous session, or nil; its methods accept nil
+	var echoes *echoSession // the series of echoes since the previous poll, or nil; its methods accept nil
 	for {
 		current := p.checkOnce(ctx, echoes.overdue)
 		echoes.end()
@@ -141,10 +141,12 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 			return speaker.Health{}
 		case timerOnTime:
 			timeouts++
-			// Give up at once if the workers hang. A shortened timeout only counts for that if the echo is still unanswered too.
+			// Give up at once if the workers hang, and nginx has been silent for a full timeout. After a shortened timeout, that is true
+			// only if the echo is still unanswered too.
 			if p.diagnose(p.pids) == hung {
-				if !shortened || echoOverdue() {
-					timeouts = starvedTimeouts
+				silentForFullTimeout := !shortened || echoOverdue()
+				if silentForFullTimeout {
+					timeouts = starvedTimeouts // ends the loop
 				}
 			}
 		}
@@ -177,7 +179,8 @@ func awaitResult(ctx context.Context, results <-chan pollResult, limit time.Dura
 	case <-ctx.Done():
 		return pollResult{}, true, false
 	case <-timer.C:
-		return pollResult{}, time.Since(begin) < limit+maxTimerDelay, false
+		timerOnTime = time.Since(begin) < limit+maxTimerDelay
+		return pollResult{}, timerOnTime, false
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 // checkFolders checks that the daemon can create and write its folders, that other users cannot enter the folders with keys and
-// sockets, and that there is enough disk space.
+// sockets, and that there is enough disk space. The first argument of r.fail and r.warn is the fix to suggest, or "" if there is none.
 func (r *checker) checkFolders(context.Context) {
 	p := assemble.PathsOf(r.Config)
 	for _, f := range []struct {
@@ -102,6 +102,7 @@ func (r *checker) checkMissingFolder(path string, wanted fs.FileMode) {
 }
 
 func (r *checker) checkExistingFolder(path string, mode, wanted fs.FileMode) {
+	const anyAccessForOthers, executeForOthers = 0o007, 0o001
 	err := r.testWriteAccess(path)
 	daemon, asDaemon := r.daemonAccount()
 	switch {
@@ -111,9 +112,9 @@ func (r *checker) checkExistingFolder(path string, mode, wanted fs.FileMode) {
 		r.fail("chown "+daemon.Name+" "+shell.Quote(path), "%s cannot be written by the daemon (user %s): %v", path, daemon.Name, err)
 	case err != nil:
 		r.fail("chown "+strconv.Itoa(r.Host.UID)+" "+shell.Quote(path), "%s cannot be written by this user (UID %d): %v", path, r.Host.UID, err)
-	case wanted == privateMode && mode&0o007 != 0:
+	case wanted == privateMode && mode&anyAccessForOthers != 0:
 		r.fail("chmod 0750 "+shell.Quote(path), "%s is open to all users of this host (mode %04o): it holds keys or sockets", path, mode)
-	case wanted == traversableMode && mode&0o001 == 0:
+	case wanted == traversableMode && mode&executeForOthers == 0:
 		r.warn("chmod 0755 "+shell.Quote(path), "%s is closed to the proxy's workers (mode %04o), which pass through", path, mode)
 	default:
 		r.ok("%s is writable, mode %04o", path, mode)

@@ -18,6 +18,7 @@ import (
 )
 
 // checkKubeconfig checks the kubeconfig's file permissions and the expiry of its credentials, and then the cluster that it points to.
+// r.ok, r.warn and r.fail add a line to the report. For the last two, the first argument is the fix to suggest.
 func (r *checker) checkKubeconfig(ctx context.Context) {
 	file := r.Config.Kubeconfig
 	if file == "" {
@@ -42,7 +43,7 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 			"insecure-skip-tls-verify: whoever is between here and the API server can read Secrets")
 	}
 	r.checkCredentials(client)
-	r.area = "cluster"
+	r.area = "cluster" // The following lines go into that section of the report.
 	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, client)
 	if working.Host != client.Host {
 		r.warn("repair that API server, or write another one into "+file,

@@ -14,6 +14,9 @@ import (
 
 // addOutcome decides whether the request being explained is forwarded, redirected, served by the gateway itself, or rejected. For a
 // rejection it also sets the reason. It works from the result of the probe, which is the proxy's dry run of the request.
+//
+// Fields such as e.Outcome, e.Reason and e.Why make up the explanation that the user sees, and e.Source is the Ingress or route whose rule
+// has matched. e.Result and e.Snapshot are the daemon's last build and the Kubernetes objects. Both may be nil.
 func (e *explainer) addOutcome() {
 	if e.probeResult.Sent != nil && e.Upstream != nil { // The proxy would have sent the request to an endpoint.
 		e.Outcome = Backend
@@ -26,7 +29,7 @@ func (e *explainer) addOutcome() {
 		return
 	}
 	e.Outcome = Failure
-	routing := e.probeResult.Router
+	routing := e.probeResult.Router // the decisions of the Lua router; nil if the request never reached it
 	if routing == nil {
 		e.explainInvalidRequest()
 		return
@@ -249,8 +252,9 @@ func (e *explainer) explainNoEndpoints() {
 	}
 }
 
+// String describes the rule that has matched: its type, its path and any further conditions (When).
 func (m Match) String() string {
-	if m.Type == restOfHost {
+	if m.Type == restOfHost { // the host's fallback route, for requests that match no rule
 		return "none; the oldest Ingress of the host answers"
 	}
 	if m.Type == string(model.PathRegex) {

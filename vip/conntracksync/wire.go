@@ -38,16 +38,21 @@ func appendRecord(b []byte, op byte, f conntrack.Flow) []byte {
 	b = append(b, op, f.Protocol)
 	for _, address := range []netip.AddrPort{f.Client, f.Service, f.Peer, f.Source} {
 		ip := address.Addr().As16()
-		b = binary.BigEndian.AppendUint16(append(b, ip[:]...), address.Port())
+		b = append(b, ip[:]...)
+		b = binary.BigEndian.AppendUint16(b, address.Port())
 	}
 	return binary.BigEndian.AppendUint32(b, f.TimeoutSeconds)
 }
 
 func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
-	f.Protocol, f.TimeoutSeconds = b[1], binary.BigEndian.Uint32(b[recordBytes-4:])
+	const addressesOffset, timeoutOffset = 2, recordBytes - 4
+	f.Protocol = b[1]
+	f.TimeoutSeconds = binary.BigEndian.Uint32(b[timeoutOffset:])
 	for i, address := range []*netip.AddrPort{&f.Client, &f.Service, &f.Peer, &f.Source} {
-		field := b[2+i*addrPortBytes:]
-		*address = netip.AddrPortFrom(netip.AddrFrom16([16]byte(field)).Unmap(), binary.BigEndian.Uint16(field[16:]))
+		field := b[addressesOffset+i*addrPortBytes:]
+		ip := netip.AddrFrom16([16]byte(field)).Unmap()
+		port := binary.BigEndian.Uint16(field[16:])
+		*address = netip.AddrPortFrom(ip, port)
 	}
 	return b[0], f
 }

@@ -3,7 +3,7 @@
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
-local fits = require("headgate.ffi.layout").fits
+local fits = require("headgate.ffi.layout").fits -- says which of our C declarations match the structs of the running nginx
 
 local band, cast = bit.band, ffi.cast
 

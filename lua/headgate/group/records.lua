@@ -10,11 +10,11 @@ local min, sub = math.min, string.sub
 local _M = {
     -- Tells the local daemon that the proxy has started with empty shared dicts. It is not sent to other hosts.
     START = 0,
-    -- Adds usage to a rate limit bucket.
+    -- Adds usage to a rate limit's leaky bucket, which measures requests as time. At 10 requests per second, each adds 100 ms.
     --   key   the bucket's key
     --   text  the namespace that owns the bucket. Release 0.3 leaves it empty, and ignores it.
     --   a     the microseconds to add to the bucket
-    --   b     the depth of the bucket in milliseconds
+    --   b     the capacity of the bucket in milliseconds
     RATE = 1,
     -- Reports one host's count for a quota.
     --   key   the 8-byte key of the counter

@@ -11,10 +11,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// commonAccess is the access control that the configuration gives to every route of one Ingress class.
+// commonAccess is the access control that the configuration gives to every route of one Ingress class, such as a global auth-url or a
+// default IP allow-list.
 type commonAccess struct {
 	restrictions claim.Restrictions
-	// checks identifies those restrictions, in the format of model.Route.Checks.
+	// checks is a fingerprint of those restrictions. A route with the same fingerprint (model.Route.Checks) has no others.
 	checks string
 }
 
@@ -26,7 +27,7 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 			r = restricter.Restrictions(class)
 		}
 	}
-	// The fingerprint covers the checks, any reason why they cannot be enforced, and the IP list.
+	// The fingerprint covers the access checks (Guards), any reason why they cannot be enforced (Withheld), and the IP allow-list.
 	return commonAccess{restrictions: r, checks: fingerprintChecks(r.Guards, r.Withheld, r.Clients)}
 }
 

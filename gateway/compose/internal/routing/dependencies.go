@@ -49,7 +49,7 @@ func (st *Stage) Release(unit core.Unit, out, next *Output) {
 	if next == nil {
 		next = &Output{}
 	}
-	// Remove only the dependencies that the new output lacks, because Use has already registered the new output.
+	// Remove only the dependencies that the new output lacks, because Use has already registered the new output. Its lists are sorted.
 	release := func(index collection.Index[snapshot.Key, core.Unit], before, after []snapshot.Key) {
 		for _, key := range before {
 			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {

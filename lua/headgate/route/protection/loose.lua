@@ -1,5 +1,8 @@
 --- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express
 -- route that way, so a request for "/Admin/" could bypass the checks of "/admin". The setting guardLoosePaths enables this search.
+--
+-- A `host` is a virtual host, and host[1], host[2], ... are its rules. It has path indexes for its exact and its prefix rules, which map
+-- a path to the position of its rule, as in { ["/admin"] = 3 }.
 local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
@@ -32,7 +35,7 @@ end
 local function add_spellings(host, path, results)
     local lower_path = lower(path)
     local has_unconditional_rule = false
-    -- Add the keys of an index that equal the first `length` bytes of the path. An index maps a path to its rule's position in the host.
+    -- Add the keys of an index that equal the first `length` bytes of the path.
     local function add(index, length)
         local keys = find_keys_ignoring_case(index or NONE, sub(lower_path, 1, length))
         for _, key in ipairs(keys) do
@@ -44,7 +47,7 @@ local function add_spellings(host, path, results)
             end
         end
     end
-    -- host.placeholders lists the positions of the placeholders for invalid rules.
+    -- A placeholder stands in for an invalid rule. It is tested here as a plain string prefix of the path.
     for _, position in ipairs(host.placeholders or NONE) do
         local key = host[position].path
         if sub(lower_path, 1, #key) == lower(key) then
@@ -108,7 +111,7 @@ function _M.new(router)
         if rule.type ~= "regex" or exact_rule_has_won then
             return false
         end
-        -- The options mean: anchored, ignore case, use the JIT, compile once.
+        -- rule.regex[1] is the pattern. The options mean: anchored, ignore case, use the JIT, compile once.
         local matches_original = re_find(path, rule.regex[1], "aijo")
         return not matches_original
     end
