@@ -40,8 +40,12 @@ func (checker *checker) validateRoutedBlocks(section *VIP) {
 		}
 		blocks = append(blocks, to)
 		via, _ := netip.ParseAddr(block.Via) // an invalid address matches no VIP, and is reported below
-		isVia := func(text string) bool { vip, err := ParseVIP(text); return err == nil && vip.Addr() == via }
-		if !slices.ContainsFunc(section.All(), func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }) {
+		isVia := func(text string) bool {
+			vip, err := ParseVIP(text)
+			return err == nil && vip.Addr() == via
+		}
+		containsVia := func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }
+		if !slices.ContainsFunc(section.All(), containsVia) {
 			checker.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s",
 				block.Via, to)
 		} else if via.Is4() != to.Addr().Is4() {

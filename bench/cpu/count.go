@@ -28,6 +28,8 @@ func (s side) vgdbPrefixFlag() string { return "--vgdb-prefix=" + filepath.Join(
 //
 // One Lua garbage collection (GC) costs as much as hundreds of requests, so the result would depend on whether a GC happens to run.
 // Therefore the GC is stopped during the requests, and its average cost is added afterwards.
+//
+// r is one comparison of the benchmark. Its load is sent in steps, each of requestsPerStep requests.
 func countInstructions(ctx context.Context, r row, target side) (float64, error) {
 	c := instructionCounter{side: target}
 	if _, err := c.forceGC(ctx); err != nil {
@@ -36,6 +38,7 @@ func countInstructions(ctx context.Context, r row, target side) (float64, error)
 	if err := c.sendCommand(ctx, "instrumentation", "on"); err != nil {
 		return 0, err
 	}
+	// There is no garbage now, so this measures the fixed cost of a collection.
 	emptyGC, err := c.measureGC(ctx)
 	if err != nil {
 		return 0, err
@@ -51,8 +54,9 @@ func countInstructions(ctx context.Context, r row, target side) (float64, error)
 	if err != nil {
 		return 0, err
 	}
-	// Add the cost of freeing the requests' garbage, and their share of the fixed cost of a collection.
-	instructions += gcAfterLoad.instructions - emptyGC.instructions + gcAfterLoad.cycles*emptyGC.instructions
+	costOfFreeingGarbage := gcAfterLoad.instructions - emptyGC.instructions
+	shareOfFixedCost := gcAfterLoad.cycles * emptyGC.instructions
+	instructions += costOfFreeingGarbage + shareOfFixedCost
 	return instructions / float64(r.load.countedSteps*r.load.requestsPerStep), target.saveProfile(r, profile)
 }
 
@@ -145,8 +149,11 @@ func (c *instructionCounter) forceGC(ctx context.Context) (float64, error) {
 }
 
 // collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.cycles.
-// Lua starts a cycle after allocating live * (pause/100 - 1). The handler runs two cycles, because objects with finalizers need two,
-// so it halves the result. The final brace closes the http block.
+// The final brace closes the http block.
+//
+// Lua starts a cycle after allocating live * (pause/100 - 1). For example, with 10 MB of live data and a pause of 200, 1 MB of garbage
+// accounts for 0.1 cycles. One forced collection consists of two cycles, because objects with finalizers need two, so the handler
+// halves that number. The pause can only be read by setting it, so the handler sets it and restores it at once.
 const collectorServer = `    server {
         listen %s;
         access_log off;

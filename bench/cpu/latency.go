@@ -13,10 +13,11 @@ import (
 const fixedRate = 1500
 
 // latencyComparison holds the latencies of the baseline proxy and of the proxy under test. They are measured from the time at which a
-// request was scheduled, so a late start counts too.
+// request was scheduled, so a late start counts too. A Segment holds the results of a load generator.
 type latencyComparison struct{ base, candidate *headload.Segment }
 
-// measureLatency sends requests to both proxies simultaneously, each at fixedRate.
+// measureLatency sends requests to both proxies simultaneously, each at fixedRate. A side is a running proxy: sides[0] is the
+// baseline, and sides[1] the proxy under test. All requests go to the first hostname that the proxy serves.
 func measureLatency(ctx context.Context, sides [2]side, duration time.Duration) (*latencyComparison, error) {
 	var generators [2]*headload.Generator
 	for i, target := range sides {

@@ -23,6 +23,10 @@ const (
 //
 // Each domain name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only one host, the
 // leader, starts orders. For example, the leader edge1 locks the record of shop.example.com by setting State.Ordering to "edge1".
+// A record's Leaf method returns its parsed certificate, or nil if it has none yet.
+//
+// The embedded Manager provides the records (s.store), the other hosts (s.group), and the certificate authority (s.ca).
+// Certificate times are compared with s.ca.now(), an estimate of the CA's clock, because the local clock may be wrong.
 type scheduler struct {
 	*Manager
 	background *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
@@ -49,7 +53,8 @@ type seenLock struct {
 // runRound starts the orders that are due, and publishes the current certificates, problems and faults.
 func (s *scheduler) runRound(ctx context.Context) {
 	s.dropOwnLocks()
-	_ = s.challenges.syncTokens(ctx) // a failure is reported by the host that runs the order
+	// Give the proxy the current challenge tokens. A failure is reported by the host that runs the order.
+	_ = s.challenges.syncTokens(ctx)
 	if time.Since(s.lastSync) >= pollPeriod {
 		s.syncRecords(ctx)
 	}
@@ -58,7 +63,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	defer func() {
 		s.publish()
 		if restored {
-			s.overlay.markRestored()
+			s.overlay.markRestored() // the daemon's reconcile loop waits for this after a start
 		}
 	}()
 	s.mu.Lock()
@@ -77,7 +82,8 @@ func (s *scheduler) runRound(ctx context.Context) {
 		r := s.store.Get(string(order.Name))
 		isDue := s.isDue(r, now)
 		if isDue {
-			due = append(due, candidate{r, order.Object.Namespace, s.prospectOf(r)})
+			// The prospect rates how likely the order is to succeed, from earlier orders and from DNS. It decides the order of the queue.
+			due = append(due, candidate{Record: r, namespace: order.Object.Namespace, prospect: s.prospectOf(r)})
 		} else if r.Leaf() != nil {
 			current = append(current, r)
 		}
@@ -86,7 +92,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 		}
 	}
 	// Apply the quotas. Then either record why this host cannot order, or start the work if it is the leader.
-	postponed := map[string]string{}
+	postponed := map[string]string{} // for each name that is due but must wait, the reason
 	due = s.applyQuotas(due, now, postponed)
 	switch {
 	case orderErr != nil && !errors.Is(orderErr, errStarting):
@@ -141,6 +147,7 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
 		}
 	}
+	// The digest is a hash of the names that this host wants, which is compared with that of the other hosts.
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.writeErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
@@ -213,6 +220,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return false
 	}
 	leaf := r.Leaf()
+	// The administrator may have forced a renewal. That request counts only for the certificate that it was made for.
 	isForced := r.State.Forced && r.State.RenewFor == r.Issued.Number
 	if leaf == nil || isForced {
 		return true
@@ -234,13 +242,13 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	return now.Sub(orderedAt) >= minAge
 }
 
-// isInBackoff reports whether a name must still wait after a failed order. The wait ends early if the order failed at another CA,
-// and this host's choice of CA is newer than that of the host which wrote the record.
+// isInBackoff reports whether a name must still wait after a failed order. The wait ends early if the administrator has since
+// switched to another CA. Hosts may disagree about the CA, so this host's setting must be newer than that of the record's writer.
 func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if !now.Before(r.State.RetryAt) {
 		return false
 	}
-	if r.State.FailedCA == s.cfg.Directory() {
+	if r.State.FailedCA == s.cfg.Directory() { // A CA is identified by its ACME directory URL.
 		return true
 	}
 	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))

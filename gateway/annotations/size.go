@@ -25,7 +25,7 @@ func sizeParser(low, high int64, set func(*Values, int64)) func(string, *Values)
 		}
 		tooLarge := err != nil || n > high // The only remaining error is an overflow.
 		if tooLarge || n < low {
-			return rangeError{value, "a size", formatSize(low), formatSize(high), tooLarge}
+			return rangeError{value: value, kind: "a size", low: formatSize(low), high: formatSize(high), tooLarge: tooLarge}
 		}
 		set(into, n)
 		return nil
@@ -50,7 +50,7 @@ func parseSize(value string) (int64, error) {
 			digits = value[:len(value)-1]
 		}
 	}
-	n, err := strconv.ParseUint(digits, 10, 63)
+	n, err := strconv.ParseUint(digits, 10, 63) // 63 bits, so that n fits into an int64
 	if err != nil {
 		return 0, err
 	}

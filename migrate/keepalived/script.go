@@ -27,6 +27,7 @@ func readCommand(raw string) (command, error) {
 	if len(words) < 2 { // words[0] is the keyword
 		return command{}, errNoProgram
 	}
+	// The script and its arguments are one word of the line, so split that word again: ["/bin/x", "an argument"].
 	argv, err := splitArguments(words[1])
 	if err != nil {
 		return command{}, err
@@ -110,9 +111,9 @@ func decodeEscape(text string) (c byte, rest string) {
 	c = text[0]
 	switch {
 	case c == 'x' && len(text) > 1 && digitValue(text[1]) < hexadecimal:
-		return parseDigits(text[1:], hexadecimal, len(text))
+		return parseDigits(text[1:], hexadecimal, len(text)) // any number of digits
 	case c == 'c' && len(text) > 1:
-		return text[1] & 0x1f, text[2:]
+		return text[1] & 0x1f, text[2:] // A control character is the low five bits of its letter: \cA is 1.
 	case digitValue(c) < octal:
 		return parseDigits(text, octal, 3)
 	}
@@ -126,7 +127,7 @@ func decodeEscape(text string) (c byte, rest string) {
 const (
 	octal       = 8
 	hexadecimal = 16
-	noDigit     = 255
+	noDigit     = 255 // larger than any base, so digitValue(c) < base tests whether c is a digit of that base
 )
 
 func parseDigits(text string, base byte, maxDigits int) (c byte, rest string) {

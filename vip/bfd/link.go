@@ -57,11 +57,12 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 	if local.Is4() {
 		network = "ip4:17"
 	}
-	dialer := net.Dialer{LocalAddr: &net.IPAddr{IP: local.AsSlice(), Zone: local.Zone()}, Control: Control(func(fd int) error {
+	attachFilter := func(fd int) error {
 		program := socketFilter(l.router)
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
 			&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
-	})}
+	}
+	dialer := net.Dialer{LocalAddr: &net.IPAddr{IP: local.AsSlice(), Zone: local.Zone()}, Control: Control(attachFilter)}
 	in, err := dialer.DialContext(ctx, network, l.router.Addr().String())
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
@@ -76,19 +77,21 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 // socketFilter returns a BPF program that accepts only UDP packets for the session's port. In a single-hop session, packets must also
 // have a hop limit of 255 (RFC 5881 section 5).
 func socketFilter(router netip.AddrPort) []unix.SockFilter {
-	const networkHeader = 0xfff00000 // SKF_NET_OFF
+	const networkHeader = 0xfff00000 // SKF_NET_OFF: makes an offset relative to the start of the IP header
+	const ipv6HopLimitOffset, ipv4TTLOffset = 7, 8
 	// The first instruction loads the offset of the UDP header. With IPv6 that offset is 0, because a raw socket's data begins after the
-	// IP header. With IPv4, the data includes the IP header.
+	// IP header. With IPv4, the data includes the IP header, and BPF_MSH loads that header's length.
 	loadUDPOffset := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}
-	hopLimitOffset := uint32(networkHeader + 7)
+	hopLimitOffset := uint32(networkHeader + ipv6HopLimitOffset)
 	if router.Addr().Is4() {
 		loadUDPOffset = unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}
-		hopLimitOffset = networkHeader + 8
+		hopLimitOffset = networkHeader + ipv4TTLOffset
 	}
 	minHopLimit := uint32(255)
 	if router.Port() == MultihopPort {
 		minHopLimit = 0
 	}
+	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false.
 	return []unix.SockFilter{
 		loadUDPOffset,
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 2},                             // load the destination port
@@ -192,7 +195,7 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 func (l *Link) handlePacket(data []byte) (failed bool) {
 	headerBytes := 8 // UDP
 	if l.router.Addr().Is4() && len(data) > 0 {
-		headerBytes += int(data[0]&0xf) * 4 // the length of the IPv4 header
+		headerBytes += int(data[0]&0xf) * 4 // the low four bits hold the length of the IPv4 header, in 32-bit words
 	}
 	if len(data) < headerBytes {
 		return false

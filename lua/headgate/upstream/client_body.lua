@@ -31,8 +31,9 @@ local function new_reader(text, read_more)
         return #text - position + 1
     end
     local function next_bytes(n)
+        local first = position
         position = position + n
-        return sub(text, position - n, position - 1)
+        return sub(text, first, position - 1)
     end
     function reader.pass(n, consume)
         while n > 0 do
@@ -51,7 +52,9 @@ local function new_reader(text, read_more)
         repeat
             local stop = find(text, "\r\n", position, true)
             if stop then
-                return sub(next_bytes(stop - position + 2), 1, -3) -- consumes the CRLF, but does not return it
+                local line = next_bytes(stop - position)
+                position = position + 2 -- skip the CRLF
+                return line
             end
         until reader.left() > LONGEST_LINE or not fill()
         return nil

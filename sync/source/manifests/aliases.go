@@ -39,7 +39,8 @@ type anchorSizes map[*yaml.Node]int
 // measure estimates the expanded size of a node in bytes, and how much of it comes from aliases. It visits each node once, and caps
 // both sums just above the limit. An alias inside its own anchor counts as 0; the YAML library rejects it later.
 func (sizes anchorSizes) measure(node *yaml.Node) (size, added int) {
-	const punctuation, overLimit = 3, maxObjectBytes + 1
+	const punctuation = 3                // estimated bytes around each value, such as two quotes and a comma
+	const overLimit = maxObjectBytes + 1 // the cap, which keeps the sums from overflowing
 	if node.Kind == yaml.AliasNode {
 		return sizes[node.Alias], sizes[node.Alias]
 	}

@@ -16,7 +16,8 @@ import (
 // unprotected, so the draft is attached to that version (snapshot.Meta.Draft), and the paths that it protects reject requests.
 type draft struct {
 	*object // the guessed object, with its kind and name (id)
-	// text is saved across restarts. Its JSON is nil unless parsing it would produce this draft again.
+	// text is the invalid manifest as JSON. It is saved, so that the draft can be rebuilt after a restart. text.json is nil if parsing the
+	// text alone would not produce this draft again.
 	text objectText
 	// unknownNamespace is true if the manifest's namespace is invalid.
 	unknownNamespace bool
@@ -100,7 +101,7 @@ func (r draftRole) messageSuffix() string {
 	}
 }
 
-// addDraft adds a draft for an invalid document, or one for each item if the document is a list.
+// addDraft adds a draft for an invalid document, or one for each item if the document is a list. r is the result of parsing one file.
 func (r *parseResult) addDraft(fileName string, d document) {
 	if items := itemsOf(d); items != nil {
 		for _, item := range items {
@@ -140,7 +141,7 @@ func (r *parseResult) readBroken(name string, documents []document) {
 		if d.salvaged { // The document had a syntax error, and was repaired as far as possible.
 			rest.addDraft(name, d)
 		} else {
-			rest.addDocument(name, d, header{})
+			rest.addDocument(name, d, header{}) // no enclosing list supplies a default apiVersion and kind
 		}
 	}
 	// Leave out the texts of the drafts, so that they are not saved.
@@ -153,8 +154,8 @@ func (r *parseResult) readBroken(name string, documents []document) {
 // mergeDrafts returns all drafts of the file. before is the result for its previous content, and served are the objects now served for it.
 func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
-	handled := map[objectID]bool{}
-	// r.objects starts with the valid objects of the new content, one for each entry of r.texts. Carried-over versions follow them.
+	handled := map[objectID]bool{} // the objects that already have a draft, or need none
+	// r.objects starts with the valid objects of the new content, one for each entry of r.texts. Last good versions follow them.
 	for _, o := range r.objects[:len(r.texts)] {
 		handled[o.id] = true
 	}
@@ -173,7 +174,7 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 		differs := servedSums[o.id].content != o.sum.content
 		if differs && roleOf(o.id.kind) != roleNone && !handled[o.id] {
 			if policy, isPolicy := o.value.(*snapshot.BackendTLSPolicy); isPolicy {
-				policy.Unreadable = true
+				policy.Unreadable = true // makes the Services that the policy targets fail closed
 			}
 			drafts = append(drafts, &draft{object: o})
 		}
@@ -218,7 +219,7 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 	if roleOf(o.id.kind) == roleNone || reflect.DeepEqual(withoutMeta(o.value), withoutMeta(first)) {
 		return nil
 	}
-	o.duplicate = cmp.Or(o.duplicate, &draft{object: o})
+	o.duplicate = cmp.Or(o.duplicate, &draft{object: o}) // cached, so that every call returns the same draft
 	return o.duplicate
 }
 

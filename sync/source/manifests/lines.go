@@ -9,8 +9,12 @@ import (
 )
 
 // This file finds the line of a field in a manifest's YAML tree, so that error messages can point to it.
+//
+// A document is one YAML document of a file. d.line is its first line, and d.node is its tree, which may be nil. The lines in that tree
+// count from the start of the document, so adding d.lineOffset gives a line of the file.
 
-// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON.
+// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON. If the List was salvaged
+// (repaired after a syntax error), the entry inherits that mark and the original text.
 func (d document) item(i int, raw []byte) document {
 	inner := document{line: d.line, json: raw, lineOffset: d.lineOffset, salvaged: d.salvaged, text: d.text}
 	if list := child(d.node, "items"); list != nil && list.Kind == yaml.SequenceNode && i < len(list.Content) {

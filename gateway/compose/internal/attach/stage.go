@@ -13,14 +13,17 @@ import (
 )
 
 // Stage is the build stage that resolves EdgePolicies and attaches them to routes. It keeps its results between builds.
+// An EdgePolicy adds behaviour such as a login or a rate limit. A build turns the Kubernetes objects into the proxy's configuration.
 type Stage struct {
-	*core.State
-	routing *routing.Stage
+	*core.State // the data that all stages share
+	routing     *routing.Stage
 
 	policies edgePolicies
 	// lastGoodPolicies has the newest valid version of each policy.
 	lastGoodPolicies map[snapshot.Key]*edgepolicy.Policy
-	providers        collection.Catalog[string, model.Shared] // the identity providers of all policies, reference-counted
+	// providers holds the identity providers of all policies, reference-counted. A model.Shared is a value that is sent to the proxy
+	// once, and that routes refer to by name.
+	providers collection.Catalog[string, model.Shared]
 	// edits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
 	edits foreign.Edits
 	// loginDomains holds the domains of the session cookies of each policy that sets cookieDomain.
