@@ -41,7 +41,7 @@ spec:
 // measure opens the WebSockets, and records the memory growth of the nginx workers.
 // It stops all processes at the end, so that their memory is free for the next test case.
 func (t *testCase) measure(ctx context.Context, binary string) (err error) {
-	s, err := stage.New()
+	s, err := stage.New() // owns the temporary directory and all child processes
 	if err != nil {
 		return err
 	}
@@ -89,6 +89,7 @@ func signalAll(pids []int, sig syscall.Signal) (err error) {
 	return err
 }
 
+// startGateway starts headgate with one nginx worker, one Ingress and one Service per batch, and waits until it reports no problems.
 func (t *testCase) startGateway(ctx context.Context, s *stage.Stage, binary string, batches []batch) (*edge.Gateway, error) {
 	dir, err := s.Folder("manifests")
 	if err != nil {
@@ -125,7 +126,9 @@ func startHolder(ctx context.Context, s *stage.Stage, b batch) error {
 	if err != nil {
 		return fmt.Errorf("encode a share: %w", err)
 	}
-	p, err := s.Start(ctx, b.name(), nil, self, holdCommand, string(batchJSON))
+	// The helper is this same program, run with the subcommand holdCommand.
+	var noDetachedChildren func() []int
+	p, err := s.Start(ctx, b.name(), noDetachedChildren, self, holdCommand, string(batchJSON))
 	if err != nil {
 		return err
 	}
@@ -137,6 +140,7 @@ func startHolder(ctx context.Context, s *stage.Stage, b batch) error {
 	})
 }
 
+// workersMemory returns the private memory of all nginx workers in bytes. Shared pages do not count.
 func workersMemory(ctx context.Context, gateway *edge.Gateway) (sum int64, err error) {
 	workers, err := gateway.Workers(ctx)
 	if err != nil {

@@ -106,23 +106,23 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if err := p.speaker.Drain(ctx); err != nil {
 		return "", err
 	}
-	if p.awaitStatus(ctx, isDrained) {
-		// Wait until the withdrawals have been sent to the routers.
-		if err := p.bgp.Flush(ctx); err != nil {
-			return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
-		}
-		// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too.
-		notes, err := p.floating.finishDrain(ctx, before)
-		if err != nil {
-			return "", err
-		}
-		if owned := ownedVIPs(p.status()); len(owned) > 0 {
-			return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
-		}
-		return "drained: this host owns no VIP" + notes, nil
+	if !p.awaitStatus(ctx, isDrained) {
+		return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it",
+			strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 	}
-	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it",
-		strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
+	// Wait until the BGP withdrawals have been sent to the routers.
+	if err := p.bgp.Flush(ctx); err != nil {
+		return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
+	}
+	// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too.
+	notes, err := p.floating.finishDrain(ctx, before)
+	if err != nil {
+		return "", err
+	}
+	if owned := ownedVIPs(p.status()); len(owned) > 0 {
+		return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
+	}
+	return "drained: this host owns no VIP" + notes, nil
 }
 
 // hasLeft reports whether this host no longer gets new connections for the VIP. Converging is set while routers may still send
@@ -135,7 +135,8 @@ func isDrained(s vipclient.Status) bool {
 		if hasLeft(s, v) {
 			continue
 		}
-		// With ARP, HasLongLifetime says that no other host could take over. With BGP, IsLastServer says the same for each VIP.
+		// With ARP, a host gives its addresses a long lifetime in the kernel only if no other host could take over.
+		// With BGP, IsLastServer reports the lack of a successor for each VIP.
 		hasNoSuccessor := s.HasLongLifetime
 		if v.Mode.BGP() {
 			hasNoSuccessor = v.Owner == s.Host && v.IsLastServer

@@ -6,8 +6,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// openProxyPorts adds a local Service for each Gateway port on which nginx listens, and a UDP Service if the port has HTTP/3.
-// On an address that was allocated from a pool, the kernel blocks every port that has no Service.
+// openProxyPorts lets traffic reach nginx on the ports of Gateways. On an address that was allocated from a pool (d.Addresses), the
+// kernel blocks every port that has no entry in d.Services. So each Gateway port on which nginx listens gets an entry for TCP, and
+// another for UDP if it has HTTP/3. The entries are Local, which means that the kernel delivers their packets to this host instead of
+// forwarding them to pods.
 func (d Desired) openProxyPorts(m *model.Model) {
 	if m.Gateways == nil {
 		return

@@ -11,16 +11,24 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The Planner decides how this gateway host reaches pods, and this file describes its last plan. p.desired holds the IP routes that the
+// plan wants, and p.in.Observed what was actually found in the kernel. For each node, the Planner tracks:
+//   - destinations: the pod prefixes that need a route, such as 10.244.1.0/24;
+//   - paths: groups of destinations that are routed and probed together;
+//   - sites: for each IP family, the node's own address, and the next hop that routes to its pods would use;
+//   - checks: the TCP probes of its pods and NodePorts.
+
 // Report describes how this host reaches the pods of each node and Service. A Way is a method of reaching them, such as a route or a
 // NodePort. `headgate reach -o json` prints this type, so fields may be added but never removed.
 type Report struct {
 	Mode model.ReachMode `json:"mode"`
-	// Frozen is set if most nodes were lost at once. The fault is then probably this host's, so their endpoints stay in use.
+	// Frozen holds an explanation if most nodes became unreachable at once. The fault is then probably in this host, so their
+	// endpoints stay in use.
 	Frozen string `json:"frozen,omitempty"`
 	// Notes describe missing prerequisites, such as the permission to read Nodes.
 	Notes []string     `json:"notes,omitempty"`
 	Nodes []NodeReport `json:"nodes"`
-	// Leftovers are routes that are removed once they are drained.
+	// Leftovers are routes that are no longer needed, but stay for a while so that running requests can finish.
 	Leftovers []Route         `json:"leftovers,omitempty"`
 	Services  []ServiceReport `json:"services"`
 }
@@ -43,7 +51,7 @@ type NodeReport struct {
 	NodePortProbes []Attempt `json:"nodePortProbes,omitempty"`
 }
 
-// ServiceReport is one upstream.
+// ServiceReport describes how the endpoints (Peers) of one upstream, which is a Service port, are reached.
 type ServiceReport struct {
 	Upstream model.UpstreamID `json:"upstream"`
 	// Cluster is empty for the home cluster, which defines the routes. With several clusters, an upstream has one report for each.
@@ -91,7 +99,8 @@ func (p *Planner) Summary() Summary {
 	return s
 }
 
-// EachWay calls visit for the probed nodes of a Report. It is cheaper than Report, because it builds no descriptions.
+// EachWay calls visit with the method and state of each path that Report would list. It is cheaper than Report, because it builds
+// no descriptions.
 func (p *Planner) EachWay(visit func(node, family string, way Way, state State)) {
 	for _, n := range p.nodeList {
 		for i := range n.paths {
@@ -271,6 +280,7 @@ func (pa *podPath) describeWay() string {
 	}
 }
 
+// whyNoRoute explains why headgate uses no route of its own for a path.
 func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	switch s := &n.sites[path.family]; {
 	case path.hostRouted:
@@ -278,7 +288,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	case s.noRouteReason != "":
 		return "no route is added: " + s.noRouteReason
 	case p.in.Observed.UnavailableReason != "":
-		return noVIPProcess
+		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
 	case path.failedTrials == 0: // no route was ever tried, so the destination must be forbidden
 		return "no route is added: " + path.destinations[0].refusalReason
 	case s.route.isOnLink():
@@ -291,9 +301,9 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 
 // Describe reports how each load-balancing target (peer) of an upstream is reached. b holds the upstream's pods in one cluster.
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
-	choice := t.Choose(b)
+	choice := t.Choose(b) // uses each pod directly if its node's probes succeed, and otherwise the node's NodePort
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
-	// With Reserve, the chosen peers are only fallbacks for one regular peer, so their failure does not make the Service unreachable.
+	// With Reserve, requests go to the ClusterIP and the pods are only fallbacks, so their failure does not make the Service unreachable.
 	if !u.Reserve {
 		r.Unreached = choice.Unreached
 		r.Unreachable = choice.AllDown
@@ -364,10 +374,11 @@ func (r Report) FilterByName(name string) Report {
 	return r
 }
 
-// CanRoute reports whether a pod has no route but the default one, and could get one through its node.
+// CanRoute reports whether headgate could add a route to a pod via the pod's node. It returns false if the host already has a route to
+// the pod other than the default route.
 func (p *Planner) CanRoute(node string, pod netip.Addr) bool {
 	n := p.nodes[node]
-	existing, _ := p.hops.find(singleIPPrefix(pod))
+	existing, _ := p.hops.find(singleIPPrefix(pod)) // the matching prefix in the host's routing table
 	hasSpecificRoute := existing.Bits() > 0
 	if n == nil || hasSpecificRoute {
 		return false

@@ -34,7 +34,7 @@ type PluginField struct {
 	Fields   map[string]*PluginField `json:"fields"`
 }
 
-// Plugin returns the plugin of a name, or nil.
+// Plugin returns the plugin with the given name, or nil.
 func (s *Snapshot) Plugin(name string) *Plugin {
 	if at := slices.IndexFunc(s.Plugins, func(p *Plugin) bool { return p.Name == name }); at >= 0 {
 		return s.Plugins[at]

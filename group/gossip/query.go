@@ -8,7 +8,8 @@ import (
 )
 
 // Topic selects the handler for a query, a request from one edge host to another. It consists of up to 32 lower-case letters, digits
-// and hyphens. Hosts of different releases must agree on the topics, so never rename one.
+// and hyphens. Hosts of different releases must agree on the topics, so never change a topic's value.
+// On the wire, a topic takes the place of the operation, which is the type of a request.
 type Topic operation
 
 // The process that manages virtual IP addresses (VIPs) handles these topics itself.
@@ -51,8 +52,9 @@ type QueryHandler func(topic Topic, payload []byte) ([]byte, error)
 // HandleQueries sets the handler for the queries of other hosts.
 func (g *Gossip) HandleQueries(handler QueryHandler) { g.queryHandler.Store(&handler) }
 
-// Query sends a payload to a member and returns the response, without retrying. Each may have up to MaxQueryBytes, but only 3 KiB for
-// topics that release 0.2 supports. Errors omit changing details, so repeated failures have the same message.
+// Query sends a payload to a member and returns the response, without retrying. The payload and the response are limited to
+// MaxQueryBytes each, or to 3 KiB for topics that headgate 0.2 supports. Errors omit details that vary between attempts, so that
+// repeated failures have the same message.
 func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []byte) ([]byte, error) {
 	if !topic.valid() {
 		return nil, fmt.Errorf("%q is not a valid topic", string(topic))

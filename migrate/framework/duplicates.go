@@ -13,6 +13,9 @@ import (
 
 // closeOpenDuplicates makes an unprotected rule reject all requests if it has the same host and match as a protected rule. Normally
 // the older route wins such a conflict, but all converted routes are created at once, so the unprotected rule might win.
+//
+// For example, two Ingresses both serve shop.example.com/admin, and only the older one requires a login. The rule of the newer one
+// fails closed, and the migration report (c.Verdicts) asks the user to remove one of them.
 func (c *Conversion) closeOpenDuplicates() {
 	// protected maps each match to the first route that restricts access to it.
 	protected := map[string]*Route{}

@@ -24,6 +24,7 @@ type File struct {
 	entries []entry
 }
 
+// entry is one key of the file, such as "vip.interface" with the origin "--set" and the values ["eth0"].
 type entry struct {
 	key, origin string
 	values      []string

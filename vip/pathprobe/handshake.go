@@ -25,7 +25,7 @@ import (
 type handshake struct {
 	conn *packet.Conn
 	node *packet.Addr // the node's hardware address
-	port *os.File     // see reservePort
+	port *os.File     // the socket that reserves the source port; see reservePort
 	syn  segment      // the SYN, which is the same for every attempt
 }
 
@@ -123,12 +123,12 @@ func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	}
 	address := to.Addr().As16()
 	return []bpf.Instruction{
-		bpf.LoadAbsolute{Off: header + 2, Size: 2}, // the TCP destination port
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3},
-		bpf.LoadAbsolute{Off: header - 4, Size: 4}, // the end of the destination address
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[12:]), SkipTrue: 1},
-		bpf.RetConstant{Val: headersBytes}, // accept, and keep only the headers
-		bpf.RetConstant{Val: 0},            // drop
+		bpf.LoadAbsolute{Off: header + 2, Size: 2},                                                  // the TCP destination port
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3},                     // another port: jump to "drop"
+		bpf.LoadAbsolute{Off: header - 4, Size: 4},                                                  // the end of the destination address
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[12:]), SkipTrue: 1}, // another address: jump to "drop"
+		bpf.RetConstant{Val: headersBytes},                                                          // accept, and keep only the headers
+		bpf.RetConstant{Val: 0},                                                                     // drop
 	}
 }
 
@@ -146,6 +146,7 @@ func reservePort(source netip.Addr) (*os.File, netip.AddrPort, error) {
 		return nil, netip.AddrPort{}, err
 	}
 	file := os.NewFile(uintptr(fd), "reserved port")
+	// This BPF program is the single instruction "return 0".
 	discardAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
 	err = errors.Join(unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, discardAll), unix.Bind(fd, address))
 	if err == nil {
@@ -189,8 +190,9 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 				entry = e
 			}
 		}
-		// Trigger a resolution, unless the entry is static, was confirmed recently, or is managed by another program.
-		if entry.State&(fixed|netlink.NUD_REACHABLE) == 0 && entry.Flags&netlink.NTF_EXT_LEARNED == 0 {
+		isStaticOrConfirmed := entry.State&(fixed|netlink.NUD_REACHABLE) != 0
+		isManagedByOtherProgram := entry.Flags&netlink.NTF_EXT_LEARNED != 0
+		if !isStaticOrConfirmed && !isManagedByOtherProgram { // Trigger a resolution.
 			use := &netlink.Neigh{LinkIndex: linkIndex, Family: family, IP: node.AsSlice(), Flags: netlink.NTF_USE}
 			if err := netlink.NeighSet(use); err != nil {
 				return nil, fmt.Errorf("resolve %s: %w", node, err)

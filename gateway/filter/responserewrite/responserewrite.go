@@ -16,8 +16,14 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "responserewrite.handler", Skippable: true,
-		Annotations: declareAnnotations(), Ingress: fromIngress, Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations"}},
+		Zero:        Filter{},
+		Access:      filter.Open,               // The filter is not an access check.
+		Module:      "responserewrite.handler", // the Lua module that runs the filter
+		Skippable:   true,                      // The proxy may skip it when calling an authentication server behind this gateway.
+		Annotations: declareAnnotations(),
+		Ingress:     fromIngress,
+		// This test shows that all the annotations ("*") are compatible with ingress-nginx.
+		Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations"}},
 	}
 }
 
@@ -58,6 +64,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("proxy-redirect-to", string(f.Location.to())+filter.Either(f.Relative, " (relative)", ""), "")
 }
 
+// fromIngress adds the filter to an Ingress if its parsed annotations ask for any replacement.
 func fromIngress(in *filter.Ingress) {
 	f := annotations.Get[Filter](in.Values)
 	// Location is rewritten only if both proxy-redirect-from and proxy-redirect-to are set.
@@ -104,12 +111,14 @@ func declareAnnotations() []annotations.Annotation {
 const switchedOff = "off"
 
 var (
-	plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`) // "~" begins a regular expression in nginx
-	// wordPair captures two words, each of which may be in double quotes.
+	// plainWord matches a single word that does not start with "~", which would make it a regular expression in nginx.
+	plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`)
+	// wordPair captures two words, each of which may be in double quotes, as in `/ "/; Secure"`. The first must not start with "~".
 	wordPair = regexp.MustCompile(`^([^ ~"][^ "]*|"[^~"][^"]*") +([^ "]+|"[^"]+")$`)
 )
 
 // replacementParser returns the Parse function for an annotation whose value is "FROM TO" or "off".
+// field selects the field of the Filter in which the result is stored.
 func replacementParser(field func(*Filter) *Replacement) func(string, *Filter) error {
 	return func(value string, into *Filter) error {
 		value = strings.TrimSpace(value)

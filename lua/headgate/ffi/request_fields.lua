@@ -8,9 +8,11 @@ local C, cast, tonumber = ffi.C, ffi.cast, tonumber
 
 local _M = {}
 
+-- pcall ignores a conflict with another module that has declared the same C function.
 pcall(ffi.cdef, "unsigned char *ngx_pnalloc(void *pool, size_t size);")
 
-local REQUEST, TRY = ffi.typeof("headgate_request *"), ffi.typeof("headgate_try *")
+local REQUEST = ffi.typeof("headgate_request *") -- our declaration of nginx's request structure
+local ATTEMPT = ffi.typeof("headgate_try *") -- nginx's record of one attempt to reach a backend
 local SIGNED = ffi.typeof("intptr_t")
 
 --- @treturn number|nil $bytes_sent
@@ -29,11 +31,11 @@ function _M.response_time()
         return nil
     end
     -- `states` is nginx's array with one entry per attempt. The response time is -1 while an attempt is running.
-    local tries = cast(REQUEST, get_request()).states
-    if tries == nil or tries.count ~= 1 then
+    local attempts = cast(REQUEST, get_request()).states
+    if attempts == nil or attempts.count ~= 1 then
         return nil
     end
-    local attempt = cast(TRY, tries.first)
+    local attempt = cast(ATTEMPT, attempts.first)
     local ms = tonumber(cast(SIGNED, attempt.response_time))
     return ms >= 0 and ms / 1000 or nil
 end

@@ -59,10 +59,11 @@ func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.H
 }
 
 // ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of
-// the same path. A regex covers everything below the last slash of its literal prefix.
+// the same path. A regex covers everything below the last slash of its literal prefix: "/blog/v[0-9]+" covers "/blog/".
 func ExtentOf(m *claim.Match) edgepolicy.Extent {
 	if !m.Regex {
-		// A prefix leaves the paths below it that are delegated to other namespaces to those namespaces. The last field says so.
+		// With LongerPrefixesWin, a prefix does not cover subpaths that are delegated to other namespaces. For example, the prefix "/"
+		// does not cover "/blog" if that belongs to the namespace blog.
 		return edgepolicy.Extent{Path: m.Value, Exact: m.Exact, LongerPrefixesWin: !m.Exact}
 	}
 	literalPrefix := urlmatch.ProvenPrefix(m.Value)

@@ -37,6 +37,9 @@ func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 
 // enforcePeerQuota applies the limit on the total number of peers, st.TotalPeers. It divides the limit fairly between namespaces, and
 // then between the upstreams of each namespace. Every upstream keeps at least one peer.
+//
+// An upstream is a Service port. fairshare.ShareLimit returns the highest common limit under which a list of demands fits a capacity.
+// For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7, which affects only the first.
 func (st *Stage) enforcePeerQuota() {
 	quota := &st.peerQuota
 	if !quota.sumChanged {
@@ -83,6 +86,7 @@ func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	slices.SortStableFunc(next.Peers, func(a, b model.Peer) int { return cmp.Compare(drainingLast(a), drainingLast(b)) })
 	limit = min(limit, countFitting(next))
 	next.Peers = next.Peers[:limit:limit]
+	// Restore the order by address, in which the peers arrived.
 	slices.SortFunc(next.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 	if limit == total || u.service == nil {
 		return
