@@ -20,7 +20,7 @@ type Message struct {
 // Group lets the daemon send requests on one topic to the daemons of the other edge hosts. It implements group.Channel.
 // The requests go through the local VIP process, which has the connections to those hosts.
 type Group struct {
-	Paths
+	Paths // locates the Unix socket of the local VIP process
 	Topic gossip.Topic
 }
 
@@ -40,7 +40,7 @@ func (g Group) Members(ctx context.Context) (others []string, err error) {
 
 // Call sends a request to the daemon of one host, and returns its response.
 func (g Group) Call(ctx context.Context, host string, request []byte) ([]byte, error) {
-	reply, err := relay(ctx, g.Paths, MessagePath, Message{host, g.Topic, request})
+	reply, err := relay(ctx, g.Paths, MessagePath, Message{Host: host, Topic: g.Topic, Text: request})
 	// Errors cross the socket as text, so restore this sentinel error for errors.Is.
 	if reply.Error == gossip.ErrOlderRelease.Error() {
 		err = gossip.ErrOlderRelease

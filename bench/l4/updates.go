@@ -22,14 +22,19 @@ func measureUpdates(ctx context.Context, b *bench) error {
 	if stage.Quick() {
 		fullLoads = 1
 	}
+	// The lab identifies addresses by their last octet. All services have the same ten pods. They share the 50 virtual IPs from
+	// 192.0.2.120 on, and each service has its own port.
+	const firstVIP, vipCount, firstPort = 120, 50, 1000
+	pods := []int{50, 51, 52, 53, 54, 55, 56, 57, 58, 59}
 	var services []forward.Service
 	for i := range serviceCount {
-		// The services share 50 IP addresses. The numbers 50 to 59 are the last octets of the ten pods' addresses.
-		services = append(services, viplab.Service(model.TCP, viplab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
+		vip := viplab.Address4(firstVIP + i%vipCount)
+		services = append(services, viplab.Service(model.TCP, vip, uint16(firstPort+i), pods...))
 	}
 	var fullLoadMs, removalMs []float64
 	//nolint:contextcheck // the lab takes the context from t
 	err := stage.RunWithTB(ctx, func(t testing.TB) {
+		// The lab has one gateway host, "a", with an address pool for LoadBalancer Services. This benchmark plays the role of its daemon.
 		lab := viplab.New(t, viplab.Config{Binary: b.headgate, Proxy: viplab.GenerateProxy(t, b.headgate), Hosts: []string{"a"}, Pool: true})
 		lab.Start(t)
 		host := lab.Hosts[0]

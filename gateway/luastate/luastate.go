@@ -42,12 +42,13 @@ type Encoder struct {
 	profiles *profileNames // cached names of the sets of proxy settings
 	// Each section caches one list of the model together with its encoded objects.
 	certificates section[model.Certificate]
-	hosts, snis  section[model.Host] // snis map hostnames to certificates
+	hosts        section[model.Host] // each host's routes ("host/NAME")
+	snis         section[model.Host] // each host's reference to its certificate ("sni/NAME")
 	upstreams    upstreamSection
 	allowLists   section[model.IPAllowList]
 	shared       section[model.Shared] // values that several routes reference
 	gateways     gatewaySection
-	pages        pagedHosts       // the rules of large Gateway API hosts, split into several objects
+	pages        pagedHosts       // the rules of large Gateway API hosts, split into several objects, called pages
 	logins       loginHosts       // hosts that may receive the session cookie of a login
 	loginNames   []model.HostName // hostnames on which the proxy hides that cookie from backends
 	loginDomains []model.HostName // the cookie domains that loginNames was computed from
@@ -113,7 +114,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
 		delta.replaced = append(delta.replaced, replacement{old, settings})
 	} else {
-		settings = old
+		settings = old // Reuse the unchanged object, so that it keeps its memory address.
 	}
 	// Patch the previous state if objects were only replaced. Otherwise, build the state from all sections.
 	next, ok := e.last.replace(delta.replaced)
@@ -136,6 +137,7 @@ func (e *Encoder) assembleState(settings *Object) State {
 	byPointer := func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) }
 	settingObjects := slices.Concat(e.allowLists.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
 	slices.SortStableFunc(settingObjects, byPointer)
+	// The sections follow the alphabetical order of their prefixes: cert/, host/, setting/, sni/, upstream/.
 	all := slices.Concat(e.certificates.objects, e.hosts.objects, settingObjects, snis, e.upstreams.objects)
 	if !isStrictlySorted(all, e.last.Objects()) {
 		slices.SortStableFunc(all, byPointer)
@@ -184,7 +186,8 @@ func sniObject(h *model.Host) *Object {
 	}
 	var j jsonWriter
 	j.object(func() { j.field(fieldCertificate).text(string(h.Certificate)) })
-	return newObject("sni/"+h.Name.In(h.Class).Text(), j.buf)
+	nameWithClass := h.Name.In(h.Class) // The same hostname can have another certificate in another Ingress class.
+	return newObject("sni/"+nameWithClass.Text(), j.buf)
 }
 
 func newObject(pointer string, body []byte) *Object {

@@ -7,16 +7,20 @@ import (
 	"slices"
 )
 
+// Edge hosts compare themselves with each other to detect drift, in two steps. First they exchange a summary, which has one checksum for
+// each bucket of items. Then they fetch the listing of a bucket whose checksums differ, to learn which item is the cause, for example
+// the configuration key log.level.
+
 // Part is a category of items that should be equal on all edge hosts of a group.
 type Part string
 
 // The parts. Their values are sent between hosts and used as metric labels.
 const (
-	Version       Part = "version"
-	Configuration Part = "configuration"
+	Version       Part = "version"       // the release of headgate
+	Configuration Part = "configuration" // the keys of headgate.yaml that are not specific to one host
 	Manifests     Part = "manifests"
 	Files         Part = "files"
-	State         Part = "state"
+	State         Part = "state" // the objects that the proxy serves
 )
 
 // Parts returns all parts, in the order in which they are reported.
@@ -53,12 +57,13 @@ func bucketOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % b
 func checksum(name, value string) uint32 { return crc32.ChecksumIEEE([]byte(name + "\x00" + value)) }
 
 func (f Facts) summarize() summary {
-	s := summary{f.Version, map[Part][]byte{}}
+	s := summary{Version: f.Version, Sums: map[Part][]byte{}}
 	for part, items := range f.Items {
 		sums := make([]byte, bucketCount*sumBytes)
 		for name, value := range items {
-			sum := sums[bucketOf(name)*sumBytes:]
-			binary.LittleEndian.PutUint32(sum, binary.LittleEndian.Uint32(sum)+checksum(name, value))
+			offset := bucketOf(name) * sumBytes
+			sumSoFar := binary.LittleEndian.Uint32(sums[offset:])
+			binary.LittleEndian.PutUint32(sums[offset:], sumSoFar+checksum(name, value))
 		}
 		s.Sums[part] = sums
 	}
@@ -71,7 +76,7 @@ type bucketID struct {
 	Bucket int  `json:"bucket"`
 }
 
-// mismatches yields each bucket in which two summaries differ, with both values.
+// mismatches yields each bucket in which two summaries differ, with the pair {our sum, their sum}.
 // If the versions differ, it yields that too, and skips the part State, because releases may encode the same state differently.
 func (s summary) mismatches(other summary) iter.Seq2[bucketID, [2]string] {
 	return func(yield func(bucketID, [2]string) bool) {

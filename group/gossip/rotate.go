@@ -11,6 +11,10 @@ import (
 	"headgate/internal/wakeup"
 )
 
+// Each host has a keyring: a list of shared secrets, also called keys. It encrypts with the first secret, and accepts all of them.
+// During a rotation, the list goes from [old] through [old, new] and [new, old] to [new]. The keyring's Turn is its version, which
+// increases whenever another key comes into use.
+
 // Outcome is the result of a key rotation step on one host. A rotation replaces the secret that all hosts of the group share.
 type Outcome struct {
 	// Host is the name of a member, or the address of a configured peer that has not joined.
@@ -63,7 +67,7 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
 	}
 	addOutcomes, failed := g.sendToOtherMembers(ctx, request{Op: opAdd, Secret: newSecret.Reveal()})
-	if failed {
+	if failed { // Roll step 1 back on all hosts.
 		g.sendToOtherMembers(ctx, request{Op: opForget, ID: newSecret.ID()})
 		err := g.updateKeyring(func(k keyring) (keyring, error) { return forgetKey(k, newSecret.ID()) })
 		rotation.Hosts = addOutcomes
@@ -234,7 +238,7 @@ func acceptKey(k keyring, s Secret) (keyring, error) {
 	case len(k.Secrets) > 1:
 		return k, fmt.Errorf("the rotation before is not finished here (%d keys are accepted)", len(k.Secrets))
 	}
-	// no key is retired, so no time of retirement is needed
+	// withSecrets records the keys that it removes as retired at the given time. Here it removes none, so the time is not used.
 	return k.withSecrets(append(slices.Clone(k.Secrets), s), time.Time{}), nil
 }
 
@@ -325,7 +329,7 @@ func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 func (g *Gossip) installKeys(next keyring) error {
 	wanted := make([][]byte, 0, len(next.Secrets))
 	for _, s := range next.Secrets {
-		key := s.Key(gossipLabel)
+		key := s.Key(gossipLabel) // derives memberlist's encryption key from the secret
 		wanted = append(wanted, key)
 		if err := g.encryptionKeys.AddKey(key); err != nil {
 			return fmt.Errorf("add a key: %w", err)
@@ -334,6 +338,7 @@ func (g *Gossip) installKeys(next keyring) error {
 	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil {
 		return fmt.Errorf("use a key: %w", err)
 	}
+	// Remove keys from the end of the list until a wanted key is last.
 	for {
 		keys := g.encryptionKeys.GetKeys()
 		last := keys[len(keys)-1]

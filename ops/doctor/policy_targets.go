@@ -13,9 +13,11 @@ func (r *checker) checkPolicyTargets() {
 	for i, policy := range r.Config.Policies {
 		for _, targetName := range policy.Targets {
 			target := claim.ParseTarget(targetName).Object
-			if kind, known := snapshot.KindNamed(target.Kind); known && kind.Find(r.objects, target.Key) == nil {
-				r.warn(fmt.Sprintf("correct policies[%d].targets, unless the object is still to be created", i),
-					"the target %s does not exist, so its entry of policies protects nothing there", targetName)
+			kind, isKnownKind := snapshot.KindNamed(target.Kind)
+			isMissing := isKnownKind && kind.Find(r.objects, target.Key) == nil // r.objects holds all Kubernetes objects that were read.
+			if isMissing {
+				fix := fmt.Sprintf("correct policies[%d].targets, unless the object is still to be created", i)
+				r.warn(fix, "the target %s does not exist, so its entry of policies protects nothing there", targetName)
 			}
 		}
 	}

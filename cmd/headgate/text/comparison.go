@@ -18,6 +18,7 @@ const maxPrintedObjects = 10
 // differences between the responses come first, and the totals last.
 func Comparison(w io.Writer, report compare.Report) error {
 	// A page collects lines that consist of a label and a text. An empty label continues the previous entry.
+	// Control characters in the texts are replaced by spaces.
 	p := &page{labelWidth: 9, controlReplacement: ' '}
 	for _, difference := range report.Differences {
 		p.addLine("differs", "%s (requests: %d, objects: %d)", difference.Title(), difference.Requests, len(difference.Objects))
@@ -53,8 +54,11 @@ func Comparison(w io.Writer, report compare.Report) error {
 	if report.Alike > 0 {
 		p.addLine("alike", "with status %s", formatCounts(report.Statuses))
 	}
-	p.addLine("requests", "%d: %d alike, %d different%s", report.Requests, report.Alike, report.Different,
-		ifElse(report.Unanswered > 0, fmt.Sprintf(", %d answered by neither gateway", report.Unanswered), ""))
+	unanswered := ""
+	if report.Unanswered > 0 {
+		unanswered = fmt.Sprintf(", %d answered by neither gateway", report.Unanswered)
+	}
+	p.addLine("requests", "%d: %d alike, %d different%s", report.Requests, report.Alike, report.Different, unanswered)
 	return p.writeTo(w)
 }
 
@@ -82,12 +86,13 @@ func (b *Bar) Show(done, total int, elapsed time.Duration) {
 	prefix := eraseLine // a terminal escape sequence that removes the previous bar
 	suffix := ""
 	if !b.Overwrite {
-		if done*10/total < b.nextTenth {
+		tenthsDone := done * 10 / total
+		if tenthsDone < b.nextTenth {
 			return
 		}
 		prefix = ""
 		suffix = "\n"
-		b.nextTenth = done*10/total + 1
+		b.nextTenth = tenthsDone + 1
 	}
 	timeLeft := ""
 	if done > 0 && done < total {
@@ -95,8 +100,9 @@ func (b *Bar) Show(done, total int, elapsed time.Duration) {
 		estimate := timePerItem * time.Duration(total-done)
 		timeLeft = fmt.Sprintf(", %s left", estimate.Round(time.Second))
 	}
-	// A failure to draw the bar must not stop the work.
-	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", prefix, width, strings.Repeat("=", done*width/total), done, total, timeLeft, suffix)
+	filled := strings.Repeat("=", done*width/total)
+	// The line looks like "[=====     ] 50 of 100, 3s left". A failure to draw the bar must not stop the work.
+	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", prefix, width, filled, done, total, timeLeft, suffix)
 }
 
 // End removes the bar from a terminal.

@@ -12,7 +12,12 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Ingress: recordExplicitAnnotations, Policy: filter.ReadsBlock("proxy", readBlock)}
+	return filter.Kind{
+		Zero:    Filter{},
+		Access:  filter.Open,               // The filter does no access control.
+		Ingress: recordExplicitAnnotations, // runs for each Ingress, after its annotations are parsed
+		Policy:  filter.ReadsBlock("proxy", readBlock),
+	}
 }
 
 // Spec is the block as users write it.
@@ -43,6 +48,8 @@ const (
 	maxIdle   = 24 * 24 * time.Hour // about the longest timeout that nginx's timers support
 )
 
+// readBlock validates the block, and adds its Filter to the policy. b.Duration and b.Size parse a field, check that it is between a
+// minimum and a maximum, and return 0 if it is not set.
 func readBlock(b *filter.Block, spec *Spec) {
 	idle := b.Duration(".idleTimeout", spec.IdleTimeout, time.Second, maxIdle)
 	header := b.Size(".headerBuffer", spec.HeaderBuffer, minHeader, maxHeader)
@@ -62,14 +69,15 @@ func (Filter) Describe() filter.Settings { return nil }
 // Fit applies the policy's settings to a route through env.Tune. It leaves out those that the Ingress or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := f.Settings
-	isIngress := !env.Claim.Derived
+	isIngress := !env.Claim.Derived // Claim is the object that defines the route. Gateway API routes are marked as derived.
 	switch {
 	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
 	case isIngress:
 		env.Tune(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
 		if !env.Route.Profile.RequestUnbuffered {
-			// Keep the route's buffering: a retry or a filter needs the whole body, or the setting does not apply to the protocol.
+			// Gateway API routes turn request buffering off wherever they can. This route has not, because a retry or a filter needs the
+			// whole body, or because its protocol has no such setting. The policy must not change that.
 			p.RequestBuffering = nil
 		}
 		env.Tune(&p)
@@ -90,7 +98,7 @@ func mergeWithAnnotations(policy claim.Proxying, ingress *claim.Settings) *claim
 	policy.Send = cmp.Or(annotated.Send, policy.Send)
 	policy.Read = cmp.Or(annotated.Read, policy.Read)
 	policy.MaxBody = cmp.Or(annotated.MaxBody, policy.MaxBody)
-	// OwnBuffering and OwnBuffers come from recordExplicitAnnotations. A zero field in the result leaves the route's value as it is.
+	// The next two flags come from recordExplicitAnnotations. A zero field in the result leaves the route's value as it is.
 	if ingress.OwnBuffering {
 		policy.RequestBuffering = nil
 	}

@@ -16,6 +16,7 @@ local C, sub = ffi.C, string.sub
 local _M = {}
 local mt = { __index = _M }
 
+-- headgate_found is libc's glob_t. Only its first two fields are read; `rest` reserves room for the others.
 pcall(ffi.cdef, [[
 typedef struct { size_t count; const char **paths; void *rest[14]; } headgate_found;
 int headgate_glob(const char *pattern, int flags, void *on_error, headgate_found *) asm("glob");
@@ -65,6 +66,7 @@ end
 function _M:ensure_origin()
     local origin = self:origin()
     if not origin then
+        -- Write each random byte as two hex digits.
         local new_origin = random.bytes(ORIGIN_DIGITS / 2):gsub(".", function(c)
             return ("%02x"):format(c:byte())
         end)
@@ -81,8 +83,12 @@ function _M:store(file, key, count, period_end, now)
     if err or count <= before then
         return 0, err
     end
-    -- A full file may have evicted this key earlier. The sum then already includes the key's old count, so add only 1.
-    return full and 1 or count - before
+    if full then
+        -- A full file may have evicted this key earlier, so `before` is 0 although NAME.others already includes the key's old count.
+        -- Report an increase of only 1, so that those requests are not counted twice.
+        return 1
+    end
+    return count - before
 end
 
 --- Merge a count that another host has sent, and add the increase to NAME.others. Invalid and expired counts are ignored.
@@ -132,13 +138,13 @@ function _M:list(out, bytes, cursor, excluded_origins, now)
     if not file then
         return ""
     end
-    local text = file
+    local record_file_name = file
     local start = file == from and tonumber(offset) or 0
     local next_offset = self.files:scan(file, start, now,
         function(key, count, period_end)
-            records.put(out, records.QUOTA, key, text, count, period_end)
-            text = "" -- only the first record carries the file name
-            return #out < bytes
+            records.put(out, records.QUOTA, key, record_file_name, count, period_end)
+            record_file_name = "" -- only the first record carries the file name
+            return #out < bytes -- Continue the scan while the page has room.
         end)
     if next_offset then
         return file .. ":" .. next_offset

@@ -46,9 +46,11 @@ func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 	return c
 }
 
-// tlsConfig returns a TLS configuration that accepts every server, because the CA is unknown before the cluster exists and after it is
-// rebuilt. The handshake sets *verified if the server belongs to the cluster, and offers the client certificate only then. The
-// receiver may be nil.
+// tlsConfig returns the TLS configuration for one health check. The receiver may be nil, which makes the check anonymous.
+//
+// The handshake succeeds with any server, because health checks must also work while the CA is unknown: before the cluster exists, and
+// after it is rebuilt. But only a server of the cluster may get the credentials. So the handshake stores in *verified whether the
+// server's certificate is valid, and offers the client certificate only if it is.
 func (c *credentials) tlsConfig(verified *bool) *tls.Config {
 	config := healthcheck.UnverifiedTLS()
 	if c == nil {

@@ -8,7 +8,11 @@ import (
 )
 
 // This file handles the Gateway API kinds, which are watched only once headgate has Gateways to serve. A session is one Kubernetes client
-// with its informers. Its tables store the objects that it has read, and produce snapshots of them.
+// with its informers. Its tables store the objects that it has read, and produce snapshots of them. t.observed holds the current
+// status of each Gateway API object, and t.unread holds the reason why a kind cannot be read, such as missing RBAC permissions.
+//
+// s.gateways and s.filters are groups of watches that start on demand. s.filters covers other products' objects that routes can
+// reference, such as Traefik's Middlewares.
 
 const (
 	gatewayClassKind = "GatewayClass"
@@ -76,9 +80,10 @@ func (t *tables) setControllers(names []string) {
 	}
 }
 
+// usesGateways reports whether headgate has Gateways to serve: either the configuration adopts the Gateways of another controller, or
+// the snapshot has a GatewayClass for one of headgate's controller names.
 func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
 	t.mu.Lock()
-	// The configuration can also adopt the Gateways of another controller.
 	defer t.mu.Unlock()
 	return t.adoption.Gateways || s.UsesGateways(t.controllers...)
 }
@@ -90,6 +95,7 @@ func (t *tables) observe(id objectID, status *snapshot.Observed) {
 	t.setObserved(id, status)
 }
 
+// setObserved is like observe, but the caller holds t.mu.
 func (t *tables) setObserved(id objectID, status *snapshot.Observed) {
 	switch status {
 	case t.observed[id]: // unchanged
@@ -103,7 +109,7 @@ func (t *tables) setObserved(id objectID, status *snapshot.Observed) {
 }
 
 // reportStatuses calls changed for every known status, and registers it as the callback for later status changes.
-func (t *tables) reportStatuses(changed func(string, snapshot.Key)) {
+func (t *tables) reportStatuses(changed func(kind string, key snapshot.Key)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.statusChanged = changed
@@ -126,8 +132,9 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	return strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
 }
 
-// holdsRoutesBack reports whether routes must wait until a kind of policy has been listed. They wait for BackendTLSPolicies, and for
-// another product's policies if listing those failed, but not if RBAC forbids it. The caller holds t.mu.
+// holdsRoutesBack reports whether routes must wait until a kind of policy has been listed. They always wait for BackendTLSPolicies.
+// For another product's policies, they wait only if the listing has failed with an error, and not if RBAC forbids it.
+// The caller holds t.mu.
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
 	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
 	routesNeedIt := kind.Name == tlsPolicyKind || failedPolicy
@@ -137,7 +144,7 @@ func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
 // gatewayFaults returns a fault for each kind that Gateways need but that cannot be read. It returns nil if headgate serves no
 // Gateways. The caller holds t.mu.
 func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
-	if !t.adoption.Gateways && !t.lists.UsesGateways(t.controllers...) {
+	if !t.adoption.Gateways && !t.lists.UsesGateways(t.controllers...) { // t.lists holds the objects of the last snapshot.
 		return nil
 	}
 	for _, kind := range t.kinds {

@@ -16,6 +16,7 @@ const grpcIdleTimeout = 24 * time.Hour
 // RuleDefaults returns the settings of an HTTPRoute or GRPCRoute rule, completed with the defaults for Gateway API. For example,
 // uploads are streamed to the backend instead of being buffered.
 func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
+	// Work on copies, so that the rule's own settings stay unchanged.
 	settings := *p.Settings
 	var proxying claim.Proxying
 	if p.Settings.Proxying != nil {
@@ -23,6 +24,7 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	}
 	settings.Proxying = &proxying
 	if p.GRPC {
+		// Send and Read are nginx's idle timeouts for writing to and reading from the backend.
 		proxying.Send = cmp.Or(proxying.Send, grpcIdleTimeout)
 		proxying.Read = cmp.Or(proxying.Read, grpcIdleTimeout)
 		proxying.MaxBody = new(int64) // 0 means no limit, because the body is the whole stream.
@@ -63,7 +65,8 @@ func needsWholeBody(p *claim.Path) bool {
 	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.AttachedPolicies().Filters, reads)
 }
 
-// plainProfile returns the nginx proxy settings of a rule without filters or settings.
+// plainProfile returns the profile, which is the set of nginx proxy directives, of a rule without filters or settings. It finds the
+// profile by building a dummy route in the same way as a real route. m only says whether the rule is for gRPC.
 func (st *Stage) plainProfile(m claim.Match) model.Profile {
 	r := &model.Route{Profile: st.DefaultProfile, Timeouts: st.Options.Defaults.Timeouts}
 	plainPath := &claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}
